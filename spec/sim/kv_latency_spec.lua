@@ -57,3 +57,40 @@ for _, case in ipairs { { 0.002, 0.3 }, { 0.150, 1.5 } } do
     end)
   end)
 end
+
+describe("a leader's proposal", function()
+  -- Submits so many writes in each of consecutive event loop iterations, and returns the number of entries they make.
+  local function count_entries(writes_in_iteration)
+    local world = sim.new()
+    local cluster = cluster_kit.cluster(world, 3)
+    local leader = cluster:leader(60)
+    world:run(2)
+    local log, loop = cluster.states[leader].node.writes, world:get(leader):require "lunode.loop"
+    local applied, waiting, iteration = log.driver.applied, 0, 0
+    local function write()
+      iteration = iteration + 1
+      for _ = 1, writes_in_iteration[iteration] do
+        waiting = waiting + 1
+        log:submit_and_tell("unwatch", { "" }, function()
+          waiting = waiting - 1
+        end)
+      end
+      if writes_in_iteration[iteration + 1] then
+        loop.defer(write)
+      end
+    end
+    loop.defer(write)
+    world:run(1)
+    assert.same({ #writes_in_iteration, 0 }, { iteration, waiting })
+    return log.driver.applied - applied
+  end
+
+  it("takes the next iteration's writes for as long as several arrive", function()
+    assert.equal(1, count_entries { 2, 2, 1 })
+    assert.equal(2, count_entries { 2, 0, 2 })
+  end)
+
+  it("does not wait after a single write", function()
+    assert.equal(2, count_entries { 1, 1 })
+  end)
+end)

@@ -49,6 +49,7 @@ local M = {}
 
 local RECORDED = 4 -- the first format of entries with recordings of custom commands, and with all databases
 local GATHER = 0.05 -- seconds for which a proposal with a custom command waits for earlier ones
+local POLL = 0.002 -- seconds for which a proposal waits for the commands of clients that are active
 local FULL = buggify.value("kv proposal bytes", 256 << 10, 100) -- bytes of a proposal, at which another one begins
 local LARGEST = (16 << 20) - 1024 -- bytes of a proposal that is a single command
 -- Bytes of proposals that are not done: past it, clients send no more before they have replies
@@ -87,6 +88,7 @@ function M.new(node, driver, patience)
     is_handing_over = false,
     proposals = nil,
     filling = nil, -- the proposal of this turn
+    activity = 0, -- requests that were added to a proposal or answered in this turn
     full = nil, -- false, or what commands that write get in this turn, as the disk takes no more
     is_behind = nil, -- as the driver has said in this turn
     reads = reads.new(node),
@@ -162,6 +164,7 @@ local function new_proposal(self, frees)
   return {
     requests = {}, commands = 0, chunks = {}, bytes = 0, payload = nil, arrived = 0, number = nil, term = nil,
     deadline = loop.now() + self.patience, behind = nil, done = false, frees = frees, gathers_until = nil,
+    polls_until = nil,
   }
 end
 
@@ -237,6 +240,7 @@ local function take_write(self, request)
   local chunks = proposal.chunks
   chunks[#chunks + 1], proposal.bytes = bytes, proposal.bytes + #bytes
   join(proposal, request)
+  self.activity = self.activity + 1
   if entry.custom then
     proposal.gathers_until = proposal.gathers_until or loop.now() + GATHER
   end
@@ -322,6 +326,7 @@ end
 -- Runs the reads that waited for a proposal, or refuses them.
 local function conclude(self, proposal, refusal)
   local behind = proposal.behind
+  self.activity = self.activity + #proposal.requests
   proposal.done, proposal.behind, proposal.requests, proposal.payload = true, nil, {}, nil -- sessions still refer to it
   for _, request in ipairs(behind or NO_ARGS) do
     committed[refusal and "refuse" or "answer"](self.node, request, refusal)
@@ -466,13 +471,26 @@ local function is_worth_sending(self)
   return self.filling.commands * 2 >= self.proposals:commands()
 end
 
+-- Clients that have just been answered tend to write again, and more commands arrive while a busy turn runs. So after
+-- a turn with several requests, the sockets are polled once more before the proposal is sent. The loop does not sleep
+-- meanwhile, and a lone request never waits.
+local function polls_again(self)
+  local proposal = self.filling
+  proposal.polls_until = proposal.polls_until or loop.now() + POLL
+  if self.activity < 2 or loop.now() >= proposal.polls_until then
+    return false
+  end
+  loop.defer(function() end)
+  return true
+end
+
 ---At the end of each turn of the loop.
 function methods:end_turn()
   self.sequences:seal()
-  if self.filling and is_worth_sending(self) then
+  if self.filling and is_worth_sending(self) and not polls_again(self) then
     close_proposal(self)
   end
-  self.full, self.is_behind = nil, nil
+  self.full, self.is_behind, self.activity = nil, nil, 0
   self.applied, self.waiting = self.driver.applied, self:count_waiting()
   if self.waiting > 0 then
     self.proposals:pump()
