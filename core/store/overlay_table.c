@@ -47,6 +47,11 @@ static struct ln_overlay_segment *segment_of(const struct ln_overlay_table *t, u
     return t->segments[first_bits(hash, t->depth)];
 }
 
+/* Only a sole segment can be smaller than MOST. Reading its head would be a second cache miss. */
+static size_t mask_of(const struct ln_overlay_table *t) {
+    return t->depth > 0 ? MOST - 1 : t->segments[0]->mask;
+}
+
 /* ---- segments */
 
 static size_t segment_bytes(const struct ln_overlay_segment *s) {
@@ -80,12 +85,12 @@ static bool is_full(const struct ln_overlay_segment *s) {
     return s->used >= (s->mask + 1) / 4 * 3;
 }
 
-static size_t find(const struct ln_overlay_segment *s, uint64_t hash, const void *key,
+static size_t find(const struct ln_overlay_segment *s, size_t mask, uint64_t hash, const void *key,
                    size_t klen) {
-    size_t at = hash & s->mask;
+    size_t at = hash & mask;
     while (s->slots[at].node &&
            (s->slots[at].hash != hash || !ln_overlay_node_is(s->slots[at].node, key, klen)))
-        at = (at + 1) & s->mask;
+        at = (at + 1) & mask;
     return at;
 }
 
@@ -181,14 +186,14 @@ struct ln_overlay_node *ln_overlay_table_find(const struct ln_overlay_table *t, 
     if (!t->segments)
         return NULL;
     const struct ln_overlay_segment *s = segment_of(t, hash);
-    return s->slots[find(s, hash, key, klen)].node;
+    return s->slots[find(s, mask_of(t), hash, key, klen)].node;
 }
 
 /* Moves back what probing had pushed past the slot (Knuth, vol. 3, 6.4, algorithm R). */
 void ln_overlay_table_remove(struct ln_overlay *o, const struct ln_overlay_node *n) {
     uint64_t hash = ln_overlay_hash_seeded(o->fixed_seed, n->key, n->klen);
     struct ln_overlay_segment *s = segment_of(&o->table, hash);
-    size_t gap = find(s, hash, n->key, n->klen);
+    size_t gap = find(s, s->mask, hash, n->key, n->klen);
     assert(s->slots[gap].node == n);
     for (size_t at = (gap + 1) & s->mask; s->slots[at].node; at = (at + 1) & s->mask) {
         size_t home = s->slots[at].hash & s->mask;
@@ -238,19 +243,17 @@ void ln_overlay_table_clear(struct ln_overlay *o) {
 /* ---- hints */
 
 void ln_overlay_fetch_slot(const struct ln_overlay *o, uint64_t hash) {
-    if (o->table.segments) {
-        const struct ln_overlay_segment *s = segment_of(&o->table, hash);
-        __builtin_prefetch(&s->slots[hash & s->mask]);
-    }
+    if (o->table.segments)
+        __builtin_prefetch(&segment_of(&o->table, hash)->slots[hash & mask_of(&o->table)]);
 }
 
 const struct ln_overlay_node *ln_overlay_fetch_node(const struct ln_overlay *o, uint64_t hash) {
     if (!o->table.segments)
         return NULL;
     const struct ln_overlay_segment *s = segment_of(&o->table, hash);
-    size_t at = hash & s->mask;
+    size_t mask = mask_of(&o->table), at = hash & mask;
     while (s->slots[at].node && s->slots[at].hash != hash)
-        at = (at + 1) & s->mask;
+        at = (at + 1) & mask;
     const struct ln_overlay_node *node = s->slots[at].node;
     if (node)
         __builtin_prefetch(node);

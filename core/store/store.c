@@ -435,6 +435,16 @@ bool ln_store_look(const struct ln_store *s, uint64_t hash, const void *key, siz
     return found;
 }
 
+/* Prefetches the slots of all layers and of the row cache, so that their misses overlap. */
+static void fetch_slots(const struct ln_store *s, uint64_t hash) {
+    ln_overlay_fetch_slot(&s->active->rows, hash);
+    for (size_t i = 0; i < s->frozen_count; i++)
+        ln_overlay_fetch_slot(&s->frozen[i]->rows, hash);
+    for (size_t i = 0; i < s->flushed_count; i++)
+        ln_overlay_fetch_slot(&s->flushed[i]->rows, hash);
+    ln_row_cache_fetch_slot(s->cache, hash);
+}
+
 static void use(struct ln_store *s, uint64_t hash) {
     if (s->uses)
         s->uses[hash & s->use_mask] = s->use_mark;
@@ -468,6 +478,7 @@ int ln_store_get(struct ln_store *s, const void *key, size_t klen, struct ln_det
     struct ln_overlay_row row;
     struct ln_cached cached;
     uint64_t hash = ln_store_hash(s, key, klen);
+    fetch_slots(s, hash);
     use(s, hash);
     if (ln_store_look(s, hash, key, klen, &row)) {
         if (row.deleted)
@@ -514,9 +525,7 @@ void ln_store_ahead(const struct ln_store *s, const struct ln_store_key *keys, s
     assert(count <= LN_STORE_AHEAD);
     for (size_t i = 0; i < count; i++) {
         hashes[i] = ln_store_hash(s, keys[i].key, keys[i].len);
-        ln_row_cache_fetch_slot(s->cache, hashes[i]);
-        for (size_t k = 0; k < layers; k++)
-            ln_overlay_fetch_slot(rows[k], hashes[i]);
+        fetch_slots(s, hashes[i]);
     }
     for (size_t i = 0; i < count; i++)
         for (size_t k = 0; k < layers && !nodes[i]; k++)
