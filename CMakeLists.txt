@@ -188,6 +188,7 @@ set(CORE_SOURCES
     core/store/engine_memory.c
     core/store/engine_rocksdb.c
     core/store/gaps.c
+    core/store/key_filter.c
     core/store/overlay.c
     core/store/overlay_index.c
     core/store/overlay_pack.c
@@ -261,6 +262,7 @@ set(CORE_TESTS
     status
     store/engine
     store/engine_leveldb
+    store/key_filter
     store/overlay
     store/overlay_faults
     store/overlay_order
@@ -294,6 +296,7 @@ set(CORE_TESTS
 # What these test uses threads: they also run under ThreadSanitizer.
 set(THREAD_TESTS
     engine
+    key_filter
     log
     log_crash
     log_damage

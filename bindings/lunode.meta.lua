@@ -992,7 +992,7 @@ local store = {}
 
 ---@class lunode.store_options
 ---@field create? boolean  create the directory if it does not exist (default true)
----@field cache? integer  cache size in bytes: an eighth for the engine's blocks and the rest for rows (default 64 MiB).
+---@field cache? integer  cache size in bytes: an eighth for the engine's caches and the rest for rows (default 64 MiB).
 ---  Further caches hold scanned ranges (up to half this size), scanned keys (a quarter), flushed overlays (up to this
 ---  size), and collections with their replies (three eighths), so all together take up to about three times this size
 ---@field engine? string  "leveldb", "rocksdb" or "memory" (default: the directory's engine; "leveldb" for a new

@@ -17,7 +17,7 @@
 #include <stdint.h>
 
 struct ln_engine_options {
-    size_t cache;                /* bytes of block cache */
+    size_t cache;                /* bytes of block cache and key filter */
     struct ln_engine_disk *disk; /* of the memory engine; NULL: it keeps nothing. Borrowed */
 };
 

@@ -2,6 +2,7 @@
 #include "engine.h"
 
 #include "engine_impl.h"
+#include "key_filter.h"
 #include "table_fault.h"
 #include "table_pin.h"
 #include "wal_reader.h"
@@ -24,7 +25,9 @@ enum {
     BLOCK_BYTES = 1 << 10,
     OPEN_TABLES = 1000, /* as many as LevelDB maps to memory, where they hold no descriptor */
     BLOOM_BITS = 10,
-    BATCH_KEEP = 1 << 20, /* bytes, past which the batch's memory is given back */
+    MAX_FILTER = 16 << 20, /* bytes, for 20 million keys; a few thousand touch all its pages */
+    MIN_SCAN = 128 << 10,  /* bytes of rows that any write may scan for the key filter: 1 ms */
+    BATCH_KEEP = 1 << 20,  /* bytes, past which the batch's memory is given back */
 };
 
 struct engine {
@@ -37,6 +40,7 @@ struct engine {
     leveldb_writeoptions_t *write;
     leveldb_writeoptions_t *write_sync;
     leveldb_writebatch_t *batch, *mark;
+    struct ln_key_filter keys;
     size_t batch_bytes;
     bool batched;  /* the batch is not empty */
     bool unsynced; /* something was written since the last sync */
@@ -97,6 +101,8 @@ static void engine_close(struct ln_engine *base) {
     leveldb_options_destroy(e->options);
     leveldb_filterpolicy_destroy(e->filter);
     leveldb_cache_destroy(e->cache);
+    free((void *)e->keys.words);
+    free(e->keys.from);
     free(e);
 }
 
@@ -107,7 +113,10 @@ static struct engine *engine_new(const char *path, const struct ln_engine_option
         return NULL;
     memcpy(e->path, path, len);
     e->base.ops = &ln_engine_leveldb;
-    e->cache = leveldb_cache_create_lru(options->cache);
+    /* The store caches rows, so few blocks are needed, and few stay in the CPU's cache. */
+    size_t filter = options->cache / 16 * 15 < MAX_FILTER ? options->cache / 16 * 15 : MAX_FILTER;
+    e->keys.count = filter / sizeof *e->keys.words + 1;
+    e->cache = leveldb_cache_create_lru(options->cache - filter);
     e->filter = leveldb_filterpolicy_create_bloom(BLOOM_BITS);
     e->options = leveldb_options_create();
     leveldb_options_set_create_if_missing(e->options, 1);
@@ -171,6 +180,8 @@ static int engine_get(struct ln_engine *base, struct ln_engine_snapshot *snapsho
     struct engine *e = of(base);
     char *error = NULL;
     size_t len = 0;
+    if (!snapshot && ln_key_filter_excludes(&e->keys, key, klen))
+        return -ENOENT;
     unsigned faults = ln_table_faults();
     leveldb_readoptions_t *options = snapshot ? read_options(snapshot) : e->read;
     char *found = leveldb_get(e->db, options, key, klen, &len, &error);
@@ -181,6 +192,8 @@ static int engine_get(struct ln_engine *base, struct ln_engine_snapshot *snapsho
         leveldb_free(error);
         return fail_table(detail);
     }
+    if (!found && !error)
+        e->keys.misses++;
     if (!found)
         return error ? check(error, detail) : -ENOENT;
     *value = found;
@@ -243,6 +256,7 @@ static void cut_log(const struct engine *e) {
 
 static void engine_put(struct ln_engine *base, const void *key, size_t klen, const void *value,
                        size_t vlen) {
+    ln_key_filter_add(&of(base)->keys, key, klen);
     leveldb_writebatch_put(of(base)->batch, key, klen, value, vlen);
     of(base)->batch_bytes += klen + vlen;
     of(base)->batched = true;
@@ -270,6 +284,7 @@ static int engine_write(struct ln_engine *base, bool sync, struct ln_detail *det
     struct engine *e = of(base);
     char *error = NULL;
     bool batched = e->batched, dirty = batched || e->unsynced;
+    size_t scan_bytes = MIN_SCAN + 4 * e->batch_bytes; /* a small commit must stay short */
     if (batched)
         leveldb_write(e->db, sync ? e->write_sync : e->write, e->batch, &error);
     engine_discard(base);
@@ -284,6 +299,8 @@ static int engine_write(struct ln_engine *base, bool sync, struct ln_detail *det
     }
     if (rc == LN_OK && dirty)
         e->unsynced = !sync;
+    if (rc == LN_OK)
+        ln_key_filter_build(&e->keys, base, scan_bytes);
     return rc;
 }
 

@@ -45,10 +45,10 @@ struct ln_store_flush;
 
 struct ln_store_options {
     bool create; /* make the directory (not its parents) where it is missing */
-    /* Bytes of cache: an eighth for blocks, the rest for rows. Beside it stay: the last overlays
-     * flushed, as far as they are not larger together; ranges that were scanned, up to a half,
-     * and a quarter for their keys alone; ranges that were loaded, up to a quarter, and what was
-     * made of their rows, up to an eighth.
+    /* Bytes of cache: an eighth for the engine, the rest for rows. Beside it stay: the last
+     * overlays flushed, as far as they are not larger together; ranges that were scanned, up to a
+     * half, and a quarter for their keys alone; ranges that were loaded, up to a quarter, and what
+     * was made of their rows, up to an eighth.
      */
     size_t cache;
     const char *engine; /* "leveldb", "rocksdb", "memory"; NULL: the directory's, leveldb if new */

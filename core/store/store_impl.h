@@ -18,7 +18,7 @@ enum {
     LN_STORE_FROZEN = 8,     /* overlays at most that wait: one, unless snapshots are taken */
     LN_STORE_KEPT = 4,       /* overlays at most that stay after they were flushed */
     LN_STORE_FRESH = 8,      /* prefixes that are known to be in memory only */
-    LN_STORE_BLOCKS = 8,     /* part of the cache that the engine has for its blocks */
+    LN_STORE_BLOCKS = 8,     /* part of the cache that the engine has */
     LN_STORE_RANGES = 4096,  /* deleted ranges at which an overlay is flushed, whatever its size */
     LN_STORE_USES = 1 << 21, /* places of the table that says when rows were last used */
     LN_STORE_FEW_USES = 1 << 16,
