@@ -13,7 +13,7 @@ static int set_up(void **state) {
     (void)state;
     test_dir_make(path);
     filter = (struct ln_key_filter){.count = WORDS};
-    return ln_engine_leveldb.open(path, &(struct ln_engine_options){.cache = 2 * 8 * WORDS}, NULL,
+    return ln_engine_leveldb.open(path, &(struct ln_engine_options){.cache = 16UL * WORDS}, NULL,
                                   &engine);
 }
 

@@ -32,7 +32,7 @@ local ENDS_WITH_TRANSACTION = { ["\0exec"] = true, ["\0watched_exec"] = true }
 -- Runs one unit without ending it. Returns whether it has succeeded.
 ---@param executor lunode.kv.executor
 ---@param entry lunode.kv.entry
----@param args string[]
+---@param args string[]|{ user: lunode.acl.user? }
 ---@return boolean
 local function try(executor, entry, args)
   local _ <close> = args.user and executor:act_as(args.user)
@@ -174,7 +174,7 @@ function M.run(executor, entry, args, bytes, position)
     trial.bytes, trial.deadline = recording.bytes, loop.time() + MAX_SECONDS
     recording.is_chained, ctx.session = true, nil
     if in_transaction then
-      local words = executor.transaction
+      local words = assert(executor.transaction)
       if not executor.db.format_6 or not try_transaction(trial, words, select(3, transactions.command_at(words, part)))
         or not ENDS_WITH_TRANSACTION[executor.applying.log_name] then
         return
