@@ -13,17 +13,20 @@ local FILES = [[
 ]]
 local ADDED_IN_0_3 = "examples_contacts examples_dynamo examples_relay node/custom repl/tutorial"
 
+local OPERATIONS_PAGE = "docs/guide/operations.md does what it says, in line 8"
+local DUMP = "`lunode dump` prints a newer format number"
 local CLUSTER_PAGE = "docs/guide/cluster.md has blocks that do what it says, one after the other"
 local RECOVER = "`lunode cluster recover` counts one uncommitted entry, where the page expects several entries"
 
 -- `exceptions` has the tests that may fail, with the reasons.
 local RELEASES = {
   { commit = "42858d0a", files = FILES, exceptions = {
-    ["docs/guide/operations.md does what it says, in line 8"] = "`lunode dump` prints a newer format number",
+    [OPERATIONS_PAGE] = DUMP,
     [CLUSTER_PAGE] = RECOVER,
   } },
   { commit = "8d8b2fbf", files = FILES .. ADDED_IN_0_3, exceptions = {
     ["docs/testing.md does what it says, in line 244"] = "the report of a simulated test also counts its faults",
+    [OPERATIONS_PAGE] = DUMP,
     [CLUSTER_PAGE] = RECOVER,
   } },
 }
