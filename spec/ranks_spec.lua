@@ -53,6 +53,17 @@ describe("the ranks of a sorted set", function()
     assert.equal(11, nodes:sum())
   end)
 
+  it("can undo a command without adding to the nodes that are saved", function()
+    nodes:add(1, "2d", 5)
+    nodes:remove(2, "1b")
+    nodes:insert(2, "1c", 7)
+    nodes:add(2, "2d", 1)
+    nodes:add(2, "9", 1)
+    nodes:rollback(2, true)
+    assert.equal(11, nodes:sum())
+    assert.same({ "2d", span(8) }, nodes:unsaved "")
+  end)
+
   it("refuse what does not add up, and other values", function()
     for _, call in ipairs {
       function() nodes:move(1, "f", "3", nil) nodes:move(1, "f", "3", nil) end,

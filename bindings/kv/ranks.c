@@ -170,10 +170,11 @@ static int ranks_remove(lua_State *L) {
     return 1;
 }
 
+/* ranks:rollback(command, discards): see ln_ranks_discard for the second argument. */
 static int ranks_rollback(lua_State *L) {
     struct ranks_box *box = check_box(L);
     if (luaL_checkinteger(L, 2) == box->command)
-        ln_ranks_rollback(box->ranks);
+        (lua_toboolean(L, 3) ? ln_ranks_discard : ln_ranks_rollback)(box->ranks);
     return 0;
 }
 

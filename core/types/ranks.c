@@ -43,7 +43,7 @@ struct ln_ranks {
     size_t sums_cap;
     bool summed; /* they are right */
     struct node **unsaved;
-    size_t unsaved_count, unsaved_cap;
+    size_t unsaved_count, unsaved_cap, unsaved_at_begin;
     struct change *changes; /* since begin */
     size_t change_count, change_cap;
 };
@@ -292,6 +292,7 @@ int ln_ranks_move(struct ln_ranks *r, const void *from, size_t from_len, const v
 
 void ln_ranks_begin(struct ln_ranks *r) {
     r->change_count = 0;
+    r->unsaved_at_begin = r->unsaved_count;
     if (r->change_cap > MOST_KEPT) {
         free(r->changes);
         r->changes = NULL;
@@ -337,13 +338,21 @@ size_t ln_ranks_unsaved_count(const struct ln_ranks *r) {
     return r->unsaved_count;
 }
 
-void ln_ranks_saved(struct ln_ranks *r) {
-    ln_ranks_begin(r);
-    for (size_t i = 0; i < r->unsaved_count; i++) {
-        struct node *n = r->unsaved[i];
+static void truncate_unsaved(struct ln_ranks *r, size_t count) {
+    while (r->unsaved_count > count) {
+        struct node *n = r->unsaved[--r->unsaved_count];
         n->unsaved = false;
         if (n->gone)
             free(n);
     }
-    r->unsaved_count = 0;
+}
+
+void ln_ranks_discard(struct ln_ranks *r) {
+    ln_ranks_rollback(r);
+    truncate_unsaved(r, r->unsaved_at_begin);
+}
+
+void ln_ranks_saved(struct ln_ranks *r) {
+    truncate_unsaved(r, 0);
+    ln_ranks_begin(r);
 }

@@ -58,6 +58,9 @@ void ln_ranks_begin(struct ln_ranks *r);
 /* Makes the nodes what they were at ln_ranks_begin; those that had changed stay unsaved. */
 void ln_ranks_rollback(struct ln_ranks *r);
 
+/* As ln_ranks_rollback, but only those that were unsaved at ln_ranks_begin stay so. */
+void ln_ranks_discard(struct ln_ranks *r);
+
 /* The i-th unsaved node, without what is before it. False: there are no more. */
 bool ln_ranks_unsaved(const struct ln_ranks *r, size_t i, struct ln_ranks_node *out);
 size_t ln_ranks_unsaved_count(const struct ln_ranks *r); /* at most so many */

@@ -477,7 +477,7 @@ function methods:rollback()
     local c = self.opened[i]
     c.count, c.more, c.index = c.was_count, c.was_more, nil
     if c.ranks then
-      c.ranks:rollback(self.command)
+      c.ranks:rollback(self.command, self.db.records) -- an unlogged command must not add to the rows that are saved
     end
     if c.born < self.command and c.home ~= LENT_HOME then -- a temporary copy from `lend` must not be cached
       c.stored = true
