@@ -10,12 +10,12 @@ local function frozen()
 end
 
 -- Returns what runner:call returns, and the number of slices that it took.
-local function run(fn, instructions, clock, seconds)
+local function run(fn, instructions, clock, seconds, memory)
   local runner, results
   runner = runners.new(function()
     results = table.pack(runner:call(fn))
   end, clock or frozen)
-  runner:limit(instructions or MANY, MUCH, seconds or 1000)
+  runner:limit(instructions or MANY, memory or MUCH, seconds or 1000)
   local slices = 1
   while not runner:resume() do
     slices = slices + 1
@@ -42,6 +42,15 @@ describe("a runner", function()
     assert.matches("^stack traceback:", results[3])
     assert.is_nil(results[4])
     assert.matches("attempt to yield", run(coroutine.yield)[2])
+  end)
+
+  it("lists only the first levels of a stack that has overflowed", function()
+    local function recurse()
+      return 1 + recurse()
+    end
+    local results = run(recurse, nil, nil, nil, 1 << 30)
+    assert.matches("stack overflow", results[2])
+    assert.matches("^stack traceback:\n\t.*runner_spec.lua:%d+: in function 'recurse'.*more than 10000", results[3])
   end)
 
   it("suspends a call in a comparator, a nested coroutine and a pattern match", function()

@@ -176,10 +176,30 @@ static void count_steps(struct ln_meter *meter, lua_State *L, size_t steps) {
 
 /* ---- calls */
 
+/* luaL_traceback searches for the last level, which after a stack overflow takes long enough to
+ * cause an election. So a deep stack gets its first levels only. */
+static void push_traceback(lua_State *L) {
+    enum { DEEP = 10000, LEVELS = 10 };
+    lua_Debug ar;
+    if (!lua_getstack(L, DEEP, &ar)) {
+        luaL_traceback(L, L, NULL, 1);
+        return;
+    }
+    lua_pushliteral(L, "stack traceback:");
+    for (int level = 1; level <= LEVELS && lua_getstack(L, level, &ar); level++) {
+        lua_getinfo(L, "Sln", &ar);
+        lua_pushfstring(L, "\n\t%s:%d: in function '%s'", ar.short_src, ar.currentline,
+                        ar.name ? ar.name : "?");
+        lua_concat(L, 2);
+    }
+    lua_pushfstring(L, "\n\t... (more than %d levels)", DEEP);
+    lua_concat(L, 2);
+}
+
 /* Keeps the traceback of a string error, which is a programming error, in the registry. */
 static int keep_traceback(lua_State *L) {
     if (lua_type(L, 1) == LUA_TSTRING) {
-        luaL_traceback(L, L, NULL, 1);
+        push_traceback(L);
         lua_rawsetp(L, LUA_REGISTRYINDEX, &runner_tag);
     }
     lua_settop(L, 1);
