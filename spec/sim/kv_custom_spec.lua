@@ -88,7 +88,7 @@ local function prepare(state)
     end,
   })
   add("EXIT", function(ctx) -- as os.exit would: the process proposes nothing more, and ends
-    ctx.node.cluster.propose = function() end
+    ctx.node.cluster.propose, ctx.node.cluster.propose_awaited = function() end, function() end
     require("lunode.loop").stop()
   end)
 end
@@ -473,6 +473,12 @@ describe("a custom command in a cluster", function()
       assert.equal(tostring(5 << 20), ask(world, follower, { "GET", "k" }))
       assert.equal(tostring(5 << 20), restore(cluster:is_up(follower), "GET", "k"))
     end)
+
+  sim_it("has a recording that exceeds the leader's limit on unapplied entries", { seeds = 1 }, function(world)
+    local _, _, follower = start(world, { overlay = 64 << 20 })
+    local script = "for i = 1, 10 do redis.call('LARGE', 'k') end return redis.call('DEL', 'k')"
+    assert.same({ 1, 1 }, { ask(world, follower, { "EVAL", script, "0" }, { "INCR", "k" }) })
+  end)
 
   sim_it("lets the leader's loop turn during a long handler, and hides its writes", { seeds = 1 }, function(world)
     local cluster, leader, follower = start(world, { prepare = prepare_unlimited })

@@ -477,6 +477,16 @@ function methods:propose(payload, fn, context, prefix)
   return ask(fn, via.propose, via, payload, context, prefix)
 end
 
+---Internal: proposes an entry that the state machine waits for. The limit on unapplied entries does not apply to it,
+---because their size cannot fall until it is committed.
+---@param payload string
+---@param fn fun(result: any, err: lunode.rpc.error?)
+---@param prefix string
+function methods:propose_awaited(payload, fn, prefix)
+  self.requests.is_awaited = true
+  self.requests:propose(payload, fn, nil, prefix)
+end
+
 ---Internal: lets `propose` succeed on followers too.
 ---@param forwarding lunode.raft.forwarding
 function methods:propose_through(forwarding)

@@ -161,7 +161,7 @@ function M:announce(event)
   end
 end
 
----@param event { entries: string[], id: any }
+---@param event { entries: string[], id: any, is_awaited: boolean? }  is_awaited: nothing is applied without one of them
 function M:propose(event)
   local entries = event.entries
   local count = type(entries) == "table" and #entries or 0
@@ -174,7 +174,7 @@ function M:propose(event)
     return self:refuse("propose", event.id, "not the leader")
   elseif self.transferee then
     return self:refuse("propose", event.id, "the leadership is being transferred")
-  elseif self.uncommitted_bytes >= self.options.max_uncommitted_bytes then
+  elseif self.uncommitted_bytes >= self.options.max_uncommitted_bytes and not event.is_awaited then
     return self:refuse("propose", event.id, "too much data is waiting to be committed")
   end
   local first = self.log.last + 1

@@ -34,6 +34,7 @@ function M.new(driver, max_payload, head)
     max_payload = max_payload,
     head = head,
     payloads = {}, -- of this turn's proposals
+    is_awaited = nil, -- the state machine waits for one of them
     prefixes = {}, -- theirs
     callbacks = {}, -- theirs
     contexts = {}, -- theirs, by number
@@ -324,8 +325,8 @@ end
 
 local function submit_proposals(self)
   local payloads, callbacks, contexts, driver = self.payloads, self.callbacks, self.contexts, self.driver
-  local prefixes = self.prefixes
-  self.payloads, self.prefixes, self.callbacks, self.contexts = {}, {}, {}, {}
+  local prefixes, is_awaited = self.prefixes, self.is_awaited
+  self.payloads, self.prefixes, self.callbacks, self.contexts, self.is_awaited = {}, {}, {}, {}, nil
   if driver.core.role ~= "leader" then
     return call_all(callbacks, nil, no_leader("ENOTLEADER", "not the leader", driver.core.leader))
   end
@@ -338,7 +339,8 @@ local function submit_proposals(self)
   if not ok then
     return call_all(callbacks, nil, errors.definite(code or "ENOSPC", err or "the disk is full"))
   end
-  driver:step { type = "propose", entries = payloads, id = new_batch(self, "propose", callbacks, contexts) }
+  local id = new_batch(self, "propose", callbacks, contexts)
+  driver:step { type = "propose", entries = payloads, id = id, is_awaited = is_awaited }
 end
 
 -- What keeps the leader busy for long is announced a turn before, as nothing leaves until it is done.

@@ -138,11 +138,11 @@ function methods:lead(wait, entry, args)
     wait.proposed = proposal
     local commands = batch.new()
     commands:add_list(M.NAME, { id, is_split and content:sub(offset + 1, offset + CHUNK_BYTES) or content })
-    self.driver:propose(commands:take(), function(_, err)
+    self.driver:propose_awaited(commands:take(), function(_, err)
       if err and wait.proposed == proposal then
         wait.proposed = nil
       end
-    end, nil, TAG:pack(0, 0, term))
+    end, TAG:pack(0, 0, term))
   end
 end
 

@@ -57,11 +57,11 @@ local function propose(self, given)
   local commands = batch.new()
   commands:add_list("\0script_end", { self.id, given })
   self.proposed = driver:term()
-  driver:propose(commands:take(), function(_, err)
+  driver:propose_awaited(commands:take(), function(_, err)
     if err then
       self.proposed = 0
     end
-  end, nil, TAG:pack(0, 0, driver:term()))
+  end, TAG:pack(0, 0, driver:term()))
 end
 
 ---Has it given, where it is this member's to do.
