@@ -193,6 +193,29 @@ for _, sync in ipairs { "no", "always" } do
       assert_replays(node)
     end)
 
+    it("cannot change a collection through ctx.db without the flag", function()
+      local keys, members = require "lunode.kv.keys", { "SADD", "s" }
+      for i = 1, 1000 do
+        members[#members + 1] = "m" .. i
+      end
+      call(members)
+      for _, opening in ipairs { "create", "open", "replace" } do
+        define("C." .. opening, function(ctx)
+          local c = ctx.db.collections[opening](ctx.db.collections, "s", keys.SET)
+          c.count = c.count + 1
+          ctx.db.store:put(c.prefix .. keys.row("new"):sub(4), "")
+          ctx.db.collections:changed(c)
+        end, { flags = { "readonly" } })
+        call { "C." .. opening }
+        assert.same({ 0, 1000 }, { call { "SISMEMBER", "s", "new" }, call { "SCARD", "s" } })
+      end
+      define("C.SIZE", function(ctx)
+        local c = ctx.db.collections:read("s", keys.SET)
+        return #ctx.db.store:collect(c.prefix, keys.past(c.prefix), "keys")
+      end, { flags = { "readonly" } })
+      assert.equal(1000, call { "C.SIZE" })
+    end)
+
     it("sends no keyspace event for a write that it may not make", function()
       define("C.POP", function(ctx)
         pcall(ctx.call, ctx, "LPOP", "l")

@@ -80,4 +80,34 @@ function M.facades(db, opened, perform)
   return { collections = collections, store = store }
 end
 
+local function refuse()
+  error('a command that writes needs the flag "write"', 2)
+end
+
+-- A view of an object in which some methods are replaced.
+local function overriding(object, methods)
+  return setmetatable(methods, { __index = function(_, name)
+    local value = object[name]
+    return type(value) == "function" and function(_, ...)
+      return value(object, ...)
+    end or value
+  end })
+end
+
+---The same two fields for a handler that may not write. Nothing would undo a row that it wrote, or its change of a
+---cached collection, so only this member would have them.
+---@param db lunode.kv.db
+---@return {collections: table, store: table}
+function M.read_only(db)
+  local function open(_, ...)
+    local c = db.collections:read(...)
+    return c and setmetatable({}, { __index = c })
+  end
+  return {
+    collections = overriding(db.collections,
+      { open = open, create = refuse, replace = refuse, make = refuse, changed = refuse }),
+    store = overriding(db.store, { put = refuse, delete = refuse, delete_range = refuse }),
+  }
+end
+
 return M

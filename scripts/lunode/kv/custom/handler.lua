@@ -236,6 +236,9 @@ local db_metatable = { __name = "lunode.kv.db", __index = function(self, name)
     return collection_facades[name]
   elseif recording then
     error(("ctx.db.%s cannot be used in a command that is logged; use ctx:call"):format(name), 2)
+  elseif name == "collections" or name == "store" then
+    collection_facades = collection_facades or collections.read_only(db)
+    return collection_facades[name]
   end
   return type(value) == "function" and function(_, ...)
     return value(db, ...)
