@@ -63,6 +63,10 @@ local function prepare(state)
     for _ = 1, 5000000 do end -- luacheck: ignore 542
     return ctx:call("RPUSH", key, state.id)
   end)
+  add("UNTIL", function(ctx, key)
+    while not state.may_end do end -- luacheck: ignore 542
+    return ctx:call("RPUSH", key, "done")
+  end)
   add("MEMBER", function(ctx, key)
     local db = ctx.db
     local c = db.collections:create(key, require("lunode.kv.keys").SET)
@@ -478,6 +482,36 @@ describe("a custom command in a cluster", function()
     local _, _, follower = start(world, { overlay = 64 << 20 })
     local script = "for i = 1, 10 do redis.call('LARGE', 'k') end return redis.call('DEL', 'k')"
     assert.same({ 1, 1 }, { ask(world, follower, { "EVAL", script, "0" }, { "INCR", "k" }) })
+  end)
+
+  sim_it("keeps its leader while that repeats the calls of a long handler", { seeds = 1 }, function(world)
+    local cluster, leader, follower = start(world, { prepare = prepare_unlimited })
+    local node = cluster:is_up(leader)
+    local term, timeout = node.cluster:term(), node.cluster:election_timeout()
+    local function stall(seconds)
+      world:pause(leader)
+      world:run(seconds)
+      world:resume(leader)
+    end
+    send(world, follower, { { "UNTIL", "k" } })
+    assert(world:run_until(function()
+      return node.db.writing
+    end, 10))
+    local commit = node.cluster.core.commit
+    for _ = 1, 6 do
+      stall(timeout / 2)
+      local heard = cluster:is_up(follower).cluster.core.election_deadline
+      assert(world:run_until(function()
+        return cluster:is_up(follower).cluster.core.election_deadline ~= heard
+      end, 10))
+    end
+    cluster.states[leader].may_end = true
+    assert(world:run_until(function()
+      return node.cluster.core.commit > commit
+    end, 10))
+    stall(timeout * 3)
+    cluster:agree()
+    assert.same({ term, 1 }, { node.cluster:term(), ask(world, follower, { "LLEN", "k" }) })
   end)
 
   sim_it("lets the leader's loop turn during a long handler, and hides its writes", { seeds = 1 }, function(world)

@@ -6,6 +6,7 @@ local INELIGIBLE = 3 -- a handicap, as in health.lua
 local RELUCTANCE = 2 -- election timeouts by which sound servers stand first
 
 M.LONG = 1 << 20 -- bytes of an entry that keeps members busy: see `announce` in leader.lua
+M.BYTES_A_SECOND = 5 << 20 -- of long entries, on a machine that has much else to do
 M.MAX_BUSY = 10 -- seconds for which such entries excuse silence
 
 -- A majority cannot be had from fewer than these answers.

@@ -8,7 +8,7 @@ local M = {}
 
 local COMMAND = 1
 local MAX_BUSY = require("lunode.raft.election").MAX_BUSY
-local BYTES_A_SECOND = 5 << 20 -- of long entries, on a machine that has much else to do
+local BYTES_A_SECOND = require("lunode.raft.election").BYTES_A_SECOND
 local NONE = {} -- no entries; never changed
 
 -- ---------------------------------------------------------------- peers and quorums

@@ -14,8 +14,10 @@
 -- a leader of a later term logs an attempt before its trial, and the leader after that fails the command.
 local batch = require "lunode.batch"
 local buggify = require "lunode.buggify"
+local election = require "lunode.raft.election"
 local handler = require "lunode.kv.custom.handler"
 local log_commands = require "lunode.kv.log_commands"
+local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local proposals = require "lunode.kv.cluster.proposals"
 local trials = require "lunode.kv.cluster.trials"
@@ -90,6 +92,7 @@ end
 ---@field term integer  the term of the command's entry
 ---@field attempted integer?  the term of the first committed attempt
 ---@field units string?  the result of this member's trial
+---@field seconds number?  that the trial took
 ---@field chunks table  see `join`
 ---@field proposed string?  term, id and kind of this member's proposal in flight
 
@@ -112,6 +115,20 @@ function methods:look_ahead(wait)
   end
 end
 
+-- Members replay a recording without a pause, which can take as long as its trial. Twice that time is announced as for
+-- a large write, so that it causes no election.
+---@param driver table  lunode.raft.driver
+---@param seconds number
+local function announce_replay(driver, seconds)
+  if seconds > driver:heartbeat() then
+    loop.defer(function() -- the driver is within a step now
+      if not driver.closed then
+        driver:announce(math.ceil(2 * seconds * election.BYTES_A_SECOND))
+      end
+    end)
+  end
+end
+
 ---@private
 ---@param wait lunode.kv.recordings.wait
 ---@param entry lunode.kv.entry
@@ -120,8 +137,9 @@ function methods:lead(wait, entry, args)
   local executor, term = self.node.executor, self.driver:term()
   local content = wait.units or ATTEMPT
   if not wait.units and (term == wait.term or term == wait.attempted) then
+    local began = loop.clock()
     content = trials.run(executor, entry, args, self.bytes, self.position)
-    wait.units = content
+    wait.units, wait.seconds = content, loop.clock() - began
     if self.node.writes.applier:has_store_failed() or self.driver:term() ~= term then
       return
     end
@@ -136,6 +154,7 @@ function methods:lead(wait, entry, args)
   local proposal = ("%d %s %s"):format(term, id, content == ATTEMPT)
   if wait.proposed ~= proposal then
     wait.proposed = proposal
+    announce_replay(self.driver, wait.seconds or 0)
     local commands = batch.new()
     commands:add_list(M.NAME, { id, is_split and content:sub(offset + 1, offset + CHUNK_BYTES) or content })
     self.driver:propose_awaited(commands:take(), function(_, err)

@@ -20,7 +20,7 @@ local RETRY = 0.002 -- seconds, where the log is not ready for an entry
 
 local NOT_BUSY = resp.error("NOTBUSY No scripts in execution right now.")
 local UNANSWERED = resp.error("UNKNOWN Not all nodes have answered; a script on one of them may yet be killed.")
-local WAITING = resp.error("BUSY A transaction is waiting for the leader of the cluster.")
+local WAITING = resp.error("BUSY A custom command is running on the leader of the cluster, or waiting for it.")
 local BUSY = "BUSY Redis is busy running a script. You can only call %s KILL or SHUTDOWN NOSAVE."
 
 ---@class lunode.kv.lasting
