@@ -194,7 +194,7 @@ for _, sync in ipairs { "no", "always" } do
     end)
 
     it("cannot change a collection through ctx.db without the flag", function()
-      local keys, members = require "lunode.kv.keys", { "SADD", "s" }
+      local members = { "SADD", "s" }
       for i = 1, 1000 do
         members[#members + 1] = "m" .. i
       end
