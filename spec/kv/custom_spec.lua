@@ -199,7 +199,7 @@ for _, sync in ipairs { "no", "always" } do
         members[#members + 1] = "m" .. i
       end
       call(members)
-      for _, opening in ipairs { "create", "open", "replace" } do
+      for _, opening in ipairs { "create", "open", "replace", "read" } do
         define("C." .. opening, function(ctx)
           local c = ctx.db.collections[opening](ctx.db.collections, "s", keys.SET)
           c.count = c.count + 1
@@ -214,6 +214,16 @@ for _, sync in ipairs { "no", "always" } do
         return #ctx.db.store:collect(c.prefix, keys.past(c.prefix), "keys")
       end, { flags = { "readonly" } })
       assert.equal(1000, call { "C.SIZE" })
+    end)
+
+    it("leaves the database selected that its client uses", function()
+      define("C.PEEK", function(ctx)
+        ctx.db:select(1)
+        return ctx:call("EXISTS", "a")
+      end, { flags = { "readonly" } })
+      call({ "MULTI" }, { "SET", "a", "1" }, { "C.PEEK" }, { "SET", "b", "1" }, { "EXEC" })
+      assert.equal(2, call { "EXISTS", "a", "b" })
+      assert_replays(node)
     end)
 
     it("sends no keyspace event for a write that it may not make", function()

@@ -105,7 +105,7 @@ function M.read_only(db)
   end
   return {
     collections = overriding(db.collections,
-      { open = open, create = refuse, replace = refuse, make = refuse, changed = refuse }),
+      { read = open, open = open, create = refuse, replace = refuse, make = refuse, changed = refuse }),
     store = overriding(db.store, { put = refuse, delete = refuse, delete_range = refuse }),
   }
 end

@@ -66,6 +66,7 @@ local changes_before = 0 -- db.changes when it began
 local may_have_written = false -- it has called a write command, and not only a read that maintains its key
 local script_call = 0 -- the number of the script's call that runs the command; 0 outside scripts
 local opened, collection_facades ---@type lunode.kv.collection[]?, table?  see kv.custom.collections
+local outer_database ---@type integer?  set once the handler has unchecked methods of ctx.db, such as `select`
 local outer_session ---@type lunode.kv.session?
 local outer_pinned = false ---@type table|false|nil  false until a call needs BUILT_IN_ONLY
 local recorder, registered ---@type lunode.recorder, integer  command.registered when it was made
@@ -240,6 +241,7 @@ local db_metatable = { __name = "lunode.kv.db", __index = function(self, name)
     collection_facades = collection_facades or collections.read_only(db)
     return collection_facades[name]
   end
+  outer_database = outer_database or db.number
   return type(value) == "function" and function(_, ...)
     return value(db, ...)
   end or value
@@ -309,6 +311,10 @@ end
 
 local GUARD = setmetatable({}, { __close = function()
   M.active, ctx.session = false, outer_session
+  if outer_database then
+    ctx.db:select(outer_database)
+    outer_database = nil
+  end
   ---@diagnostic disable-next-line: cast-local-type
   ctx, outer_session, facade, recording, opened, collection_facades = nil, nil, nil, nil, nil, nil
   if outer_pinned ~= false then
