@@ -65,7 +65,7 @@ local function prepare(state)
   end)
   add("UNTIL", function(ctx, key)
     while not state.may_end do end -- luacheck: ignore 542
-    return ctx:call("RPUSH", key, "done")
+    return ctx:call("RPUSH", key, ("x"):rep(state.bytes or 1))
   end)
   add("MEMBER", function(ctx, key)
     local db = ctx.db
@@ -512,6 +512,33 @@ describe("a custom command in a cluster", function()
     stall(timeout * 3)
     cluster:agree()
     assert.same({ term, 1 }, { node.cluster:term(), ask(world, follower, { "LLEN", "k" }) })
+  end)
+
+  sim_it("is refused if the disks have no room for its recording", { seeds = 1 }, function(world)
+    local cluster, leader, follower = start(world, { prepare = prepare_unlimited })
+    ask(world, leader, { "SET", "other", "1" })
+    local replies = send(world, follower, { { "UNTIL", "k" } })
+    assert(world:run_until(function()
+      return cluster:is_up(leader).db.writing
+    end, 10))
+    local log = cluster:is_up(leader).cluster.storage.log
+    local methods = debug.getmetatable(log).__index
+    local room = methods.room
+    finally(function()
+      methods.room = room
+    end)
+    function methods.room(self, bytes) -- a simulated disk has either unlimited space or none
+      if bytes > 1 << 20 then
+        return nil, "the disk is full", "ENOSPC"
+      end
+      return room(self, bytes)
+    end
+    cluster.states[leader].may_end, cluster.states[leader].bytes = true, 4 << 20
+    assert(world:run_until(function()
+      return replies.closed
+    end, 10))
+    assert.matches("^MISCONF", replies[1].err)
+    assert.same({ 0, 1 }, { ask(world, leader, { "LLEN", "k" }, { "DEL", "other" }) })
   end)
 
   sim_it("lets the leader's loop turn during a long handler, and hides its writes", { seeds = 1 }, function(world)

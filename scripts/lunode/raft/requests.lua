@@ -172,6 +172,17 @@ local function cluster_room(driver)
   return true
 end
 
+---Why the disks cannot take so many more bytes; nil if they can.
+---@param bytes integer
+---@return string? err
+function methods:lack_of_space(bytes)
+  local ok, err, code = disk_room(self, bytes + ENTRY)
+  if ok then
+    ok, err, code = cluster_room(self.driver)
+  end
+  return not ok and storage.is_full(code) and err or nil
+end
+
 ---Whether so many bytes can be proposed now.
 ---@param bytes integer
 ---@param frees? boolean  what they say frees space

@@ -15,6 +15,7 @@
 local batch = require "lunode.batch"
 local buggify = require "lunode.buggify"
 local election = require "lunode.raft.election"
+local errors = require "lunode.kv.errors"
 local handler = require "lunode.kv.custom.handler"
 local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
@@ -28,6 +29,7 @@ local M = {}
 
 M.NAME = "\0recording"
 local ATTEMPT = ""
+local SHORT_STEP = 256 -- bytes
 local CHUNK_BYTES = buggify.value("kv recording chunk bytes", 8 << 20, 1000)
 
 log_commands.add("recording", function() end, { variadic = true, touches = false })
@@ -41,6 +43,7 @@ log_commands.add("recording", function() end, { variadic = true, touches = false
 ---@field private nested table<integer, any[][]>  the units of its other commands
 ---@field private bytes string  of the entry that is applied
 ---@field private position integer  of the commands that follow the current one in it
+---@field private reserved integer  bytes of the steps that the current trial has recorded
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.recordings" }
 
@@ -50,6 +53,7 @@ local metatable = { __index = methods, __name = "lunode.kv.recordings" }
 function M.new(node, driver)
   return setmetatable({
     node = node, driver = driver, looked = 0, index = 0, ahead = {}, nested = {}, bytes = "", position = 1,
+    reserved = 0,
   }, metatable)
 end
 
@@ -115,6 +119,16 @@ function methods:look_ahead(wait)
   end
 end
 
+---Checks that the log has room for a step of the trial. A recording that filled the disks would stop all later
+---commands, including those that free space. A short step is exempt, because a refusal would take as much.
+---@param bytes integer
+---@return any refusal
+function methods:reserve(bytes)
+  local err = bytes > SHORT_STEP and self.driver.requests:lack_of_space(self.reserved + bytes)
+  self.reserved = self.reserved + (err and 0 or bytes)
+  return err and errors.misconf(err)
+end
+
 -- Members replay a recording without a pause, which can take as long as its trial. Twice that time is announced as for
 -- a large write, so that it causes no election.
 ---@param driver table  lunode.raft.driver
@@ -138,6 +152,7 @@ function methods:lead(wait, entry, args)
   local content = wait.units or ATTEMPT
   if not wait.units and (term == wait.term or term == wait.attempted) then
     local began = loop.clock()
+    self.reserved = 0
     content = trials.run(executor, entry, args, self.bytes, self.position)
     wait.units, wait.seconds = content, loop.clock() - began
     if self.node.writes.applier:has_store_failed() or self.driver:term() ~= term then

@@ -83,6 +83,7 @@ local function run_handler(ctx, entry, args, recording, call, is_outermost)
     step = handler.encode(kind, value, cost, not has_no_effect and kind ~= "exceeded")
     local refusal = ctx.in_transaction and recording.mode == "live"
       and reserve(ctx.node.executor, recording.bytes + #step)
+      or recording.mode == "trial" and ctx.node.writes.recordings:reserve(#step)
     if refusal then
       kind, value, cost, step = "refused", { "raw", resp.encode(refusal) }, 0, nil
     end
