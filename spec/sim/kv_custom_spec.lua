@@ -597,6 +597,25 @@ describe("a custom command in a cluster", function()
     assert.not_matches("advance first", world:trace())
   end)
 
+  sim_it("does not hold up a rebuild, although nearly every entry waits", { seeds = 1 }, function(world)
+    local cluster, leader, follower = start(world)
+    local is_loaded = true
+    local function load()
+      for _, name in ipairs(cluster.names) do -- an entry from each, so that the next one is always committed
+        send(world, name, { { "NEXT", "k" } })
+      end
+      return is_loaded and world:at(world.now + 0.02, load)
+    end
+    world:fault { kind = "disk_latency", nodes = cluster.names, seconds = 0.02 }
+    load()
+    world:run(0.5)
+    local replies = send(world, leader, { { "RAFT", "REBUILD", follower } })
+    assert(world:run_until(function()
+      return cluster.states[follower].replaced == 1
+    end, 4), replies[1] and replies[1].err)
+    is_loaded = false
+  end)
+
   sim_it("is given up after it has ended two leaders", { seeds = 1 }, function(world)
     local cluster, leader = start(world)
     send(world, leader, { { "EXIT", "k" } })

@@ -187,6 +187,10 @@ local function apply_all(self)
     self.requests:was_applied(entry, result)
     if self.closed then -- by a callback
       return
+    elseif self.after_entry then
+      local fn = self.after_entry
+      self.after_entry = nil
+      fn()
     end
   end
   self.to_apply = table.move(entries, count + 1, #entries, 1, {})

@@ -95,7 +95,11 @@ end
 function M.send(driver, to, index)
   local core = assert(driver.core)
   local peer = core.role == "leader" and core.peers[to]
-  if peer and driver.applied >= index and not driver.applies_on and not driver.snapshots.transfers[to] then
+  if driver.applies_on then -- a busy leader is within an entry at nearly every request
+    driver.after_entry = function()
+      M.send(driver, to, index)
+    end
+  elseif peer and driver.applied >= index and not driver.snapshots.transfers[to] then
     driver.state.copies:require_index(index)
     driver.snapshots:send { type = "snapshot", from = driver.id, to = to, term = core.term, session = peer.session }
   end
