@@ -33,7 +33,16 @@ local function add_member(self, group, id, init)
   if init then
     self:announce(id)
   end
-  self.world:node(id, server.main, { member }, { errors = self.has_disk_damage and "record" or nil })
+  local disk = self.world:node(id, server.main, { member }, { errors = self.has_disk_damage and "record" or nil }).disk
+  -- Two files in one outage can be both copies of the metadata. The member must be replaced then, and no client here
+  -- does that.
+  local damage_file, damaged_life = disk.damage_file, nil
+  function disk.damage_file(_, is_lost)
+    if damaged_life ~= member.lives then
+      damaged_life = member.lives
+      damage_file(disk, is_lost)
+    end
+  end
 end
 
 local function add_group(self, name, size, spares)
