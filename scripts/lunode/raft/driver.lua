@@ -488,6 +488,13 @@ function methods:propose_awaited(payload, fn, prefix)
   self.requests:propose(payload, fn, nil, prefix)
 end
 
+---Internal: why the disks cannot take this many more bytes; nil if they can. Unlike `room`, it ignores backpressure.
+---@param bytes integer
+---@return string? err
+function methods:lack_of_space(bytes)
+  return self.requests:lack_of_space(bytes)
+end
+
 ---Internal: lets `propose` succeed on followers too.
 ---@param forwarding lunode.raft.forwarding
 function methods:propose_through(forwarding)

@@ -124,7 +124,7 @@ end
 ---@param bytes integer
 ---@return any refusal
 function methods:reserve(bytes)
-  local err = bytes > SHORT_STEP and self.driver.requests:lack_of_space(self.reserved + bytes)
+  local err = bytes > SHORT_STEP and self.driver:lack_of_space(self.reserved + bytes)
   self.reserved = self.reserved + (err and 0 or bytes)
   return err and errors.misconf(err)
 end
