@@ -135,7 +135,9 @@ end
 
 local function check_members(run)
   local cluster = run.cluster
-  local wanted = table.concat(cluster.ids, " ")
+  local sorted = { table.unpack(cluster.ids) }
+  table.sort(sorted) -- as nodes list them, with n10 before n2
+  local wanted = table.concat(sorted, " ")
   retry(run, "the last reload fails", function() return set_members(run, cluster.ids) end)
   for _, id in ipairs(run.retired) do
     if run.machine ~= "none" then -- or else it might join after its removal was found unnecessary
