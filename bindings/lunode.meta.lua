@@ -2181,6 +2181,11 @@ function log_handle:entries(from, to) end
 ---@return {segments: integer, disk_bytes: integer, appends: integer, writes: integer, written_bytes: integer, syncs: integer, synced_bytes: integer, last_sync_seconds: number, unwritten_bytes: integer, unsynced_bytes: integer, waits: integer, full: boolean}
 function log_handle:stats() end
 
+---Returns the free space of the log's file system, or `math.maxinteger` if that is not reported. It excludes the
+---segments that the log has allocated ahead, and ignores quotas.
+---@return integer bytes
+function log_handle:free_bytes() end
+
 ---Writes and syncs everything, blocking until that is done, and closes the log. Callbacks of pending syncs are still
 ---called.
 ---@return boolean? ok

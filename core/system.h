@@ -80,6 +80,7 @@ struct ln_system {
     int (*list)(int dir_fd, size_t index, char name[LN_SYSTEM_TEXT]);
     /* Whether the log in the directory has room for an entry of len bytes. */
     bool (*has_room)(int dir_fd, size_t len, enum ln_system_room what);
+    int64_t (*free_bytes)(int dir_fd);
     /* For the one thread that works in the directory. */
     int64_t (*step)(int dir_fd, enum ln_system_step what);
     /* Returns the number of addresses, or a status. The answer takes *delay nanoseconds. */

@@ -306,6 +306,11 @@ static int log_stats(lua_State *L) {
     return 1;
 }
 
+static int log_free_bytes(lua_State *L) {
+    lua_pushinteger(L, ln_log_free_bytes(check_log(L)->log));
+    return 1;
+}
+
 /* ---- open, close */
 
 static int call_closed(lua_State *L) {
@@ -515,6 +520,7 @@ static const luaL_Reg log_methods[] = {
     {"scrub", log_scrub},
     {"roll", log_roll},
     {"stats", log_stats},
+    {"free_bytes", log_free_bytes},
     {"close", log_close},
     {NULL, NULL},
 };

@@ -403,6 +403,11 @@ static bool sim_has_room(int dir_fd, size_t len, enum ln_system_room what) {
     return ask(dir_fd, NULL, "room", "ls", (int64_t)len, names[what]) >= 0;
 }
 
+static int64_t sim_free_bytes(int dir_fd) {
+    struct result r;
+    return ask(dir_fd, &r, "free_bytes", "") < 0 ? INT64_MAX : r.number[1];
+}
+
 static int64_t sim_step(int dir_fd, enum ln_system_step what) {
     static const char *const methods[] = {"begin_step",   "end_step",     "idle_step",
                                           "step_elapsed", "is_step_over", "join_step"};
@@ -448,6 +453,7 @@ const struct ln_system ln_sim_system = {
     .wake = sim_wake,
     .list = sim_list,
     .has_room = sim_has_room,
+    .free_bytes = sim_free_bytes,
     .step = sim_step,
     .resolve = sim_resolve,
     .shake = sim_shake,

@@ -7,6 +7,7 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 enum { DEFAULT_SEGMENT = 32 << 20, DEFAULT_MEMORY = 1 << 20 };
@@ -217,4 +218,14 @@ void ln_log_stats(struct ln_log *log, struct ln_log_stats *out) {
     out->full = log->thread_on && ln_log_thread_lacks(&log->thread);
     if (ln_is_simulated(log->dir_fd) && !ln_simulated->has_room(log->dir_fd, 0, LN_ROOM_ASK))
         out->full = true;
+}
+
+int64_t ln_log_free_bytes(const struct ln_log *log) {
+    struct statvfs v;
+    if (ln_is_simulated(log->dir_fd))
+        return ln_simulated->free_bytes(log->dir_fd);
+    if (fstatvfs(log->dir_fd, &v) != 0 || v.f_blocks == 0 || v.f_frsize == 0 ||
+        v.f_bavail > INT64_MAX / v.f_frsize)
+        return INT64_MAX;
+    return (int64_t)(v.f_bavail * v.f_frsize);
 }

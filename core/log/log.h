@@ -195,6 +195,9 @@ struct ln_log_stats {
 
 void ln_log_stats(struct ln_log *log, struct ln_log_stats *out);
 
+/* Free bytes on the log's file system, or INT64_MAX if it does not report them. */
+int64_t ln_log_free_bytes(const struct ln_log *log);
+
 /* ---- checking: reads a directory, also while another process writes there; changes nothing */
 
 enum ln_log_finding_kind {

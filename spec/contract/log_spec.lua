@@ -473,6 +473,7 @@ local function contract(world)
       assert.is_true(stats.unsynced_bytes >= stats.unwritten_bytes)
       assert.is_true(stats.last_sync_seconds > 0)
       assert.is_false(stats.full)
+      assert.is_true(log:free_bytes() > 0)
     end)
   end)
 end

@@ -21,6 +21,7 @@ local SYNC_MIN, SYNC_MAX = 0.0005, 0.002 -- seconds
 ---@field journals table<string, lunode.sim.journal>
 ---@field faults table[]  active ones: { kind, seconds }
 ---@field flipped integer  bits that have flipped, and that no read has met yet
+---@field free integer?  bytes that remain for log entries; unlimited by default
 ---@field failed boolean  the node's current process has met an error
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.disk" }
@@ -289,6 +290,11 @@ function methods:is_full()
   local is_full = active(self, "enospc") ~= nil
   self.failed = self.failed or is_full
   return is_full
+end
+
+---@return integer
+function methods:free_bytes()
+  return active(self, "enospc") and 0 or self.free or math.maxinteger
 end
 
 ---Whether a fault makes any access fail.

@@ -115,12 +115,17 @@ end
 
 ---@param what "ask"|"reserve"|"take"
 function methods:room(fd, bytes, what)
-  local directory = self.files[fd]
-  if self.node.disk:is_full() and (what == "ask" or bytes > directory.reserved) then
+  local directory, disk = self.files[fd], self.node.disk
+  if disk:is_full() and (what == "ask" or bytes > directory.reserved) or bytes > (disk.free or bytes) then
     return nil, "ENOSPC"
   elseif what ~= "ask" then
     directory.reserved = what == "take" and -1 or math.max(directory.reserved, bytes)
+    disk.free = disk.free and disk.free - (what == "take" and bytes or 0)
   end
+end
+
+function methods:free_bytes()
+  return 0, self.node.disk:free_bytes()
 end
 
 -- ---------------------------------------------------------------- files
