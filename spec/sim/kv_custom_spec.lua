@@ -58,6 +58,15 @@ local function prepare(state)
   add("LARGE", function(ctx, key)
     ctx.db:set(key, ("x"):rep(5 << 20))
   end)
+  add("FILL", function(ctx, key, bytes, count)
+    for _ = 1, tonumber(count) do
+      ctx:call("RPUSH", key, ("x"):rep(tonumber(bytes)))
+    end
+    return true
+  end)
+  add("EXPIRED", function(ctx, key)
+    ctx.db:set(key, "v", -5)
+  end)
   add("SLOW", function(ctx, key)
     ctx:call("RPUSH", key, "first")
     for _ = 1, 5000000 do end -- luacheck: ignore 542
@@ -65,7 +74,7 @@ local function prepare(state)
   end)
   add("UNTIL", function(ctx, key)
     while not state.may_end do end -- luacheck: ignore 542
-    return ctx:call("RPUSH", key, ("x"):rep(state.bytes or 1))
+    return ctx:call("RPUSH", key, "done")
   end)
   add("MEMBER", function(ctx, key)
     local db = ctx.db
@@ -514,31 +523,42 @@ describe("a custom command in a cluster", function()
     assert.same({ term, 1 }, { node.cluster:term(), ask(world, follower, { "LLEN", "k" }) })
   end)
 
-  sim_it("is refused if the disks have no room for its recording", { seeds = 1 }, function(world)
-    local cluster, leader, follower = start(world, { prepare = prepare_unlimited })
+  local function start_with_little_space(world, where)
+    local _, leader = start(world, { prepare = prepare_unlimited, segment = 256 << 10 })
     ask(world, leader, { "SET", "other", "1" })
-    local replies = send(world, follower, { { "UNTIL", "k" } })
-    assert(world:run_until(function()
-      return cluster:is_up(leader).db.writing
-    end, 10))
-    local log = cluster:is_up(leader).cluster.storage.log
-    local methods = debug.getmetatable(log).__index
-    local room = methods.room
-    finally(function()
-      methods.room = room
-    end)
-    function methods.room(self, bytes) -- a simulated disk has either unlimited space or none
-      if bytes > 1 << 20 then
-        return nil, "the disk is full", "ENOSPC"
-      end
-      return room(self, bytes)
+    for _, id in ipairs { "n1", "n2", "n3" } do
+      world:get(id).disk.free = (id == leader) == (where == "leader") and 1 << 20 or nil
     end
-    cluster.states[leader].may_end, cluster.states[leader].bytes = true, 4 << 20
-    assert(world:run_until(function()
-      return replies.closed
-    end, 10))
-    assert.matches("^MISCONF", replies[1].err)
-    assert.same({ 0, 1 }, { ask(world, leader, { "LLEN", "k" }, { "DEL", "other" }) })
+    world:run(1) -- the members report it
+    return leader
+  end
+
+  for _, where in ipairs { "leader", "followers" } do
+    sim_it("is refused if its recording does not fit on the disks of the " .. where, { seeds = 1 }, function(world)
+      local leader = start_with_little_space(world, where)
+      assert.matches("^MISCONF", ask(world, leader, { "FILL", "k", 1 << 20, 2 }).err)
+      assert.same({ 0, 1 }, { ask(world, leader, { "LLEN", "k" }, { "DEL", "other" }) })
+      assert.same({ 1, 2 }, { ask(world, leader, { "FILL", "k", 20000, 2 }, { "LLEN", "k" }) })
+    end)
+  end
+
+  sim_it("stops recording many short calls before they fill the disks", { seeds = 1 }, function(world)
+    local leader, commands = start_with_little_space(world, "followers"), { { "MULTI" } }
+    for i = 1, 6000 do
+      commands[i + 1] = { "FILL", "k", 180, 1 }
+    end
+    commands[#commands + 1] = { "EXEC" }
+    local replies = select(#commands, ask(world, leader, table.unpack(commands)))
+    local length, deleted = ask(world, leader, { "LLEN", "k" }, { "DEL", "other" })
+    assert.same({ 1, 1 }, { replies[length], deleted })
+    assert.matches("was not executed", replies[length + 1].err)
+  end)
+
+  sim_it("removes a key to which it has given a negative expiry time", { seeds = 1 }, function(world)
+    local _, leader = start(world)
+    ask(world, leader, { "EXPIRED", "k" })
+    world:run(3)
+    assert.equal(0, ask(world, leader, { "DBSIZE" }))
   end)
 
   sim_it("lets the leader's loop turn during a long handler, and hides its writes", { seeds = 1 }, function(world)

@@ -35,6 +35,9 @@ M.LASTS = setmetatable({}, { __name = "lunode.kv.lasts" })
 ---Raised by a custom command whose recording is not known yet: see kv.cluster.recordings. Its unit is undone.
 M.NEEDS_RECORDING = setmetatable({}, { __name = "lunode.kv.needs_recording" })
 
+---The Lua error of a handler that writes, although its command is not logged.
+M.NEEDS_FLAG = 'a command that writes needs the flag "write"'
+
 ---The metatable of the error that a custom command raises for a fault of its handler, with a `message`. That call is
 ---undone and has left the node as it was, so its connection stays open.
 M.CUSTOM_FAILURE = { __name = "lunode.kv.custom.failure", __tostring = function(self)

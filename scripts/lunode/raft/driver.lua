@@ -127,6 +127,7 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---@field failed string?
 ---@field health lunode.raft.health
 ---@field failures_before integer  of the store, when the last entry began to be applied
+---@field scarce_bytes fun(self): integer?
 ---@field is_full fun(self): boolean  whether its disk soon takes no more entries
 ---@field lacks integer  an index that the leader has reported as committed; above `applied` while the member catches up
 ---@field is_behind fun(self): boolean  whether it lags far behind the leader
@@ -366,6 +367,7 @@ function M.open(options)
     turn_ended = -math.huge, -- when the last turn's end was
     ticks = false, -- it is time for core's tick
     reserve = (options.segment_size or SEGMENT) // 2, -- bytes of the log that are left alone while the disk is full
+    plenty_until = 0, -- see scarce_bytes
     look_at = 0, -- when free disk space is checked next
     lacks = 0, lacks_since = -math.huge, -- the first index that is known to be committed and was not applied here then
     behind_at = -math.huge, -- when the leader's entries found no room, or a long copy of the state was on its way

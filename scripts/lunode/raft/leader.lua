@@ -324,6 +324,7 @@ function on:heartbeat_response(m, p)
   p.lease_from = math.max(p.lease_from, m.sent)
   p.round = math.max(p.round, m.round)
   p.full, p.handicap = m.full or false, m.handicap or 0
+  p:report_free(m.free)
   self:confirm_round()
   if m.ahead then
     return -- it says nothing of entries that were sent before

@@ -18,6 +18,7 @@ local call_owner = requests.call
 M.MAX_PAYLOAD = 16 << 20
 local MAX_MESSAGE = M.MAX_PAYLOAD + (4 << 20)
 local MUCH = 256 << 10 -- bytes
+local PLENTY = 2 << 30 -- free bytes that suffice for any one command
 local WAS_REMOVED = "%s was removed from the cluster"
 local REMOVED = "this member was removed from the cluster; stop its process"
 local LAG = 3 -- seconds for which a member may lack something that is committed
@@ -39,7 +40,7 @@ function M:send_message(message, name)
   local to, type = message.to, message.type
   local handicap = self.health.handicap > 0 and self.health.handicap or nil
   if type == "heartbeat_response" then
-    message.full, message.handicap = self:is_full() or nil, handicap
+    message.full, message.handicap, message.free = self:is_full() or nil, handicap, self:scarce_bytes()
   elseif type == "heartbeat" then
     local progress = self.core.peers[to]
     message.committed, message.handicap, message.match = self.core.commit, handicap, progress and progress.match
@@ -84,6 +85,17 @@ function M:is_full()
   local receiving = store and self.state.copies.receiving
   return self.backlog[1] ~= nil or store and says_full(store:room()) or receiving and says_full(receiving.store:room())
     or says_full(self.storage.log:room(self.reserve, false))
+end
+
+---The free bytes of the disk; nil if there are plenty.
+---@return integer?
+function M:scarce_bytes()
+  if self.closed or loop.now() < self.plenty_until then -- each round of reads asks, so this saves a system call
+    return nil
+  end
+  local free = self.storage.log:free_bytes()
+  self.plenty_until = free < PLENTY and 0 or loop.now() + self.options.heartbeat
+  return free < PLENTY and free or nil
 end
 
 ---Whether this member does not learn for now what is committed: its disk has no room for it, or it is slow, or lags so

@@ -19,6 +19,7 @@ local M = {}
 ---@field lease_from number  when the latest heartbeat that it answered was sent
 ---@field round integer  the latest round of heartbeats that it answered
 ---@field full boolean  its disk soon takes no more entries
+---@field free integer?  its free bytes, less those that were sent since it reported them; nil if it has plenty
 ---@field handicap integer?  see health.lua; nil until it has answered a heartbeat
 ---@field commit_sent integer  the commit index it was told last
 ---@field snapshot_index integer  of the snapshot under way; 0: none
@@ -104,9 +105,15 @@ function methods:sent(last, bytes)
     self.inflight_last = self.inflight_last + 1
     self.inflight[self.inflight_last], self.inflight_sizes[self.inflight_last] = last, bytes
     self.inflight_bytes = self.inflight_bytes + bytes
+    self.free = self.free and self.free - bytes
   else
     self.paused = true
   end
+end
+
+---@param bytes integer?  from a response to a heartbeat
+function methods:report_free(bytes)
+  self.free = bytes and bytes - self.inflight_bytes
 end
 
 ---It has persisted entries that agree up to `index`.

@@ -155,16 +155,17 @@ local function disk_room(self, bytes)
 end
 
 -- Whether more can be committed: a majority needs room, with something in reserve for what frees space.
-local function cluster_room(driver)
+---@param need? integer  free bytes that each member of that majority must have
+local function cluster_room(driver, need)
   local core = driver.core
   if not driver:is_leader() then
     return true
-  elseif driver:is_full() then
+  elseif driver:is_full() or need and (driver:scarce_bytes() or need) < need then
     return nil, "the disk is full", "ENOSPC"
   end
   local count = core.config:is_voter(core.id) and 1 or 0
   for _, peer in ipairs(core.peer_list) do
-    count = count + (peer.voter and not peer.full and 1 or 0)
+    count = count + (peer.voter and not peer.full and not (need and peer.free and peer.free < need) and 1 or 0)
   end
   if count < core.config.quorum then
     return nil, "the disks of a majority of the members are full", "ENOSPC"
@@ -172,13 +173,14 @@ local function cluster_room(driver)
   return true
 end
 
----Why the disks cannot take so many more bytes; nil if they can.
+---Why the disks cannot take so many more bytes, in any number of entries; nil if they can.
 ---@param bytes integer
 ---@return string? err
 function methods:lack_of_space(bytes)
-  local ok, err, code = disk_room(self, bytes + ENTRY)
-  if ok then
-    ok, err, code = cluster_room(self.driver)
+  local reserve = self.driver.reserve -- each log that is not full has allocated this much
+  local ok, err, code = disk_room(self, math.min(bytes, reserve // 2) + ENTRY)
+  if ok then -- more needs new segments, and as much again in the store
+    ok, err, code = cluster_room(self.driver, bytes > reserve // 2 and 2 * (bytes + reserve) or nil)
   end
   return not ok and storage.is_full(code) and err or nil
 end

@@ -1,6 +1,7 @@
 -- `ctx.db.collections` and `ctx.db.store` for a handler whose calls are recorded. The handler gets a view of each
 -- collection that it opens, and the recording names the collection by the order of opening. Rows can be written only
 -- within such a collection, because the node keeps state in memory about all others.
+local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
 
 local M = {}
@@ -81,7 +82,7 @@ function M.facades(db, opened, perform)
 end
 
 local function refuse()
-  error('a command that writes needs the flag "write"', 2)
+  error(errors.NEEDS_FLAG, 2)
 end
 
 -- A view of an object in which some methods are replaced.

@@ -213,6 +213,21 @@ for name in pairs(RECORDED) do
   end
 end
 
+-- The index of expiry times has no negative ones. This precedes the recording, so older entries replay as before.
+local function indexable(at)
+  return math_type(at) and at < 0 and 0 or at
+end
+
+local set, set_expiry = db_methods.set, db_methods.set_expiry
+
+function db_methods:set(key, text, at)
+  return set(self, key, text, indexable(at))
+end
+
+function db_methods:set_expiry(key, at, text)
+  return set_expiry(self, key, indexable(at), text)
+end
+
 local db_metatable = { __name = "lunode.kv.db", __index = function(self, name)
   if db_methods[name] then
     return db_methods[name]

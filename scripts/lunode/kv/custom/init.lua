@@ -60,7 +60,8 @@ end
 local function run_handler(ctx, entry, args, recording, call, is_outermost)
   local room = recording and (ctx.db.format_5 and MAX_BYTES or MAX_UNSPLIT) - recording.bytes or MAX_BYTES
   local cost, start, kind, value, step = 0, entry and entry.custom.start, nil, nil, nil
-  if room <= 0 then
+  if recording and (room <= 0 or recording.mode == "trial" and not ctx.node.writes.recordings:has_room()) then
+    recording:unit(ctx.node.executor.part) -- members then raise the same error, and do not wait for another trial
     error(NOT_RECORDED, 0)
   elseif not (entry and start) then
     kind, value = "raised", { "raw", resp.encode(NOT_RECORDED) }
@@ -72,7 +73,7 @@ local function run_handler(ctx, entry, args, recording, call, is_outermost)
     if began then
       cost = math.max(0, math.floor((loop.time() - began) * SCRIPT_STEPS))
       if kind == "returned" and not entry.write and handler.has_written(ctx.db) then -- the script may write
-        kind, value = "failed", 'a command that writes needs the flag "write"'
+        kind, value = "failed", errors.NEEDS_FLAG
       end
     end
     if not recording or kind ~= "returned" and is_outermost then -- it will not be logged

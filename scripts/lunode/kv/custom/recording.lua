@@ -117,24 +117,34 @@ function methods:accept(part)
   self[part][2] = false
 end
 
+---Returns the unit of a part, which is added without steps if it is missing.
 ---@param part integer
----@param call integer
----@param step string
-function methods:add(part, call, step)
-  local unit = self[part]
-  self.bytes = self.bytes + #step + STEP_BYTES
-  if unit then
-    local at = seek(unit, call)
-    if unit[at] ~= call then
-      table.move(unit, at, #unit, at + 2)
-    end
-    unit[at], unit[at + 1] = call, step
-  else
-    self[part] = { part, false, call, step }
+---@return any[]
+function methods:unit(part)
+  if not self[part] then
+    self[part] = { part, false, nil, nil } -- so that it need not grow
     if part > self.last then
       self.first, self.last = self.last > 0 and self.first or part, part
     end
   end
+  return self[part] --[[@as any[] ]]
+end
+
+---@param part integer
+---@param call integer
+---@param step string
+function methods:add(part, call, step)
+  local unit, at = self[part], 3
+  self.bytes = self.bytes + #step + STEP_BYTES
+  if unit then
+    at = seek(unit, call)
+    if unit[at] ~= call then
+      table.move(unit, at, #unit, at + 2)
+    end
+  else
+    unit = self:unit(part)
+  end
+  unit[at], unit[at + 1] = call, step
 end
 
 ---Whether a step may publish: only the first time that it runs, and never in a trial.

@@ -28,7 +28,6 @@ local NOT_ONE_ROW = IS_COLLECTION | LONG_TEXT
 local MAY_CHANGE = keys.HAS_EXPIRY | IS_COLLECTION -- the stored value may not be the current one
 local PREFIX_BYTES = 256 -- that `find_prefix` reads
 local PLAIN = keys.STRING -- a string without expiry has nothing but its type in its head
-local NEEDS_FLAG = 'a command that writes needs the flag "write"'
 
 local M = {}
 
@@ -352,7 +351,7 @@ end
 
 local function require_writing(self)
   if not self.writing then
-    error(NEEDS_FLAG, 3)
+    error(errors.NEEDS_FLAG, 3)
   end
   self.changes = self.changes + 1
 end
@@ -1027,7 +1026,7 @@ function methods:without_writes(handler, ...)
   end
   self.changed, self.records, self.on_expired = changed, records, on_expired
   if has_written or not ok then
-    error(ok and NEEDS_FLAG or value, 0)
+    error(ok and errors.NEEDS_FLAG or value, 0)
   end
   return value
 end
