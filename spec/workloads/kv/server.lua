@@ -30,6 +30,7 @@ local function add_commands(member)
   end)
   define("FAIL", function(ctx, args)
     pcall(ctx.call, ctx, table.unpack(args))
+    pcall(ctx.db.set, ctx.db, args[2], "undone", ctx.now + 1000)
     error(resp.error "FAILED midway", 0)
   end)
   define("NEXT", function(ctx, args) -- a wrong element shows that the leader's trial saw other data than the members
@@ -40,6 +41,8 @@ local function add_commands(member)
   end
   define("UNLOGGED", function(ctx, args) -- a write that it kept would be on one member only
     pcall(ctx.call, ctx, table.unpack(args))
+    pcall(ctx.db.set, ctx.db, args[2], "unlogged")
+    pcall(ctx.db.delete, ctx.db, args[2])
   end, "readonly")
 end
 
