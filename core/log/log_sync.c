@@ -172,9 +172,7 @@ static void on_async(struct ln_async *async) {
     if (log->status == LN_OK) {
         remove_old(log);
         begin_gathering(log, done.last_sync);
-        if (log->end > log->written && !first_unsynced(log))
-            ln_log_will_flush(log); /* a callback may ask for the next sync, which can gather */
-        else if (!keep_gathering(log))
+        if (!keep_gathering(log))
             (void)ln_log_flush(log);
     }
     ln_log_complete(log);

@@ -360,28 +360,6 @@ static void a_released_client_joins_the_next_sync(void **state) {
     close_log(r.log);
 }
 
-static void on_released_with_more(struct ln_log_sync *sync, int status, uint64_t index) {
-    struct returning *r = LN_OWNER(struct returning, first, sync);
-    static struct waiter next;
-    assert_int_equal(ln_log_sync(r->log, &next.sync, on_synced), LN_OK);
-    on_released(sync, status, index);
-}
-
-static void a_sync_that_a_callback_asks_for_gathers_too(void **state) {
-    (void)state;
-    struct returning r = {.log = open_log()};
-    struct ln_log_stats stats;
-    put_many(r.log, 1, 1, 50);
-    assert_int_equal(ln_log_sync(r.log, &r.first, on_released_with_more), LN_OK);
-    assert_int_equal(ln_log_flush(r.log), LN_OK);
-    put_many(r.log, 1, 1, 50);
-    assert_int_equal(ln_loop_run(loop), LN_OK);
-    ln_log_stats(r.log, &stats);
-    assert_int_equal(r.second.index, 3);
-    assert_int_equal(stats.syncs, 2);
-    close_log(r.log);
-}
-
 static void a_sync_of_nothing_is_told_as_well(void **state) {
     (void)state;
     struct waiter w = {.calls = 0};
@@ -606,7 +584,6 @@ int main(void) {
         TEST(a_sync_covers_all_that_was_appended),
         TEST_ON_DISK(syncs_complete_in_order_and_share_what_gathered),
         TEST_ON_DISK(a_released_client_joins_the_next_sync),
-        TEST_ON_DISK(a_sync_that_a_callback_asks_for_gathers_too),
         TEST(a_sync_of_nothing_is_told_as_well),
         TEST(what_is_dropped_while_it_syncs_is_not_synced),
         TEST(a_callback_may_sync_again_and_close),

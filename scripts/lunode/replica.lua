@@ -146,7 +146,6 @@ function M.open(options)
     waiting = 0, -- entries in flight
     unsynced = false, -- something was appended since the last sync began
     syncing = 0, -- syncs under way
-    held = 0, -- the last recorded entry whose results wait for a sync, even if `sync` has changed since
     sync_due = math.huge, -- when the first of them takes too long
     too_slow = false, -- so `room` has said EAGAIN
     making_room = false, -- the store flushes, so that the log can let go of entries
@@ -331,11 +330,8 @@ function methods:record(batch, time, seed)
     self.applied = index
     self.store:advance(index)
     if self.sync == "always" then
-      self.held = index
       self.hold(index)
-      if self.syncing == 0 then -- otherwise `synced` asks for the next sync, once for all entries
-        self:sync_log()
-      end
+      self:sync_log()
     end
   end
   return index
@@ -383,9 +379,6 @@ end
 local function synced(self, index)
   self.syncing = self.syncing - 1
   self.sync_due = self.syncing > 0 and loop.now() + SLOW_SYNC or math.huge
-  if index < self.held then
-    self:sync_log()
-  end
   self.release(index)
   self:commit(index)
   if self.too_slow then

@@ -81,14 +81,11 @@ describe(("a write or sync that fails (LUNODE_SEED=%d)"):format(SEED), function(
     return replies_after(trace)
   end
 
-  -- With "always", the write can fail in the turn in which an earlier sync ends. Each connection may then get the
-  -- replies of the entries that this sync has covered.
   for _, sync in ipairs { "always", "everysec", "no" } do
-    it("of the log's bytes stops the node, and acknowledges none of them, --sync " .. sync, function()
+    it("of the log's bytes stops the node, and no reply leaves, --sync " .. sync, function()
       math.randomseed(SEED)
       for _ = 1, FULL and 20 or 2 do
-        local replies = stops(sync, "pwrite64", math.random(3, 200)) -- the start has two
-        assert.is_true(replies <= (sync == "always" and 3 or 0))
+        assert.equal(0, stops(sync, "pwrite64", math.random(3, 200))) -- the start has two
       end
     end)
   end
