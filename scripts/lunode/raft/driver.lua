@@ -360,6 +360,7 @@ function M.open(options)
     store = nil, -- where the state is an ordered store
     to_apply = {}, -- committed entries, which wait for room in the store
     applies_on = false, -- the first of them is half applied: see `LATER`
+    commit_at_apply = 0, -- the commit index when the state machine was last called
     after_entry = nil, -- called once when that one is complete
     applied = 0, applied_term = 0, applied_config = "", applied_format = 1, time = 0,
     told_applied = 0, -- to core

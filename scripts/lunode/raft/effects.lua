@@ -172,6 +172,7 @@ end
 -- Applies what is committed, as far as the store has room. Core hands out no more than a message holds meanwhile.
 local function apply_all(self)
   local entries, count = self.to_apply, 0
+  self.commit_at_apply = self.core.commit
   while entries[count + 1] and not self.health.is_halted
     and (self.applies_on or self.state:has_room()) do -- half an entry cannot be flushed
     local entry = entries[count + 1]
@@ -448,6 +449,8 @@ local function carry_out(self, update)
   if update.committed and not self.closed then
     table.move(update.committed, 1, #update.committed, #self.to_apply + 1, self.to_apply)
     apply_all(self)
+  elseif self.applies_on and self.core.commit > self.commit_at_apply and not self.closed then
+    apply_all(self) -- core hands out nothing more for now, but the paused entry may wait for a later one
   end
   if update.role and not self.closed then -- last: what was committed may end the requests of a leader that steps down
     tell_role(self, update.role)
