@@ -542,6 +542,43 @@ describe("a custom command in a cluster", function()
     end)
   end
 
+  sim_it("is refused if one follower is down and its recording does not fit on the other", { seeds = 1 },
+    function(world)
+      local _, leader, follower = start(world, { prepare = prepare_unlimited, segment = 256 << 10 })
+      ask(world, leader, { "SET", "other", "1" })
+      for _, id in ipairs { "n1", "n2", "n3" } do
+        world:get(id).disk.free = id ~= leader and id ~= follower and 1 << 20 or nil
+      end
+      world:kill(follower)
+      world:run(3)
+      assert.matches("^MISCONF.*unreachable", ask(world, leader, { "FILL", "k", 1 << 20, 2 }).err)
+      assert.same({ 0, 1 }, { ask(world, leader, { "LLEN", "k" }, { "DEL", "other" }) })
+    end)
+
+  sim_it("is refused by a new leader, whose followers have no room for its recording", { seeds = 3 }, function(world)
+    local cluster, leader, successor = start(world, { prepare = prepare_unlimited, segment = 256 << 10 })
+    for _, id in ipairs { "n1", "n2", "n3" } do
+      world:get(id).disk.free = id ~= successor and 1 << 20 or nil
+    end
+    world:run(1)
+    cluster:is_up(leader).cluster:transfer(successor, function() end)
+    assert(world:run_until(function()
+      return cluster:is_up(successor).cluster:is_leader()
+    end, 10))
+    assert.matches("^MISCONF", ask(world, successor, { "FILL", "k", 1 << 20, 2 }).err)
+  end)
+
+  sim_it("continues as soon as its recording is committed, also in a large entry", { seeds = 1 }, function(world)
+    local _, leader = start(world)
+    local commands, value = {}, ("x"):rep(1500)
+    for i = 1, 400, 2 do -- PUBLISH ends a trial, so each call has its own round trip
+      commands[i], commands[i + 1] = { "RUN", "RPUSH", "k", value }, { "PUBLISH", "channel", "m" }
+    end
+    local began = world.now
+    assert.equal(200, select(399, ask(world, leader, table.unpack(commands))))
+    assert.is_true(world.now - began < 1.5, world.now - began)
+  end)
+
   sim_it("stops recording many short calls before they fill the disks", { seeds = 1 }, function(world)
     local leader, commands = start_with_little_space(world, "followers"), { { "MULTI" } }
     for i = 1, 6000 do
@@ -551,7 +588,7 @@ describe("a custom command in a cluster", function()
     local replies = select(#commands, ask(world, leader, table.unpack(commands)))
     local length, deleted = ask(world, leader, { "LLEN", "k" }, { "DEL", "other" })
     assert.same({ 1, 1 }, { replies[length], deleted })
-    assert.matches("was not executed", replies[length + 1].err)
+    assert.matches("was not executed", replies[#replies].err)
   end)
 
   sim_it("removes a key to which it has given a negative expiry time", { seeds = 1 }, function(world)

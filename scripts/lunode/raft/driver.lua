@@ -493,7 +493,7 @@ end
 
 ---Internal: why the disks cannot take this many more bytes; nil if they can. Unlike `room`, it ignores backpressure.
 ---@param bytes integer
----@return string? err
+---@return string? err, integer spare
 function methods:lack_of_space(bytes)
   return self.requests:lack_of_space(bytes)
 end

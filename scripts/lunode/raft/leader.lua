@@ -302,6 +302,9 @@ function on:append_response(m, p)
     return self:drop(m, "it acknowledges entries that do not exist")
   end
   local advanced = p:acknowledged(m.index)
+  if m.free then
+    p:report_space(m)
+  end
   -- The logs agree up to there, so entries may be sent ahead of the answers; after a snapshot only if the leader still
   -- has what follows it.
   if p.state == "probe" or p.state == "snapshot" and p.match + 1 >= self.log.first then
@@ -323,8 +326,8 @@ function on:heartbeat_response(m, p)
   end
   p.lease_from = math.max(p.lease_from, m.sent)
   p.round = math.max(p.round, m.round)
-  p.full, p.handicap = m.full or false, m.handicap or 0
-  p:report_free(m.free)
+  p.handicap = m.handicap or 0
+  p:report_space(m)
   self:confirm_round()
   if m.ahead then
     return -- it says nothing of entries that were sent before

@@ -11,8 +11,7 @@
 -- heartbeat          session, commit, round, sent: the leader's time       (no entries, checks nothing); ahead: it may
 --                    have passed entries that were sent before it; committed: all that is, also what the
 --                    receiver has not; busy: for so many seconds the leader may be silent; notice: it needs no response
--- heartbeat_response session, round, sent, ahead: all as they came; full: its disk soon takes no more entries; free:
---                    its free bytes, if they are few
+-- heartbeat_response session, round, sent, ahead: all as they came; full: its disk soon takes no more entries
 -- snapshot           session, index, log_term, config                      (InstallSnapshot: the driver moves the data)
 -- timeout_now        the leader asks for an election at once (3.10)
 -- read_request       context                                               (a follower asks for a read index)
@@ -21,6 +20,8 @@
 -- Heartbeats, their responses and pre-vote requests carry the sender's `handicap` (health.lua), and timeout_now the one
 -- that the leader accepts. A heartbeat also has `match` and `match_term`: the last entry that the receiver has
 -- acknowledged. Older releases send none of these.
+--
+-- A member with little disk space adds `free`, in bytes, and `full` to both kinds of response.
 --
 -- `session` is the leader's number for its progress of one peer over one connection, given back with each answer.
 
@@ -64,6 +65,7 @@ M.fields = {
   append = { session = index, prev_index = index, prev_term = index, commit = index },
   append_response = {
     session = index, index = index, reject = flag, hint_index = optional_index, hint_term = optional_index,
+    full = flag, free = optional_index,
   },
   heartbeat = {
     session = index, commit = index, round = index, sent = time, ahead = flag, committed = optional_index,

@@ -41,6 +41,9 @@ function M:send_message(message, name)
   local handicap = self.health.handicap > 0 and self.health.handicap or nil
   if type == "heartbeat_response" then
     message.full, message.handicap, message.free = self:is_full() or nil, handicap, self:scarce_bytes()
+  elseif type == "append_response" then -- a new leader gets one before it sends its first heartbeat
+    message.free = self:scarce_bytes()
+    message.full = message.free and self:is_full() or nil
   elseif type == "heartbeat" then
     local progress = self.core.peers[to]
     message.committed, message.handicap, message.match = self.core.commit, handicap, progress and progress.match
@@ -90,7 +93,7 @@ end
 ---The free bytes of the disk; nil if there are plenty.
 ---@return integer?
 function M:scarce_bytes()
-  if self.closed or loop.now() < self.plenty_until then -- each round of reads asks, so this saves a system call
+  if self.closed or loop.now() < self.plenty_until then -- saves a system call for each response
     return nil
   end
   local free = self.storage.log:free_bytes()

@@ -111,9 +111,9 @@ function methods:sent(last, bytes)
   end
 end
 
----@param bytes integer?  from a response to a heartbeat
-function methods:report_free(bytes)
-  self.free = bytes and bytes - self.inflight_bytes
+---@param response {full: boolean?, free: integer?}
+function methods:report_space(response)
+  self.full, self.free = response.full or false, response.free and response.free - self.inflight_bytes
 end
 
 ---It has persisted entries that agree up to `index`.

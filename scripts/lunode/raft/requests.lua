@@ -154,6 +154,10 @@ local function disk_room(self, bytes)
   return ok, err, code
 end
 
+local function lacks_room(peer, need)
+  return peer.full or need and peer.free and peer.free < need
+end
+
 -- Whether more can be committed: a majority needs room, with something in reserve for what frees space.
 ---@param need? integer  free bytes that each member of that majority must have
 local function cluster_room(driver, need)
@@ -163,12 +167,20 @@ local function cluster_room(driver, need)
   elseif driver:is_full() or need and (driver:scarce_bytes() or need) < need then
     return nil, "the disk is full", "ENOSPC"
   end
+  local lacking = 0
+  for _, peer in ipairs(core.peer_list) do
+    lacking = lacking + (peer.voter and lacks_room(peer, need) and 1 or 0)
+  end
+  if lacking == 0 then -- an unreachable majority is not a matter of space
+    return true
+  end
   local count = core.config:is_voter(core.id) and 1 or 0
   for _, peer in ipairs(core.peer_list) do
-    count = count + (peer.voter and not peer.full and not (need and peer.free and peer.free < need) and 1 or 0)
+    count = count + (peer.voter and not lacks_room(peer, need) and driver:is_reachable(peer.id) and 1 or 0)
   end
   if count < core.config.quorum then
-    return nil, "the disks of a majority of the members are full", "ENOSPC"
+    return nil, lacking < core.config.quorum and "a majority of the members is unreachable or has a full disk"
+      or "the disks of a majority of the members are full", "ENOSPC"
   end
   return true
 end
@@ -176,13 +188,14 @@ end
 ---Why the disks cannot take so many more bytes, in any number of entries; nil if they can.
 ---@param bytes integer
 ---@return string? err
+---@return integer spare  bytes that may still be taken from the reserve of full logs
 function methods:lack_of_space(bytes)
   local reserve = self.driver.reserve -- each log that is not full has allocated this much
   local ok, err, code = disk_room(self, math.min(bytes, reserve // 2) + ENTRY)
   if ok then -- more needs new segments, and as much again in the store
     ok, err, code = cluster_room(self.driver, bytes > reserve // 2 and 2 * (bytes + reserve) or nil)
   end
-  return not ok and storage.is_full(code) and err or nil
+  return not ok and storage.is_full(code) and err or nil, reserve // 4
 end
 
 ---Whether so many bytes can be proposed now.

@@ -30,7 +30,7 @@ local M = {}
 M.NAME = "\0recording"
 local ATTEMPT = ""
 local SHORT_STEP = 256 -- bytes
-local UNCHECKED = 64 << 10 -- bytes of short steps and refusals that the trials of one entry may record on full disks
+local STRIDE = 16 << 10 -- bytes that each check for space covers in advance
 local CHUNK_BYTES = buggify.value("kv recording chunk bytes", 8 << 20, 1000)
 
 log_commands.add("recording", function() end, { variadic = true, touches = false })
@@ -45,9 +45,9 @@ log_commands.add("recording", function() end, { variadic = true, touches = false
 ---@field private bytes string  of the entry that is applied
 ---@field private position integer  of the commands that follow the current one in it
 ---@field private reserved integer  bytes of the steps that the current trial has recorded
----@field private entry_bytes integer  the same of all trials of the entry `tried`
----@field private tried integer
----@field private is_exhausted boolean  see `has_room`
+---@field private checked integer  bytes of it for which the disks are known to have room
+---@field private overdraft integer  bytes of short steps and refusals since the disks last had room
+---@field private is_exhausted boolean  the current trial records no more steps
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.recordings" }
 
@@ -57,7 +57,7 @@ local metatable = { __index = methods, __name = "lunode.kv.recordings" }
 function M.new(node, driver)
   return setmetatable({
     node = node, driver = driver, looked = 0, index = 0, ahead = {}, nested = {}, bytes = "", position = 1,
-    reserved = 0, entry_bytes = 0, tried = 0, is_exhausted = false,
+    reserved = 0, checked = 0, overdraft = 0, is_exhausted = false,
   }, metatable)
 end
 
@@ -128,17 +128,25 @@ end
 ---@param bytes integer
 ---@return any refusal
 function methods:reserve(bytes)
-  local err = bytes > SHORT_STEP and self.driver:lack_of_space(self.reserved + bytes)
-  bytes = err and SHORT_STEP or bytes
-  self.reserved, self.entry_bytes = self.reserved + bytes, self.entry_bytes + bytes
-  return err and errors.misconf(err)
+  local total = self.reserved + bytes
+  if total > self.checked then
+    local err = self.driver:lack_of_space(total + STRIDE)
+    if err then
+      self.overdraft = self.overdraft + math.min(bytes, SHORT_STEP)
+      return bytes > SHORT_STEP and errors.misconf(err)
+    end
+    self.checked, self.overdraft = total + STRIDE, 0
+  end
+  self.reserved = total
 end
 
 ---Whether the trial may record another step at all. Many short steps or refusals would fill the disks, too.
 ---@return boolean
 function methods:has_room()
-  self.is_exhausted = self.is_exhausted
-    or self.entry_bytes > UNCHECKED and self.driver:lack_of_space(self.reserved) ~= nil
+  if self.overdraft > 0 and not self.is_exhausted then
+    local err, spare = self.driver:lack_of_space(self.checked + STRIDE)
+    self.is_exhausted = err ~= nil and self.overdraft > spare
+  end
   return not self.is_exhausted
 end
 
@@ -165,9 +173,7 @@ function methods:lead(wait, entry, args)
   local content = wait.units or ATTEMPT
   if not wait.units and (term == wait.term or term == wait.attempted) then
     local began = loop.clock()
-    local index = self.node.writes.applier.index
-    self.entry_bytes, self.tried = self.tried == index and self.entry_bytes or 0, index
-    self.reserved, self.is_exhausted = 0, false
+    self.reserved, self.checked, self.is_exhausted = 0, 0, false
     content = trials.run(executor, entry, args, self.bytes, self.position)
     wait.units, wait.seconds = content, loop.clock() - began
     if self.node.writes.applier:has_store_failed() or self.driver:term() ~= term then
