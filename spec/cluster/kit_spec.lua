@@ -41,7 +41,7 @@ describe("clients of a cluster", function()
   end)
 
   it("notice nodes that do not know of each other", function()
-    local cl = clients.new(strangers(2))
+    local cl = clients.new(strangers(2), { probes = true }) -- the other clients may all choose the same node
     cl:after(300)
     cl:stop()
     assert.error_matches(function()
