@@ -315,6 +315,27 @@ describe("a write whose client has closed its connection", function()
     end
   end
 
+  sim_it("is dropped by a follower that was cut off, if it has waited to join a batch", { seeds = 3 }, function(world)
+    local cluster, ask = start(world)
+    local leader = cluster:leader()
+    local victim = leader == "n1" and "n2" or "n1"
+    world:node("busy", function()
+      require("lunode.tcp_client").connect(victim, 6380, { on_connect = function(conn)
+        require("lunode.loop").timer(0.1, function()
+          conn:write(require("lunode.resp").command("SET", "other", "1"):rep(10))
+        end)
+      end })
+    end)
+    world:run(0.02)
+    send_and_close(world, victim, "stale")
+    world:partition { { victim }, { leader, (("n1n2n3"):gsub(leader, ""):gsub(victim, "")) } }
+    world:run(1.2)
+    assert.equal("OK", ask(leader, { "SET", "k", "newer" }).ok)
+    world:heal()
+    world:run(3)
+    assert.equal("newer", ask(victim, { "GET", "k" }))
+  end)
+
   sim_it("is executed by any member if nothing has delayed it", { seeds = 1 }, function(world)
     local cluster, ask = start(world)
     for _, name in ipairs(cluster.names) do

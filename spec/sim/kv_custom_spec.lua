@@ -568,6 +568,47 @@ describe("a custom command in a cluster", function()
     assert.matches("^MISCONF", ask(world, successor, { "FILL", "k", 1 << 20, 2 }).err)
   end)
 
+  -- Isolates a follower while its transaction waits for a recording. `before` runs while that is in flight.
+  local function isolate_in_transaction(world, before)
+    local cluster, leader, follower = start(world)
+    local node = cluster:is_up(follower)
+    world.net:between(leader, follower, { latency = 0.01 })
+    send(world, follower, { { "MULTI" }, { "STAMP", "k" }, { "EXEC" } })
+    world:run(0.005)
+    local result = before(follower)
+    assert(world:run_until(function()
+      return node.lasting
+    end, 1))
+    world:partition { { follower }, { leader, (("n1n2n3"):gsub(leader, ""):gsub(follower, "")) } }
+    return leader, follower, result
+  end
+
+  sim_it("lets a write time out while a transaction waits for its recording", { seeds = 1 }, function(world)
+    local _, _, replies = isolate_in_transaction(world, function(follower)
+      return send(world, follower, { { "RUN", "SET", "x", "old" } })
+    end)
+    world:run(15)
+    assert.is_string(replies[1].err)
+  end)
+
+  for _, when in ipairs { "before", "while" } do
+    sim_it(("drops an abandoned write that came %s a transaction waited"):format(when), { seeds = 1 }, function(world)
+      local function write(follower)
+        send(world, follower, { { "RUN", "SET", "x", "old" } })
+      end
+      local leader, follower = isolate_in_transaction(world, when == "before" and write or function() end)
+      if when == "while" then
+        write(follower)
+      end
+      world:run(1.5)
+      world:kill("asks" .. world.asked)
+      ask(world, leader, { "SET", "x", "new" })
+      world:heal()
+      world:run(5)
+      assert.equal("new", ask(world, follower, { "GET", "x" }))
+    end)
+  end
+
   sim_it("continues as soon as its recording is committed, also in a large entry", { seeds = 1 }, function(world)
     local _, leader = start(world)
     local commands, value = {}, ("x"):rep(1500)

@@ -42,7 +42,7 @@ local MOST_LATE = 1000 -- entries for which that is kept
 ---@field payload string  the batch
 ---@field arrived integer  the last read that came before it was closed
 ---@field deadline number
----@field since number?  the earliest time at which its clients may have sent it
+---@field since number  the earliest time at which its clients may have sent it
 ---@field number integer?  under which it was sent last
 ---@field term integer?  and in which term
 ---@field behind lunode.kv.request[]?  reads that may run, but not before it is done
@@ -110,10 +110,16 @@ function methods:note_pause()
   self.awake = now
 end
 
+---The earliest time at which a command that is read now may have been sent.
+---@return number
+function methods:earliest()
+  self:note_pause()
+  return self.awake < self.catches_up and self.paused_at or self.awake
+end
+
 ---@param proposal lunode.kv.proposal
 function methods:add(proposal)
   self:note_pause()
-  proposal.since = self.awake < self.catches_up and self.paused_at or self.awake
   self.last = self.last + 1
   self.list[self.last] = proposal
   self.bytes = self.bytes + #proposal.payload

@@ -164,7 +164,7 @@ local function new_proposal(self, frees)
   return {
     requests = {}, commands = 0, chunks = {}, bytes = 0, payload = nil, arrived = 0, number = nil, term = nil,
     deadline = loop.now() + self.patience, behind = nil, done = false, frees = frees, gathers_until = nil,
-    polls_until = nil,
+    polls_until = nil, since = self.proposals:earliest(),
   }
 end
 
@@ -444,6 +444,9 @@ function methods:tick()
   self.proposals:pass_on()
   if self.node.lasting or self.applier.waiting_since then
     self.driver:go_on()
+  end
+  if self.node.lasting then -- the node ends no turn meanwhile, and an open proposal would never time out
+    self:end_turn()
   end
   if self.applier.waiting_since and loop.now() > self.applier.waiting_since + self.patience then
     self:release_waiting()
