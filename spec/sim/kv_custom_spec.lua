@@ -569,8 +569,8 @@ describe("a custom command in a cluster", function()
   end)
 
   -- Isolates a follower while its transaction waits for a recording. `before` runs while that is in flight.
-  local function isolate_in_transaction(world, before)
-    local cluster, leader, follower = start(world)
+  local function isolate_in_transaction(world, before, options)
+    local cluster, leader, follower = start(world, options)
     local node = cluster:is_up(follower)
     world.net:between(leader, follower, { latency = 0.01 })
     send(world, follower, { { "MULTI" }, { "STAMP", "k" }, { "EXEC" } })
@@ -580,7 +580,7 @@ describe("a custom command in a cluster", function()
       return node.lasting
     end, 1))
     world:partition { { follower }, { leader, (("n1n2n3"):gsub(leader, ""):gsub(follower, "")) } }
-    return leader, follower, result
+    return leader, follower, result, node
   end
 
   sim_it("lets a write time out while a transaction waits for its recording", { seeds = 1 }, function(world)
@@ -589,6 +589,13 @@ describe("a custom command in a cluster", function()
     end)
     world:run(15)
     assert.is_string(replies[1].err)
+  end)
+
+  sim_it("does not delay a shutdown beyond its grace period", { seeds = 1 }, function(world)
+    local _, follower, _, node = isolate_in_transaction(world, function() end, { election_timeout = 5 })
+    world:get(follower):signal "TERM"
+    world:run(6)
+    assert.is_true(node.closed)
   end)
 
   for _, when in ipairs { "before", "while" } do

@@ -67,7 +67,7 @@ local function callbacks_of(node, redirects)
         all[conn]:end_()
         all[conn] = nil
         stats.clients = stats.clients - 1
-        if node.closing and stats.clients == 0 and not node:is_waiting() then
+        if node.closing and stats.clients == 0 and not (node.timers.grace and node:is_waiting()) then
           node:finish()
         end
       end
