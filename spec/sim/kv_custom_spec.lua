@@ -58,8 +58,8 @@ local function prepare(state)
   add("LARGE", function(ctx, key)
     ctx.db:set(key, ("x"):rep(5 << 20))
   end)
-  add("FILL", function(ctx, key, bytes, count)
-    for _ = 1, tonumber(count) do
+  add("FILL", function(ctx, key, bytes, times)
+    for _ = 1, tonumber(times) do
       ctx:call("RPUSH", key, ("x"):rep(tonumber(bytes)))
     end
     return true
