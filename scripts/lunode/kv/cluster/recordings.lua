@@ -150,18 +150,29 @@ function methods:has_room()
   return not self.is_exhausted
 end
 
--- Members replay a recording without a pause, which can take as long as its trial. Twice that time is announced as for
--- a large write, so that it causes no election.
+-- Asks the followers for patience, as for a large write.
 ---@param driver table  lunode.raft.driver
 ---@param seconds number
-local function announce_replay(driver, seconds)
-  if seconds > driver:heartbeat() then
-    loop.defer(function() -- the driver is within a step now
-      if not driver.closed then
-        driver:announce(math.ceil(2 * seconds * election.BYTES_A_SECOND))
-      end
+local function announce(driver, seconds)
+  loop.defer(function() -- the driver is within a step now
+    if not driver.closed then
+      driver:announce(math.ceil(seconds * election.BYTES_A_SECOND))
+    end
+  end)
+end
+
+---Announces that the trial continues for long without a pause, so that it causes no election.
+function methods:announce_long_trial()
+  local driver, is_sent = self.driver, false
+  announce(driver, election.MAX_BUSY)
+  loop.defer(function()
+    loop.defer(function() -- output leaves at the end of an iteration
+      is_sent = true
     end)
-  end
+  end)
+  repeat
+    self.node.writes.applier:pause_in_command()
+  until is_sent
 end
 
 ---@private
@@ -190,7 +201,9 @@ function methods:lead(wait, entry, args)
   local proposal = ("%d %s %s"):format(term, id, content == ATTEMPT)
   if wait.proposed ~= proposal then
     wait.proposed = proposal
-    announce_replay(self.driver, wait.seconds or 0)
+    if (wait.seconds or 0) > self.driver:heartbeat() then -- the replay takes about as long, without a pause
+      announce(self.driver, 2 * wait.seconds)
+    end
     local commands = batch.new()
     commands:add_list(M.NAME, { id, is_split and content:sub(offset + 1, offset + CHUNK_BYTES) or content })
     self.driver:propose_awaited(commands:take(), function(_, err)

@@ -98,6 +98,8 @@ local function goes_on(self, one, words, seed, session)
   elseif lasting.is_possible(self.ctx, session) then
     self.lasted = { args = list(words), name = one.name, now = self.ctx.now, seed = seed, replies = self.calls.replies }
     error(errors.LASTS, 0)
+  elseif recording and recording.mode == "trial" and coroutine.isyieldable() then
+    self.node.writes.recordings:announce_long_trial()
   end
 end
 
