@@ -64,6 +64,9 @@ local function prepare(state)
     end
     return true
   end)
+  add("MARK", function()
+    state.is_marked = true
+  end)
   add("EXPIRED", function(ctx, key)
     ctx.db:set(key, "v", -5)
   end)
@@ -523,6 +526,21 @@ describe("a custom command in a cluster", function()
     assert.same({ term, 1 }, { node.cluster:term(), ask(world, follower, { "LLEN", "k" }) })
   end)
 
+  sim_it("keeps its leader while that tries a long script without a pause", { seeds = 1 }, function(world)
+    local cluster, leader, follower = start(world)
+    local driver = cluster:is_up(leader).cluster
+    local term = driver:term()
+    send(world, follower, { { "EVAL", "redis.call('NEXT', 'k') for _ = 1, 40000 do end redis.call('MARK', 1)", "0" } })
+    assert(world:run_until(function()
+      return cluster.states[leader].is_marked
+    end, 10))
+    world:pause(leader) -- simulated code takes no time
+    world:run(3 * driver:election_timeout())
+    world:resume(leader)
+    cluster:agree()
+    assert.same({ term, 1 }, { driver:term(), ask(world, follower, { "LLEN", "k" }) })
+  end)
+
   local function start_with_little_space(world, where)
     local _, leader = start(world, { prepare = prepare_unlimited, segment = 256 << 10 })
     ask(world, leader, { "SET", "other", "1" })
@@ -685,6 +703,45 @@ describe("a custom command in a cluster", function()
       assert.equal(4, check_stamps({ before[1], before[5][1], during[1], during[5][1] }, lists[1]))
       assert.equal(2, check_stamps({ before[5][2], during[5][2] }, lists[2]))
     end)
+
+  local LOW, HIGH = moves_kit.key(5), moves_kit.key(16000)
+
+  local function remove_file(world, group, name)
+    world:kill(name)
+    group.states[name].lacks_file = true
+    world:restart(name)
+  end
+
+  sim_it("fails alone in a locked part of a transaction, if its shard has lost it since", { seeds = 1 }, function(world)
+    local moving = moves_kit.start(world, { g1 = 1, g2 = 1 }, { prepare = prepare_unlimited, cross_slot = true })
+    local home, other = moving.groups.g1, moving.groups.g2
+    send(world, home.names[1], { { "MULTI" }, { "UNTIL", LOW }, { "INCR", HIGH .. "n" }, { "NEXT", HIGH },
+      { "INCR", HIGH .. "n" }, { "EXEC" } })
+    assert(world:run_until(function()
+      return home:is_up(home.names[1]).lasting
+    end, 10))
+    remove_file(world, other, other.names[1])
+    home.states[home.names[1]].may_end = true
+    world:run(10)
+    assert.same({ 1, 0, "2" },
+      kv_kit.ask_at(world, home.places[1], { "LLEN", LOW }, { "LLEN", HIGH }, { "GET", HIGH .. "n" }))
+  end)
+
+  for _, size in ipairs { 1, 3 } do
+    sim_it(("is refused in a transaction for another shard, if 1 of %d members lacks it"):format(size), { seeds = 1 },
+      function(world)
+        local moving = moves_kit.start(world, { g1 = 1, g2 = size }, { prepare = prepare, cross_slot = true })
+        local other, place = moving.groups.g2, moving.groups.g1.places[1]
+        remove_file(world, other, other.names[size])
+        world:run(5)
+        for _, key in ipairs { LOW, HIGH } do
+          local replies = kv_kit.ask_at(world, place, { "MULTI" }, { "RPUSH", key, "x" }, { "NEXT", HIGH }, { "EXEC" },
+            { "LLEN", key })
+          assert.matches("does not know", replies[4].err)
+          assert.equal(0, replies[5])
+        end
+      end)
+  end
 
   sim_it("does not hold up a slot migration, although nearly every entry waits", { seeds = 2 }, function(world)
     local moving = moves_kit.start(world, { g1 = 3, g2 = 1 }, { prepare = prepare })

@@ -201,6 +201,17 @@ function methods:log_refusal(entry)
   return self.vocabulary:refusal(entry)
 end
 
+-- A node of another group has queued this transaction, and does not know which commands the members here have.
+local function nested_refusal(self, entry, args)
+  local refusal
+  if entry.options.verify and declarations.any() then
+    entry.options.verify(args, function(nested)
+      refusal = refusal or nested.custom and nested.write and self:log_refusal(nested)
+    end)
+  end
+  return refusal
+end
+
 local function encode(self, request, entry, args)
   local name, database = entry.log_name, request.database or 0
   if declarations.any() and log_commands.may_record(entry) then
@@ -226,7 +237,7 @@ local function take_write(self, request)
   local proposal, may_be_full = self.filling, self.full ~= false
   local frees = (may_be_full or not proposal or proposal.frees) and log_commands.frees(entry, args or NO_ARGS)
   local refusal = not bytes and self:log_refusal(entry) or may_be_full and not frees and is_full(self)
-    or session and self.is_behind and BEHIND
+    or session and (self.is_behind and BEHIND or session.is_node and not bytes and nested_refusal(self, entry, args))
   bytes = not refusal and (bytes or encode(self, request, entry, args))
   if refusal or #bytes > LARGEST then
     return committed.refuse(self.node, request, refusal or TOO_LARGE)

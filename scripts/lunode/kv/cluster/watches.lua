@@ -265,8 +265,8 @@ local WATCHED_EXEC = log_commands.add("watched_exec", function(ctx, args)
   return log_commands.find_own("exec").run(ctx, table.move(args, 2, #args, 1, {}))
 end, {
   variadic = true, touches = false, counted_as = "exec", flags = { "write", "skip_slowlog" },
-  verify = function(args)
-    log_commands.find_own("exec").options.verify(table.move(args, 2, #args, 1, {}))
+  verify = function(args, visit)
+    log_commands.find_own("exec").options.verify(table.move(args, 2, #args, 1, {}), visit)
   end,
 })
 

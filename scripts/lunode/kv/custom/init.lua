@@ -204,6 +204,13 @@ local function declared_entry(name, options, container)
   return entry
 end
 
+---A stand-in for a command that has no declaration. The leader runs its handler if it has one; otherwise it fails.
+---@param name string
+---@return lunode.kv.entry
+function M.undeclared(name)
+  return declared_entry(name:lower(), { arity = -1, variadic = true, flags = { "write" }, has_handler = true })
+end
+
 ---The custom command that a logged command is itself. Unlike one that calls custom commands, it runs without `pin`.
 ---@param bytes string  the declarations
 ---@param name string

@@ -110,6 +110,11 @@ end
 local REFUSED = resp.error("NOPERM a node of another group needs this group's secret, or the password of a user "
   .. "with all permissions: give all groups the same --cluster-secret-file")
 
+local LACKS_COMMAND = entries.new("unknown", { variadic = true, counted_as = false, run = function()
+  return resp.error("ERR nothing was executed: the group that has the keys does not know a command; load the same "
+    .. "files on all nodes")
+end })
+
 local LINK_COMMANDS = {}
 
 ---Adds a command that only other nodes can send, and that is not logged.
@@ -136,6 +141,7 @@ function M.find(name, args)
   if entry and pcall(log_commands.verify, entry, args) then
     return name == "\0exec" and key_slots.only_reads(args) and READING_EXEC or entry
   end
+  return entry and LACKS_COMMAND
 end
 
 ---A node makes itself known on a session: CLUSTER LINK.

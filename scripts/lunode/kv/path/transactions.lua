@@ -12,6 +12,7 @@ local acl = require "lunode.kv.acl"
 local admission = require "lunode.kv.path.admission"
 local batch = require "lunode.batch"
 local command = require "lunode.kv.command"
+local custom = require "lunode.kv.custom"
 local entries = require "lunode.kv.entry"
 local log_commands = require "lunode.kv.log_commands"
 local logger = require "lunode.logger"
@@ -39,13 +40,12 @@ local kinds, names = {}, nil -- of log_commands.short_commands
 -- ---- running
 
 -- The entry of a command that was queued.
-local function entry_of(name, args)
+local function find(name, args)
   local entry = command.find_logged(name) or log_commands.find_own(name:sub(2))
   if entry and not entry.direct and args[1] then
     entry = command.subcommand(entry, args[1]) or entry
   end
-  return entry or error(("a transaction holds the command %q, which this node does not know; start it with the "
-    .. "scripts that add it"):format(name), 0)
+  return entry
 end
 
 ---The command of a transaction at a position.
@@ -55,7 +55,8 @@ end
 function M.command_at(args, at)
   local last = at + math.tointeger(args[at])
   local own = table.move(args, at + 2, last, 1, {})
-  return entry_of(args[at + 1], own), own, last + 1
+  -- A locked part of a cross-slot transaction must run, although the member that commits it may lack a custom command.
+  return find(args[at + 1], own) or custom.undeclared(args[at + 1]), own, last + 1
 end
 
 ---Calls `fn` for each command of a transaction.
@@ -181,13 +182,20 @@ local function run(ctx, args)
   return executor.run_transaction(args)
 end
 
--- Raises where the log holds a transaction with a command that this node does not know.
-local function verify(args)
+-- Raises if a transaction has a command that this node does not know.
+---@param visit? fun(entry: lunode.kv.entry)  is called for each command that has no short form
+local function verify(args, visit)
   local _, short = log_commands.short_commands()
   local at = 1
   while at <= #args do
-    local count = math.tointeger(args[at])
-    local _ = short:find(args[at + 1], count - 1) or entry_of(args[at + 1], { args[at + 2] })
+    local count, name = math.tointeger(args[at]), args[at + 1]
+    if not short:find(name, count - 1) then
+      local entry = find(name, { args[at + 2] }) or error(("a transaction holds the command %q, which this node does "
+        .. "not know; start it with the scripts that add it"):format(name), 0)
+      if visit then
+        visit(entry)
+      end
+    end
     at = at + count + 1
   end
 end

@@ -195,8 +195,8 @@ local function add(name, fn, verify)
 end
 
 -- Raises where a part has a command that this node does not know.
-local function verify(args)
-  log_commands.find_own("exec").options.verify(msgpack.decode(args[4]))
+local function verify(args, visit)
+  log_commands.find_own("exec").options.verify(msgpack.decode(args[4]), visit)
 end
 
 add("part_lock", function(ctx, groups, id, home, packed, part)
