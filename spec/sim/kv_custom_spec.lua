@@ -103,6 +103,22 @@ local function prepare(state)
       return ctx:call("GET", key)
     end,
   })
+  local function count_up(ctx, ...)
+    return ctx:call("INCR", (select(-1, ...)))
+  end
+  for name, options in pairs { -- in any order
+    NO_KEYS = { keys = { 0, 0, 0 } }, NO_STEP = { keys = { 2, 2, 0 } }, OPTIONAL = { keys = { 2, 3, 1 } },
+    COUNTED_KEYS = { numkeys = { 1 } }, BEHIND = { behind = { { "1" } } },
+    FOUND = { getkeys = function(args)
+      return { { at = args[1] + 1 }, { at = 9 } }
+    end },
+  } do
+    options.arity, options.flags, options.run = -3, { "write" }, count_up
+    kv.command(name, options)
+  end
+  kv.command("CACHING", { arity = 1, flags = { "readonly" }, effect = "write", run = function()
+    while true do end -- luacheck: ignore 542
+  end })
   add("EXIT", function(ctx) -- as os.exit would: the process proposes nothing more, and ends
     ctx.node.cluster.propose, ctx.node.cluster.propose_awaited = function() end, function() end
     require("lunode.loop").stop()
@@ -705,6 +721,42 @@ describe("a custom command in a cluster", function()
     end)
 
   local LOW, HIGH = moves_kit.key(5), moves_kit.key(16000)
+
+  sim_it("breaks a watch and is kept by all members, however it declares its keys", { seeds = 1 }, function(world)
+    local cluster, leader, follower = start(world)
+    send(world, follower, { { "BLPOP", "nothing", "0" } })
+    for _, name in ipairs { "NO_KEYS", "NO_STEP", "OPTIONAL", "COUNTED_KEYS", "BEHIND", "FOUND" } do
+      local replies = { ask(world, leader, { name, "1", name }, { "WATCH", name }, { "ONCE", name, name, "1", name },
+        { "MULTI" }, { "SET", name, "stale" }, { "EXEC" }) }
+      assert.same({ name, 1, 2, "2" }, { name, replies[1], replies[3], ask(world, follower, { "GET", name }) })
+    end
+    cluster:agree()
+  end)
+
+  sim_it("is subject to the ACL for keys that follow a word, and fails if getkeys does", { seeds = 1 }, function(world)
+    local _, leader = start(world)
+    ask(world, leader, { "ACL", "SETUSER", "ann", "on", "nopass", "~own", "+@all" })
+    local _, other, own, failed, count = ask(world, leader, { "AUTH", "ann", "x" }, { "BEHIND", "1", "other" },
+      { "BEHIND", "1", "own" }, { "FOUND", "no number", "own" }, { "GET", "own" })
+    assert.matches("^NOPERM", other.err)
+    assert.same({ 1, true, "1" }, { own, failed.err ~= nil, count })
+  end)
+
+  sim_it("is ended at its limits if it reads with the effect of a write", { seeds = 1 }, function(world)
+    local _, leader = start(world)
+    assert.matches("was ended", ask(world, leader, { "CACHING" }).err)
+  end)
+
+  sim_it("runs once under ONCE after its slot has moved, if getkeys finds its key", { seeds = 1 }, function(world)
+    local moving = moves_kit.start(world, { g1 = 1, g2 = 1 }, { prepare = prepare })
+    local function call()
+      return kv_kit.ask_at(world, moving.places[1], { "ONCE", "id", "FOUND", "1", LOW }, { "OPTIONAL", "1", LOW .. "o" })
+    end
+    assert.same({ 1, 1 }, call())
+    moving:move(5, 5, "g1", "g2")
+    moving:wait()
+    assert.same({ 1, 2 }, call())
+  end)
 
   local function remove_file(world, group, name)
     world:kill(name)

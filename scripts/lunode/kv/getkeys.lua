@@ -55,7 +55,7 @@ end
 function M.find(entry, args)
   local options, list = entry.options, {}
   if options.getkeys then
-    return options.getkeys(args)
+    return (options.getkeys(args))
   elseif options.keyword then
     return add_behind(list, args, options.keyword)
   elseif options.more_keys then
@@ -64,7 +64,7 @@ function M.find(entry, args)
   local keys, access = options.keys, options.access or "RW"
   if keys then
     local first, last, step = keys[1], keys[2], keys[3]
-    for i = first, last < 0 and #args + 1 + last or last, step do
+    for i = first, last < 0 and #args + 1 + last or math.min(last, #args), step do
       local own = type(access) == "table" and access[math.min(i - first + 1, #access)] or access
       list[#list + 1] = { at = i, access = own }
     end

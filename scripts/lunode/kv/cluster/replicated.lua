@@ -27,6 +27,7 @@ local appliers = require "lunode.kv.cluster.applier"
 local batch = require "lunode.batch"
 local buggify = require "lunode.buggify"
 local committed = require "lunode.kv.path.committed"
+local custom = require "lunode.kv.custom"
 local declarations = require "lunode.kv.custom.declarations"
 local errors = require "lunode.kv.errors"
 local log_commands = require "lunode.kv.log_commands"
@@ -215,7 +216,8 @@ end
 local function encode(self, request, entry, args)
   local name, database = entry.log_name, request.database or 0
   if declarations.any() and log_commands.may_record(entry) then
-    self.batch:add(log_commands.name_in(database, recording.NAME), declarations.of(entry), "", name, args)
+    local declared = custom.declarations_for(entry, args)
+    self.batch:add(log_commands.name_in(database, recording.NAME), declared, "", name, args)
   else
     self.batch:add_list(log_commands.name_in(database, name), args)
   end

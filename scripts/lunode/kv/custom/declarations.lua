@@ -61,6 +61,18 @@ function M.of(entry)
   return all
 end
 
+---As `of`, but one command has its keys at the given positions.
+---@param entry lunode.kv.entry
+---@param inner lunode.kv.entry  that command
+---@param keys integer[]  first, last and step
+---@return string
+function M.with_keys(entry, inner, keys)
+  local list, options = assert(msgpack.decode(M.of(entry))), collections.merge({}, inner.options)
+  options.keys, options.access, options.numkeys, options.keyword, options.behind = keys, nil, nil, nil, nil
+  list[#list + 1] = M.encode(inner.name, options) -- it replaces the earlier one
+  return msgpack.encode(list)
+end
+
 -- A copy of a built-in container, to which declared subcommands can be added.
 ---@param name string
 ---@return table

@@ -5,12 +5,12 @@
 -- A standalone node logs the recording with the command. In a cluster the command is committed first, and the leader
 -- then logs the recording (kv.cluster.recordings).
 local acl_check = require "lunode.kv.acl_check"
-local collections = require "lunode.collections"
 local command = require "lunode.kv.command"
 local declarations = require "lunode.kv.custom.declarations"
 local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local handler = require "lunode.kv.custom.handler"
+local key_options = require "lunode.kv.custom.key_options"
 local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -159,6 +159,10 @@ local function starter(entry)
   local run, options = entry.run, entry.options
   return (options.variadic or options.grammar or options.getkeys) and function(ctx, args)
     if options.getkeys then -- the logged declaration lacks that function
+      local _, fault = options.getkeys(args)
+      if fault then
+        error("getkeys: " .. fault, 0)
+      end
       ctx.node.executor:check_keys(entry, args)
       local refusal = ctx.as and ctx.node.acl:refusal_in_script(ctx.as, entry, args)
       if refusal then
@@ -174,7 +178,8 @@ end
 ---@param options lunode.kv.command_options
 function M.command(name, options)
   return command.add(name, options, function(container, replaced)
-    local own = collections.merge({}, options)
+    local own = key_options.complete(options)
+    own.getkeys = key_options.finder(options.getkeys, own)
     own.views = nil -- a handler gets strings
     own.acl = { table.unpack(own.acl or {}) } -- a declaration has no `run`, so its group would give it no category
     own.acl[#own.acl + 1] = acl_check.group_category(name:lower(), own)
@@ -184,6 +189,10 @@ function M.command(name, options)
     entry.run, entry.catches = entry.run and runner(entry.name, entry.run), true
     entry.short = is_short and runner(entry.name, nil, entry.write) or nil
     entry.form, entry.simple, entry.unparsed = SHORT_FORM, false, nil
+    local reading = entry.reading
+    if reading then
+      reading.run, reading.short, reading.custom, reading.catches = entry.run, nil, entry.custom, true
+    end
     registered[entry.name] = entry
     declarations.add(name, declaration)
     return entry
@@ -197,11 +206,31 @@ end
 ---@param container table?
 ---@return lunode.kv.entry
 local function declared_entry(name, options, container)
-  local entry = entries.new(name, options, container)
+  local entry = entries.new(name, key_options.complete(options), container)
   entry.called, entry.custom = name, { is_declared = true }
   entry.run = options.has_handler and runner(name, nil) or nil
   entry.short = entry.run and runner(name, nil, entry.write)
   return entry
+end
+
+---The declarations that a member logs with a command. The id of ONCE moves with the slot of its keys, so if `getkeys`
+---finds those, this call's positions are declared, provided that they are evenly spaced.
+---@param entry lunode.kv.entry
+---@param args string[]
+---@return string
+function M.declarations_for(entry, args)
+  if entry.name ~= "once" then
+    return declarations.of(entry)
+  end
+  local inner, own = assert(command.built_in(command.find_registered "once")).inner(args, true)
+  local found = inner and inner.custom and inner.options.getkeys and inner.options.getkeys(own) or {}
+  local step = found[2] and found[2].at - found[1].at or 1
+  local is_even = found[1] and step > 0
+  for i = 3, #found do
+    is_even = is_even and found[i].at - found[i - 1].at == step
+  end
+  return is_even and declarations.with_keys(entry, inner, { found[1].at, found[#found].at, step })
+    or declarations.of(entry)
 end
 
 ---A stand-in for a command that has no declaration. The leader runs its handler if it has one; otherwise it fails.

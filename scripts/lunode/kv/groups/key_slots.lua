@@ -102,7 +102,7 @@ local function position_of(entry)
   local keys = options.keys
   local finds_others = options.getkeys and not tostring(options.access):find "variable_flags" -- as SET, with GET or not
   local is_one = keys and keys[1] == keys[2] and not (finds_others or options.keyword or options.numkeys
-    or options.more_keys or options.behind)
+    or options.more_keys or options.behind or entry.custom and keys[1] > entry.min)
   local names_channels = options.access == "not_key" and entry.min > 0 -- one may always end its subscriptions
   positions[entry] = is_one and keys[1] or names_channels or getkeys.has_keys(entry) or HOLDS[entry.name] ~= nil
   single[entry] = is_one and positions[entry] or nil

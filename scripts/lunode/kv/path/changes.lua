@@ -1,5 +1,6 @@
 -- Who has to know which keys a command has changed: those who watch keys, who wait for elements, who cache values.
 -- While there are none, no command pays for it.
+local command = require "lunode.kv.command"
 local getkeys = require "lunode.kv.getkeys"
 
 local M = {}
@@ -62,7 +63,10 @@ function methods:touch(entry, args, database)
   end
   local session = self.node.ctx.session
   database = database or self.node.db.number
-  local written = entry.touches == "keys" and getkeys.written(entry, args)
+  local inner = entry.name == "once" and self.node.db.format_6 and command.find_logged(args[2])
+  inner = inner and not inner.direct and command.subcommand(inner, args[3] or "") or inner
+  local written = entry.touches == "keys" and not (inner and inner.custom and inner.touches == "all")
+    and getkeys.written(entry, args)
   for _, listener in ipairs(self.listeners) do
     if listener.count > 0 and not written then
       listener:touch_all()
