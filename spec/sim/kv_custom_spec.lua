@@ -750,7 +750,8 @@ describe("a custom command in a cluster", function()
   sim_it("runs once under ONCE after its slot has moved, if getkeys finds its key", { seeds = 1 }, function(world)
     local moving = moves_kit.start(world, { g1 = 1, g2 = 1 }, { prepare = prepare })
     local function call()
-      return kv_kit.ask_at(world, moving.places[1], { "ONCE", "id", "FOUND", "1", LOW }, { "OPTIONAL", "1", LOW .. "o" })
+      return kv_kit.ask_at(world, moving.places[1], { "ONCE", "id", "FOUND", "1", LOW },
+        { "OPTIONAL", "1", LOW .. "o" })
     end
     assert.same({ 1, 1 }, call())
     moving:move(5, 5, "g1", "g2")
