@@ -97,8 +97,19 @@ end
 
 function M.redis(hosts, timeout, user)
   local client = redis.connect(hosts[1] .. ":6379", { timeout = timeout, user = user, password = user })
+  local is_readonly = false -- the client restores READONLY if a connection is lost before READWRITE is answered
+  local function send(commands)
+    if is_readonly then
+      local replies, err = client:pipeline { { "READWRITE" } }
+      if not replies then
+        return nil, err
+      end
+      is_readonly = false
+    end
+    return client:pipeline(commands)
+  end
   local function last_outcome(commands)
-    local replies, err = client:pipeline(commands)
+    local replies, err = send(commands)
     if not replies then
       return nil, lost(err)
     end
@@ -112,6 +123,7 @@ function M.redis(hosts, timeout, user)
         return last_outcome { words }
       end
       local replies, err = client:pipeline { { "READONLY" }, words, { "READWRITE" } }
+      is_readonly = not replies
       if not replies then
         return nil, lost(err)
       end
@@ -123,7 +135,7 @@ function M.redis(hosts, timeout, user)
       return last_outcome(commands)
     end,
     pipeline = function(steps)
-      local replies, err = client:pipeline(steps)
+      local replies, err = send(steps)
       local outcomes = {}
       for i = 1, #steps do
         outcomes[i] = replies and { outcome_of(replies[i]) } or { nil, lost(err) }
