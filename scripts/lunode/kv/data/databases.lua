@@ -191,7 +191,7 @@ function M.swap(db, first, second)
   list[first + 1], list[second + 1] = list[second + 1], list[first + 1]
   db.places = char(table.unpack(list))
   db.store:put(keys.DATABASES_ROW, db.places)
-  db.changed = true
+  db.changed, db.changes = true, db.changes + (db.format_6 and 1 or 0) -- earlier entries replay without that
   M.select(db, db.number)
 end
 
