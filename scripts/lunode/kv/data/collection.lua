@@ -151,6 +151,9 @@ end
 -- A small collection for a command that reads.
 local function lend(self, key, value)
   local store, type = self.db.store, keys.type(value)
+  if self.db.refuses_writes and self.db.changed then -- lending moves the rollback mark, so the write would stay
+    error(errors.NEEDS_FLAG, 0)
+  end
   lent = lent + 1
   local c = new(-1, true, key, type, keys.expiry(value), LENT_HOME, lent, 0, elements.first(self.db, value))
   store:lend(LENT)
