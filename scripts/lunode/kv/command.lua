@@ -343,6 +343,14 @@ function M.find_logged(name)
   return M.find_registered(name)
 end
 
+---The command inside a logged ONCE, and its arguments; nil if ONCE refuses it.
+---@param args string[]  of ONCE
+---@return lunode.kv.entry?
+---@return string[]
+function M.inside_once(args)
+  return assert(M.built_in(M.find_registered "once")).inner(args, true)
+end
+
 ---The names of all that the log may have, subcommands and those that no client can find any more among them; sorted.
 ---@return string[]
 function M.logged_names()

@@ -51,7 +51,7 @@ local function can_share_mark(executor, entry, args)
   elseif not executor.db.format_6 and log_commands.may_record(entry) then
     return false
   elseif entry.name == "once" then
-    local inner, own = assert(command.built_in(command.find_registered "once")).inner(args, true)
+    local inner, own = command.inside_once(args)
     return not inner or can_share_mark(executor, inner, own)
   end
   return entry.lasts ~= nil or entry.called ~= nil and entry.touches == "keys" and not entry.blocks

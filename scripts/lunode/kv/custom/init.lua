@@ -222,7 +222,7 @@ function M.declarations_for(entry, args)
   if entry.name ~= "once" then
     return declarations.of(entry)
   end
-  local inner, own = assert(command.built_in(command.find_registered "once")).inner(args, true)
+  local inner, own = command.inside_once(args)
   local found = inner and inner.custom and inner.options.getkeys and inner.options.getkeys(own) or {}
   local step = found[2] and found[2].at - found[1].at or 1
   local is_even = found[1] and step > 0

@@ -63,8 +63,7 @@ function methods:touch(entry, args, database)
   end
   local session = self.node.ctx.session
   database = database or self.node.db.number
-  local inner = entry.name == "once" and self.node.db.format_6 and command.find_logged(args[2])
-  inner = inner and not inner.direct and command.subcommand(inner, args[3] or "") or inner
+  local inner = entry.name == "once" and self.node.db.format_6 and command.inside_once(args)
   local written = entry.touches == "keys" and not (inner and inner.custom and inner.touches == "all")
     and getkeys.written(entry, args)
   for _, listener in ipairs(self.listeners) do
