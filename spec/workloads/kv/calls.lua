@@ -26,6 +26,7 @@ local FORMS = {
   function(key, token) return { "RUN", "HINCRBY", key, token, "1" } end,
   function(key, token) return { "FAIL", "HINCRBY", key, token, "1" } end,
   function(key, token) return { "EVAL", SCRIPT, "1", key, token } end,
+  function(key, token) return { "FOUND", "HINCRBY", key, token, "1" } end,
   function(key, token) return { "EVAL", LONG_SCRIPT, "1", key, token } end,
   function(key, token) return { "FCALL", "count", "1", key, token } end,
   function(key, token) return { "MULTI" }, { "RUN", "HINCRBY", key, token, "1" }, { "EXEC" } end,
@@ -88,7 +89,7 @@ function M.increment(run, name)
       return
     end
     calls.increments[token], calls.retried[token] = "unknown", true
-    local words = { "ONCE", token, table.unpack(rng:pick { FORMS[1], FORMS[2], FORMS[4] }(key, token)) }
+    local words = { "ONCE", token, table.unpack(rng:pick { FORMS[1], FORMS[2], FORMS[4], FORMS[5] }(key, token)) }
     for attempt = 1, 10 do
       if outcome_of(ask(words)) == "done" then
         calls.increments[token] = "done"

@@ -28,6 +28,11 @@ local function add_commands(member)
     ctx:random(1, 6)
     return ctx:call(table.unpack(args))
   end)
+  kv.command("FOUND", { -- its logged declaration cannot say where the key is
+    arity = -3, variadic = true, flags = { "write" },
+    getkeys = function() return { { at = 2 } } end,
+    run = function(ctx, args) return ctx:call(table.unpack(args)) end,
+  })
   define("FAIL", function(ctx, args)
     pcall(ctx.call, ctx, table.unpack(args))
     pcall(ctx.db.set, ctx.db, args[2], "undone", ctx.now + 1000)
