@@ -36,6 +36,9 @@ static void set_path(lua_State *L) {
         return;
     }
     *slash = '\0';
+    if (strpbrk(exe, ";?"))
+        (void)luaL_error(L, "Lua cannot load modules from %s: move lunode to a path without ; or ?",
+                         exe);
     lua_getglobal(L, "package");
     lua_getfield(L, -1, "path");
     lua_pushfstring(L, "%s/../share/lua/5.4/?.lua;%s/../share/lua/5.4/?/init.lua;%s", exe, exe,

@@ -42,6 +42,14 @@ describe("an installation", function()
     assert.equal(prefix .. "/bin/../share/lua/5.4/lunode/cli.lua\n", out)
   end)
 
+  it("names the characters that its path must not have", function()
+    local bin = tmp.dir() .. "/why?"
+    assert.equal(0, (process.run { "install", "-D", "-t", bin, prefix .. "/bin/lunode" }))
+    local code, _, err = process.run { bin .. "/lunode", "version" }
+    assert.equal(1, code)
+    assert.matches("move lunode to a path without ; or ?", err, 1, true)
+  end)
+
   it("has the reference for the prompt's help", function()
     local code, out, err = process.run { prefix .. "/bin/lunode", "repl", "-e", "help(task.sleep)", cwd = "/" }
     assert.same({ 0, "" }, { code, err })
