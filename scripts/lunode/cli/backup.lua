@@ -68,7 +68,8 @@ local function watch(stream, chunk, out)
   local result, err = stream:result()
   if err then
     return nil, err.code == "ENOMETHOD"
-      and "the process behind this console does not support backups: it is a script or an older release"
+      and "the process behind this console does not support backups: it is a script or an older release; "
+        .. "stop it and copy its directory"
       or err.message, err.code
   elseif type(result) ~= "table" or not (math.tointeger(result.rows) and math.tointeger(result.bytes)
     and math.tointeger(result.index)) then
