@@ -229,7 +229,7 @@ function M.declarations_for(entry, args)
   for i = 3, #found do
     is_even = is_even and found[i].at - found[i - 1].at == step
   end
-  return is_even and declarations.with_keys(entry, inner, { found[1].at, found[#found].at, step })
+  return inner and is_even and declarations.with_keys(entry, inner, { found[1].at, found[#found].at, step })
     or declarations.of(entry)
 end
 
