@@ -78,11 +78,20 @@ describe("lunode up", function()
     tmp.write(here.dir .. "/shop.lua", script:format 'region = "us"')
     local up = here.start("shop.lua", "--members", "1", "--", "--region", "eu")
     tmp.write(here.dir .. "/shop.lua", script:format "")
+    assert.matches("such as cluster/n1\n$", (select(3, lunode.run { "reload", "cluster", cwd = here.dir })))
     assert.equal(0, (lunode.run { "reload", "cluster/n1", cwd = here.dir }))
     up:kill "TERM"
     assert.equal(0, up:wait(30))
     here.refuses(2, "%-%-colour", "shop.lua", "--", "--colour", "red")
     here.start("shop.lua", "--", "--region", "eu")
+  end)
+
+  it("prints commands that a shell accepts, whatever the name of the directory", function()
+    local here = workspace()
+    tmp.write(here.dir .. "/idle.lua", 'return require("lunode.node").define { name = "idle", start = function() end }')
+    local hint = here.start("idle.lua", "--members", "1", "--data", "Ann's data"):stdout():match "reload:  lunode(.-)\n"
+    local code, out = process.run { "sh", "-c", '"$0"' .. hint, lunode.bin, cwd = here.dir }
+    assert.same({ 0, "n1 runs the new code of idle\n" }, { code, out })
   end)
 
   it("has a directory on which `lunode attach` evaluates on every member", function()

@@ -97,8 +97,11 @@ function M.main(words)
   end
   return interruptible.run(function(on_interrupt)
     local layout = files.exists(names[1] .. "/cluster.json") and layouts.read(names[1])
-    if not (layout and layout.custom) then
+    if not layout then
       return reload(names[1]:match "^unix:(.+)$" or names[1] .. "/console.sock", on_interrupt)
+    elseif not layout.custom then
+      return files.complain(("%s belongs to `lunode up`; give the directory of a member, such as %s/n1")
+        :format(names[1], names[1]))
     end
     local code
     for _, node in ipairs(layouts.nodes(layout)) do

@@ -6,6 +6,7 @@ local layouts = require "lunode.cli.up_layout"
 local loop = require "lunode.loop"
 local options = require "lunode.options.parser"
 local readiness = require "lunode.cli.up_ready"
+local shell = require "lunode.node.process.shell"
 local task = require "lunode.task"
 local tcp_server = require "lunode.tcp_server"
 local text_file = require "lunode.text_file"
@@ -251,7 +252,8 @@ local function summary(request, layout)
     lines[#lines + 1] = ("%s %s: %s"):format(node.group or "node", node.id, table.concat(parts, ", "))
   end
   if layout.custom then
-    lines[#lines + 1] = ("inspect: lunode attach %s/n1\nreload:  lunode reload %s"):format(request.data, request.data)
+    local data = request.data:find "[^%w/._-]" and shell.quote(request.data) or request.data
+    lines[#lines + 1] = ("inspect: lunode attach %s/n1\nreload:  lunode reload %s"):format(data, data)
   else
     local redis_port = (layout.service and nodes[1].redis or nodes[1].listen):match "%d+$"
     lines[#lines + 1] = layout.groups > 1 and "etcd:    " .. layouts.etcd(layout) or nil

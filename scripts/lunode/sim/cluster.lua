@@ -216,7 +216,7 @@ function M.start(world, path, count, options)
   fields.check("world:cluster", options, OPTIONS, 3)
   local text, err = text_file.script(path)
   if not text then
-    error("world:cluster: " .. err, 3)
+    error(("world:cluster: %s; a relative path starts at the working directory"):format(err), 3)
   end
   local self, ids = setmetatable({ world = world, options = options, configs = {} }, metatable), {}
   for i = 1, count do
