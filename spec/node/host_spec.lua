@@ -308,6 +308,35 @@ describe("a custom node", function()
     local raft = self:replicate(machine)
     self:serve { add = function() return raft:propose "" end }]]
 
+  it("reads the driver's snapshot to its end before a reload takes another", function()
+    local world = sim.new()
+    local cluster = world:cluster(node_script [[local state = self.state
+      local raft = self:replicate {
+        forward = true,
+        apply = function() state.sum = (state.sum or 0) + 1 return state.sum end,
+        snapshot = function() -- as with copy-on-write, only the latest iterator is valid
+          state.frozen, state.left = state.sum, 50
+          return function()
+            state.left = state.left - 1
+            return state.left > 0 and (" "):rep(128 << 10) or state.left == 0 and tostring(state.frozen) or nil
+          end
+        end,
+        restore = function(pieces) for piece in pieces do state.sum = tonumber(piece) end end,
+      }
+      self:serve { add = function() return raft:propose "" end, snap = function() return raft:make_snapshot() end }]], 1)
+    world:run(5)
+    assert.equal(1, call(world, "n1:7000", "add")())
+    call(world, "n1:7000", "snap")
+    assert(world:run_until(function() return cluster:get("n1").state.left end, 5))
+    assert.is_true(cluster:get("n1").state.left > 0)
+    assert(cluster:reload())
+    world:run(5)
+    world:kill "n1"
+    world:restart "n1"
+    world:run(5)
+    assert.equal(2, call(world, "n1:7000", "add")())
+  end)
+
   it("attaches the old Raft machine again after a failed start has reset its state", function()
     local world = sim.new()
     local body = [[local state, machine, rows = self.state, {}, nil

@@ -121,7 +121,7 @@ end
 local function make_more(self, making)
   if self.driver.closed or self.making ~= making then
     return
-  elseif not self.driver.storage.metadata.store:room() then
+  elseif not self.driver.storage.metadata.store:room() or buggify "raft snapshot waits for room" then
     loop.timer(AGAIN, function()
       make_more(self, making)
     end)
@@ -160,6 +160,22 @@ function methods:make()
   self.making = { next = M.split(given), meta = driver:describe(storage.new_name(driver)) }
   make_more(self, self.making)
   return true
+end
+
+---Reads the rest of the snapshot that is being made into memory, so that the machine's iterator is finished.
+function methods:read_ahead()
+  local making, rest, at = self.making, {}, 0
+  if not making then
+    return
+  end
+  repeat
+    local piece = self.driver:ask_machine(making.next)
+    rest[#rest + 1] = piece
+  until not piece
+  function making.next()
+    at = at + 1
+    return rest[at]
+  end
 end
 
 -- ---------------------------------------------------------------- sent

@@ -118,6 +118,13 @@ function M:log()
   return self.storage.log
 end
 
+---Internal: call it before taking a snapshot of the state machine, which need not support two at a time.
+function M:finish_reading_snapshot()
+  if not self.closed and self.state.read_ahead then
+    self.state:read_ahead()
+  end
+end
+
 ---Internal: whether the state machine has applied only a part of an entry.
 ---@return boolean
 function M:is_within_entry()

@@ -31,6 +31,13 @@ return {
     violation = "upvalue 'rows'",
   },
   {
+    name = "a reload that takes a snapshot while the driver reads another",
+    module = "lunode.node.custom.replicated",
+    from = "self.driver:finish_reading_snapshot()",
+    to = "",
+    violation = "two snapshots overlap",
+  },
+  {
     name = "a timer that a running handler sets again after a reload",
     module = "lunode.node.wrappers",
     from = "local function timer(set, fn, delay, on_time, ...)\n",

@@ -237,7 +237,16 @@ local function machine_of(self)
       state.journal = state.journal .. entry.payload .. " "
       return #state.journal
     end,
-    snapshot = function() return state.journal end,
+    snapshot = function() -- as with copy-on-write, only the latest iterator is valid
+      local parts = state.journal:gmatch ".?.?.?.?.?.?.?."
+      state.parts = parts
+      return function()
+        if state.parts ~= parts then -- an error here would only stop the member
+          loop.defer(function() error "two snapshots overlap" end)
+        end
+        return parts()
+      end
+    end,
     restore = function(pieces)
       state.journal = ""
       for piece in pieces do

@@ -79,8 +79,9 @@ function M.open(member, machine)
   return self
 end
 
-local function snapshot_of(machine)
-  local snapshot, pieces = machine.snapshot(), {}
+local function snapshot_of(self)
+  self.driver:finish_reading_snapshot()
+  local snapshot, pieces = self.callbacks.snapshot(), {}
   if type(snapshot) == "string" then
     return { snapshot }
   end
@@ -96,7 +97,7 @@ function methods:save()
   if self.callbacks.attach then
     return nil
   end
-  local ok, pieces = pcall(snapshot_of, self.callbacks)
+  local ok, pieces = pcall(snapshot_of, self)
   if not ok then
     logger.warn("the new state machine has only what is in self.state, because snapshot fails: %s", tostring(pieces))
   end
@@ -129,7 +130,7 @@ function methods:capture(own)
   elseif self.callbacks.attach then
     state, err, code = driver.store:snapshot()
   else
-    local ok, result = pcall(snapshot_of, self.callbacks)
+    local ok, result = pcall(snapshot_of, self)
     pieces, err = result, not ok and "snapshot failed: " .. tostring(result)
   end
   local rows
