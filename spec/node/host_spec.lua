@@ -323,7 +323,10 @@ describe("a custom node", function()
         end,
         restore = function(pieces) for piece in pieces do state.sum = tonumber(piece) end end,
       }
-      self:serve { add = function() return raft:propose "" end, snap = function() return raft:make_snapshot() end }]], 1)
+      self:serve {
+        add = function() return raft:propose "" end,
+        snap = function() return raft:make_snapshot() end,
+      }]], 1)
     world:run(5)
     assert.equal(1, call(world, "n1:7000", "add")())
     call(world, "n1:7000", "snap")

@@ -318,6 +318,29 @@ describe("a member that was away", function()
 end)
 
 describe("a snapshot", function()
+  sim_it("is read to its end before one from the leader replaces the state", { seeds = 1 }, function(world)
+    local cluster = kit.cluster(world, 3)
+    local leader = cluster:leader()
+    local slow = cluster.state[cluster:others(leader)[1]]
+    cluster:write("k", "before")
+    cluster:agree(cluster.names)
+    world:pause(slow.id)
+    world:run(5)
+    for i = 1, 3 do -- the log is cut at the previous snapshot
+      cluster:write("k", "v" .. i)
+      assert(cluster.state[leader].node:make_snapshot())
+      world:run(2)
+    end
+    world.buggify = {
+      value = function(_, default) return default end,
+      branch = function(name) return name == "raft snapshot waits for room" and not slow.restored end,
+    }
+    world:resume(slow.id)
+    assert(slow.node:make_snapshot())
+    world:run(10)
+    assert.same({ 1, "v3" }, { slow.restored, slow.get "k", slow.failure })
+  end)
+
   sim_it("bounds the log, and is what a restart begins with", SEEDS, function(world)
     local cluster = kit.cluster(world, 3, { snapshot_bytes = 4000 })
     for i = 1, 200 do

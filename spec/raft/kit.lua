@@ -53,7 +53,12 @@ local function table_machine(state)
       return commands[words[1]](table.unpack(words, 2))
     end,
     snapshot = function()
-      return msgpack.encode { registers = registers, digest = digest, padding = padding }
+      local bytes = msgpack.encode { registers = registers, digest = digest, padding = padding }
+      local restored = state.restored
+      return coroutine.wrap(function()
+        coroutine.yield(bytes)
+        assert(state.restored == restored, "a snapshot is read after a restore")
+      end)
     end,
     restore = function(pieces)
       local list = {}

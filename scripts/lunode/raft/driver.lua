@@ -63,7 +63,7 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---  not raise an error. If it returns driver.LATER, it is called again to continue
 ---@field snapshot? fun(): string|fun(): string?  returns a snapshot of the current state, which later entries must not
 ---  affect
----@field restore? fun(pieces: fun(): string?)
+---@field restore? fun(pieces: fun(): string?)  replaces the state. The pieces are the snapshot's bytes, split anywhere
 ---@field attach? fun(store: lunode.store_handle): true?, string?, string?  replaces `snapshot` and `restore` if all
 ---  state is in the store, which must contain exactly the applied entries. Only the driver calls `advance` and `close`
 

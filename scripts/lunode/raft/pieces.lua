@@ -280,6 +280,7 @@ end
 ---@param meta lunode.raft.snapshot_meta
 ---@return boolean ok
 function methods:installed(meta)
+  self:read_ahead() -- the iterator may refer to the state that is replaced
   return self:restore(meta)
 end
 

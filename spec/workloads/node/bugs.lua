@@ -35,7 +35,7 @@ return {
     module = "lunode.node.custom.replicated",
     from = "self.driver:finish_reading_snapshot()",
     to = "",
-    violation = "two snapshots overlap",
+    violation = "an outdated snapshot is read",
   },
   {
     name = "a timer that a running handler sets again after a reload",

@@ -237,18 +237,18 @@ local function machine_of(self)
       state.journal = state.journal .. entry.payload .. " "
       return #state.journal
     end,
-    snapshot = function() -- as with copy-on-write, only the latest iterator is valid
+    snapshot = function() -- as with copy-on-write, it is valid until the next snapshot or restore
       local parts = state.journal:gmatch ".?.?.?.?.?.?.?."
       state.parts = parts
       return function()
         if state.parts ~= parts then -- an error here would only stop the member
-          loop.defer(function() error "two snapshots overlap" end)
+          loop.defer(function() error "an outdated snapshot is read" end)
         end
         return parts()
       end
     end,
     restore = function(pieces)
-      state.journal = ""
+      state.journal, state.parts = "", nil
       for piece in pieces do
         state.journal = state.journal .. piece
       end
