@@ -141,6 +141,28 @@ describe("the data of a custom node", function()
     stop(member)
   end)
 
+  it("is backed up over many loop iterations, and survives a snapshot that fails", function()
+    local address = "127.0.0.1:" .. ports.free()
+    local member = start([[local state, loop = self.state, require "lunode.loop"
+      state.raft = self:replicate { forward = true, apply = function() return true end, restore = print,
+        snapshot = function()
+          local is_new_turn = true
+          state.left = 3
+          return function()
+            assert(is_new_turn and not state.is_broken, "broken")
+            is_new_turn, state.left = false, state.left > 0 and state.left - 1 or nil
+            loop.defer(function() is_new_turn = true end)
+            return state.left and ("x"):rep(128 << 10)
+          end
+        end }]], "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address)
+    says(0, "true", "attach", "data", "-e", "self.state.raft:propose ''")
+    says(0, "backed up .* 384.%d KiB", "backup", "data", "out")
+    says(0, "", "attach", "data", "-e", "self.state.is_broken = true")
+    says(1, "snapshot failed: .*broken", "backup", "data", "failed")
+    says(0, "true", "attach", "data", "-e", "self.state.raft:propose ''")
+    stop(member)
+  end)
+
   it("opens a backup of a state machine in format 1", function()
     assert(os.execute(("tar -xzf spec/formats/custom/machine/format-1/backup.tar.gz -C %q"):format(dir)))
     says(0, "restored", "restore", "out", "data")

@@ -14,6 +14,9 @@ local RETRY_AFTER = 0.001 -- seconds
 local STALE_RETRIES = 3 -- where a full disk took the snapshot
 local PROGRESS = 0.2 -- seconds
 
+---The codes "EINVAL" and "EINPROGRESS" ask for another attempt, the latter without a limit.
+---@alias lunode.node.copies.on_snapshot fun(snapshot: table?, err: string?, code: lunode.code?)
+
 ---@class lunode.node.copies
 ---@field job lunode.node.backup?   under way
 ---@field starting boolean        one is about to begin
@@ -24,10 +27,13 @@ local metatable = { __name = "lunode.node.copies", __index = methods }
 ---@param store fun(): lunode.store_handle
 ---@param estimate fun(): integer  about how many rows there are
 ---@param health? lunode.raft.health
+---@param capture? fun(fn: lunode.node.copies.on_snapshot)  replaces the store's `snapshot`, and may take its time
 ---@return lunode.node.copies
-function M.new(store, estimate, health)
+function M.new(store, estimate, health, capture)
+  capture = capture or function(fn) fn(store():snapshot()) end
   return setmetatable({
-    store = store, estimate = estimate, health = health, job = nil, starting = false, closed = false,
+    store = store, estimate = estimate, health = health, capture = capture,
+    job = nil, starting = false, closed = false,
   }, metatable)
 end
 
@@ -45,14 +51,14 @@ local function take_snapshot(self, retries, fn)
     elseif self.health and self.health.is_wrong then
       return fn(nil, "back up another member: " .. self.health:problem(), "ECORRUPT")
     end
-    local snapshot, err, code = self.store():snapshot()
-    if not snapshot and code == "EINVAL" and retries > 0 then
-      loop.timer(RETRY_AFTER, function()
+    self.capture(function(snapshot, err, code)
+      if snapshot or not (code == "EINVAL" and retries > 0 or code == "EINPROGRESS") then
+        return fn(snapshot, err, code)
+      end
+      loop.timer(code == "EINVAL" and RETRY_AFTER or PROGRESS, function()
         take_snapshot(self, retries - 1, fn)
       end)
-      return
-    end
-    fn(snapshot, err, code)
+    end)
   end)
 end
 

@@ -15,10 +15,11 @@ local PIECE = buggify.value("raft snapshot chunk", 128 << 10, 8, 500) -- bytes
 -- Pieces after which those received are brought to disk, so that a power cut costs no more.
 local FLUSH = buggify.value("raft chunks per flush", 32, 1, 3)
 local AGAIN = 0.05 -- seconds until a store without room is asked again
+local WRONG_TYPE = "the state machine's snapshot is neither a string nor a function that returns strings"
 
 ---@class lunode.raft.pieces
 ---@field driver lunode.raft.driver
----@field making table?  the snapshot that is being made
+---@field making table?  the snapshot that is being made or collected
 ---@field grown integer  bytes applied since the last one
 ---@field private received integer  pieces of the one that is being received
 local methods = {}
@@ -154,12 +155,46 @@ function methods:make()
   if driver.closed then
     return false
   elseif type(given) ~= "string" and type(given) ~= "function" then
-    driver:fail("the state machine's snapshot is neither a string nor a function that returns strings")
+    driver:fail(WRONG_TYPE)
     return false
   end
   self.making = { next = M.split(given), meta = driver:describe(storage.new_name(driver)) }
   make_more(self, self.making)
   return true
+end
+
+---Reads a snapshot of the current state into memory, one chunk per loop iteration, without storing it. An error of the
+---machine does not stop the member. REQUIRES: no snapshot is being made.
+---@param fn fun(chunks: string[]?, err: string?)
+function methods:collect(fn)
+  assert(not self.making, "invariant: snapshots do not overlap")
+  local chunks, making, next_chunk, failure = {}, {}, nil, nil
+  local function read()
+    if not next_chunk then
+      local given = self.driver.machine.snapshot()
+      next_chunk = M.split((type(given) == "string" or type(given) == "function") and given or error(WRONG_TYPE, 0))
+    end
+    return next_chunk()
+  end
+  function making.next()
+    local ok, chunk = pcall(read)
+    failure = not ok and tostring(chunk) or nil
+    return ok and chunk or nil
+  end
+  local function step()
+    if self.making ~= making then
+      return fn(nil, "the member has stopped")
+    end
+    local chunk = making.next()
+    if chunk then
+      chunks[#chunks + 1] = chunk
+      return loop.defer(step)
+    end
+    self.making = nil
+    fn(not failure and chunks or nil, failure)
+  end
+  self.making = making
+  step()
 end
 
 ---Reads the rest of the snapshot that is being made into memory, so that the machine's iterator is finished.

@@ -125,6 +125,17 @@ function M:finish_reading_snapshot()
   end
 end
 
+---Internal: reads a snapshot of a machine that is not a store; see `collect` in pieces.lua.
+---@param fn fun(chunks: string[]?, err: string?)
+---@return boolean begun  false while another snapshot is being read
+function M:collect_snapshot(fn)
+  if self.state.making then
+    return false
+  end
+  self.state:collect(fn)
+  return true
+end
+
 ---Internal: whether the state machine has applied only a part of an entry.
 ---@return boolean
 function M:is_within_entry()

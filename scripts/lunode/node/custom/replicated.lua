@@ -120,27 +120,34 @@ function methods:load(machine, pieces)
   end
 end
 
----A snapshot of the state machine together with the member's own store, for a backup.
+---Takes a snapshot of the state machine and of the member's own store at the same moment, for a backup.
 ---@param own lunode.store_handle
-function methods:capture(own)
-  local driver = self.driver
-  local state, pieces, err, code
+---@param fn lunode.node.copies.on_snapshot
+function methods:capture(own, fn)
+  local driver, index = self.driver, self.driver:status().applied
   if driver:is_within_entry() then
-    return nil, "the state machine is in the middle of an entry; try again", "EINVAL"
-  elseif self.callbacks.attach then
-    state, err, code = driver.store:snapshot()
-  else
-    local ok, result = pcall(snapshot_of, self)
-    pieces, err = result, not ok and "snapshot failed: " .. tostring(result)
+    return fn(nil, "the state machine is in the middle of an entry; try again", "EINVAL")
   end
-  local rows
-  if not err then
-    rows, err, code = own:sealed_snapshot()
+  local rows, err, code = own:sealed_snapshot()
+  if not rows then
+    return fn(nil, err, code)
   end
-  if state and not rows then
-    state:close()
+  local function finish(state, pieces, failure, cause)
+    if failure then
+      rows:close()
+      return fn(nil, failure, cause)
+    end
+    fn(machine_backup.combine(rows, state, pieces, index))
   end
-  return rows and machine_backup.combine(rows, state, pieces, driver:status().applied), err, code
+  local function on_pieces(pieces, failure)
+    finish(nil, pieces, failure and "snapshot failed: " .. failure)
+  end
+  if self.callbacks.attach then
+    local state, failure, cause = driver.store:snapshot()
+    finish(state, nil, failure, cause)
+  elseif not driver:collect_snapshot(on_pieces) then
+    finish(nil, nil, "another snapshot is being read", "EINPROGRESS")
+  end
 end
 
 function methods:close()

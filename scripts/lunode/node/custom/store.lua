@@ -219,16 +219,11 @@ end
 function M.copies(self, replicated)
   local handle = self.handle
   local batches = {
-    snapshot = function()
-      if replicated then
-        return replicated:capture(handle)
-      end
-      return handle:sealed_snapshot()
-    end,
+    snapshot = function() return handle:sealed_snapshot() end,
     stats = function() return handle:stats() end,
   }
   self.copies = self.copies or require("lunode.node.copies").new(function() return batches end, function() return 0 end,
-    replicated and replicated.driver:get_health())
+    replicated and replicated.driver:get_health(), replicated and function(fn) replicated:capture(handle, fn) end)
   return self.copies
 end
 
