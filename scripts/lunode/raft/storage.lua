@@ -556,7 +556,7 @@ function methods:chunks(meta)
   return function()
     if n < meta.chunks then
       n = n + 1
-      return assert(self.metadata.store:get(chunk_key(meta.name, n)), "a snapshot chunk is missing")
+      return (assert(self.metadata.store:get(chunk_key(meta.name, n)), "a snapshot chunk is missing"))
     end
   end
 end
