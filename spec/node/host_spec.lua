@@ -340,6 +340,59 @@ describe("a custom node", function()
     assert.equal(2, call(world, "n1:7000", "add")())
   end)
 
+  for place, body in pairs {
+    ["apply"] = "raft:make_snapshot()",
+    ["a pause of apply"] = [[self.state.is_paused = not self.state.is_paused
+    if self.state.is_paused then
+      loop.timer(0.1, function() raft:make_snapshot() raft:go_on() end)
+      return require("lunode.raft.driver").LATER
+    end]],
+  } do
+    it("takes a snapshot that is asked for in " .. place .. " at the end of the entry", function()
+      local world = sim.new()
+      local cluster = world:cluster(node_script([[local sum, raft = 0, nil
+        raft = self:replicate {
+          forward = true,
+          apply = function() sum = sum + 1 ]] .. body .. [[ return sum end,
+          snapshot = function() return tostring(sum) end,
+          restore = function(pieces) sum, self.state.is_restored = tonumber(pieces()), true end,
+        }
+        self:serve { add = function() return raft:propose "" end }]]), 1)
+      world:run(5)
+      local step = call(world, "n1:7000", "add")()
+      world:run(5)
+      world:kill "n1"
+      world:restart "n1"
+      world:run(5)
+      assert.same({ 2 * step, true }, { call(world, "n1:7000", "add")(), cluster:get("n1").state.is_restored })
+    end)
+  end
+
+  it("refuses a reload while a store-backed machine has applied a part of an entry", function()
+    local world = sim.new()
+    local cluster = world:cluster(node_script [[local rows, steps
+      local raft = self:replicate {
+        forward = true,
+        attach = function(store) rows, steps = store, 0 return true end,
+        apply = function()
+          steps = steps + 1
+          rows:put("n", tostring((rows:get "n" or 0) + 1))
+          return steps % 2 == 1 and require("lunode.raft.driver").LATER or rows:get "n"
+        end,
+      }
+      self:serve {
+        add = function() task.spawn(function() self.state.sum = raft:propose "" end) end,
+        resume = function() raft:go_on() end,
+      }]], 1)
+    world:run(5)
+    call(world, "n1:7000", "add")()
+    world:run(1)
+    assert.matches("in the middle of an entry", (select(2, cluster:reload())))
+    call(world, "n1:7000", "resume")()
+    assert.equal("2", cluster:get("n1").state.sum)
+    assert(cluster:reload())
+  end)
+
   it("attaches the old Raft machine again after a failed start has reset its state", function()
     local world = sim.new()
     local body = [[local state, machine, rows = self.state, {}, nil

@@ -60,7 +60,8 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 
 ---@class lunode.raft.machine
 ---@field apply fun(entry: lunode.raft.applied_entry): any  applies an entry; the result goes to the proposer. It must
----  not raise an error. If it returns driver.LATER, it is called again to continue
+---  not raise an error. If it returns driver.LATER, it gets the same entry again at the next commit, or when you call
+---  the driver's `go_on()`
 ---@field snapshot? fun(): string|fun(): string?  returns a snapshot of the current state, which later entries must not
 ---  affect
 ---@field restore? fun(pieces: fun(): string?)  replaces the state. The pieces are the snapshot's bytes, split anywhere
@@ -359,6 +360,7 @@ function M.open(options)
     state = nil, -- data or pieces
     store = nil, -- where the state is an ordered store
     to_apply = {}, -- committed entries, which wait for room in the store
+    is_in_apply = false,
     applies_on = false, -- the first of them is half applied: see `LATER`
     commit_at_apply = 0, -- the commit index when the state machine was last called
     after_entry = nil, -- called once when that one is complete
@@ -544,10 +546,10 @@ function methods:transfer(to, fn)
   return ask(fn, self.requests.other, self.requests, { type = "transfer", to = to })
 end
 
----Takes a snapshot now, if the state machine supports snapshots.
+---Takes a snapshot, if the state machine supports snapshots: now, or at the end of the entry that is being applied.
 ---@return boolean begun
 function methods:make_snapshot()
-  return not self.closed and self.state.make ~= nil and self.state:make()
+  return not self.closed and self.state.request ~= nil and self.state:request()
 end
 
 ---Returns the format of new proposals: the newest that all members support, as far as they have reported it. Every

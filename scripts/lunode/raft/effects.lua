@@ -148,10 +148,12 @@ local function apply(self, entry)
       self.failures_before = self.store:failures()
     end
     local ok
+    self.is_in_apply = true
     ok, result = xpcall(self.machine.apply, debug.traceback, setmetatable({
       index = entry.index, term = entry.term, time = math.max(self.time, clock), clock = clock, seed = seed,
       format = format, bytes = entry.payload, at = HEAD_BYTES + 1, context = self.requests:context_of(entry),
     }, applied_entry))
+    self.is_in_apply = false
     if self:halt_if_failed(self.failures_before) then
       return M.LATER
     elseif not ok then

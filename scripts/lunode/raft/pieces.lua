@@ -163,6 +163,16 @@ function methods:make()
   return true
 end
 
+---As `make`. Within an entry the state belongs to no index, so the snapshot is made once that entry is applied.
+---@return boolean begun
+function methods:request()
+  if self.driver.is_in_apply or self.driver.applies_on then
+    self.grown = math.max(self.grown, self.driver.options.snapshot_bytes)
+    return true
+  end
+  return self:make()
+end
+
 ---Reads a snapshot of the current state into memory, one chunk per loop iteration, without storing it. An error of the
 ---machine does not stop the member. REQUIRES: no snapshot is being made.
 ---@param fn fun(chunks: string[]?, err: string?)

@@ -278,7 +278,7 @@ local function run(self, code)
   local values, err, exit_code = self.options.settings:read(code.settings)
   if not values then
     return err, exit_code
-  elseif self.cluster and self.cluster:is_within_entry() and not self.replicated.callbacks.attach then
+  elseif self.cluster and self.cluster:is_within_entry() then
     return "the state machine is in the middle of an entry; try again"
   end
   local staged, old_values, old_ports = {}, self.values, self.ports
