@@ -61,7 +61,7 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---@class lunode.raft.machine
 ---@field apply fun(entry: lunode.raft.applied_entry): any  applies an entry; the result goes to the proposer. It must
 ---  not raise an error. If it returns driver.LATER, it gets the same entry again at the next commit, or when you call
----  the driver's `go_on()`
+---  the driver's `go_on()` after it has returned
 ---@field snapshot? fun(): string|fun(): string?  returns a snapshot of the current state, which later entries must not
 ---  affect
 ---@field restore? fun(pieces: fun(): string?)  replaces the state. The pieces are the snapshot's bytes, split anywhere

@@ -166,7 +166,7 @@ end
 ---As `make`. Within an entry the state belongs to no index, so the snapshot is made once that entry is applied.
 ---@return boolean begun
 function methods:request()
-  if self.driver.is_in_apply or self.driver.applies_on then
+  if not self.making and (self.driver.is_in_apply or self.driver.applies_on) then
     self.grown = math.max(self.grown, self.driver.options.snapshot_bytes)
     return true
   end
