@@ -397,7 +397,11 @@ function M.open(options)
     self:close()
     return nil, err, code, reason
   end
-  self.health.member = disk:note "forked" and self.id or self.health.member
+  -- A member whose log was cut must abstain whether or not anything repairs it: its vote could elect a leader that
+  -- lacks acknowledged entries.
+  local outdated = disk:causes().outdated
+  self.health.member = (disk:note "forked" or outdated and disk:knows_peers()) and self.id or self.health.member
+  self.health:set("outdated", outdated)
   self.health:set("forked", disk:note "forked")
   self.requests, self.snapshots = requests.new(self, peers.MAX_PAYLOAD, effects.HEAD), snapshots.new(self)
   self.transport, err, code, reason = self:open_transport()

@@ -95,7 +95,7 @@ function M.new(admin, driver)
   self.suspect = driver.storage:note "source" and driver.applied
   local kept = driver.storage:causes()
   driver.health.member = driver.storage:knows_peers() and driver.id or nil
-  for _, name in ipairs { "outdated", "outvoted", "disputed" } do
+  for _, name in ipairs { "outvoted", "disputed" } do
     driver.health:set(name, kept[name])
   end
   return self
