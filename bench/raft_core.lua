@@ -4,8 +4,8 @@
 --   lunode run bench/raft_core.lua [BATCH [ENTRIES]]      BATCH entries a proposal (default 1), of 100 bytes
 
 local core = require "lunode.raft.core"
-local config = require "lunode.raft.config"
-local memory_log = require "lunode.raft.memory_log"
+local config = require "lunode.raft.core.config"
+local memory_log = require "lunode.raft.core.memory_log"
 
 local BATCH, TOTAL = tonumber(arg[1] or 1), tonumber(arg[2] or 200000)
 local PEERS = { "n1", "n2", "n3" }

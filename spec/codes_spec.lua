@@ -89,8 +89,9 @@ describe("the catalogue of error codes", function()
 
   it("recognizes the phrases that lunode's own peers send", function()
     for cause, path in pairs {
-      wrong_secret = "scripts/lunode/raft/auth.lua", no_tls = "core/status.h",
-      not_sharded = "scripts/lunode/service/protocols/rpc_methods.lua", not_sound = "scripts/lunode/raft/leader.lua",
+      wrong_secret = "scripts/lunode/raft/links/auth.lua", no_tls = "core/status.h",
+      not_sharded = "scripts/lunode/service/protocols/rpc_methods.lua",
+      not_sound = "scripts/lunode/raft/core/leader.lua",
     } do
       assert(codes.cause(assert(tmp.read(path)):gsub("\n%-%-[^\n]*", ""), cause), cause)
     end

@@ -276,7 +276,7 @@ describe("members", function()
               assert(not links:open("test", { cluster = { listen = "0.0.0.0:7001" } }))
             end,
             raft = function()
-              assert(require("lunode.raft.transport").open {
+              assert(require("lunode.raft.links.transport").open {
                 id = id, cluster = "test", disk = id, format = 1, patience = 1, max_message = 4096,
                 listen = "0.0.0.0:7001", address = members[id], group = function() return "" end,
                 address_of = function(other) return members[other] end, accept = function(_, fn) fn() end,

@@ -1,6 +1,6 @@
 -- How members make sure of each other: both sides of the handshake by hand, and members that share a secret or do not.
 
-local auth = require "lunode.raft.auth"
+local auth = require "lunode.raft.links.auth"
 local kit = require "spec.raft.kit"
 
 local SECRET = "correct horse battery staple"
@@ -49,7 +49,7 @@ describe("the handshake", function()
   end)
 
   it("accepts the alternate secret, and tries it after a peer with only one secret has refused the primary", function()
-    local secrets = require("lunode.raft.secrets").new()
+    local secrets = require("lunode.raft.links.secrets").new()
     secrets:set("the new secret of the cluster", SECRET)
     local both = credentials("n1", { secret = "none", secrets = secrets })
     assert.same({ "known", "known" }, (select(2, meet(credentials "n2", both))))
@@ -243,7 +243,7 @@ describe("members that share a secret", function()
     cluster:leader()
     local before = #cluster.state.n1.log
     world:node("stranger", function()
-      local auth_there = require "lunode.raft.auth"
+      local auth_there = require "lunode.raft.links.auth"
       local loop = require "lunode.loop"
       local msgpack = require "lunode.msgpack"
       local tcp_client = require "lunode.tcp_client"

@@ -45,11 +45,12 @@ describe("the bug bank", function()
   end)
 
   it("says so when a bug has nothing to break any more", function()
-    local ok, err = pcall(load_with { name = "none", module = "lunode.raft.log", from = "not there", to = "" },
+    local ok, err = pcall(load_with { name = "none", module = "lunode.raft.core.log", from = "not there", to = "" },
       "spec.raft.model")
     assert.is_false(ok)
     assert.matches("the patch does not apply", err)
-    ok, err = pcall(load_with { name = "many", module = "lunode.raft.log", from = "local", to = "" }, "spec.raft.model")
+    ok, err = pcall(load_with { name = "many", module = "lunode.raft.core.log", from = "local", to = "" },
+      "spec.raft.model")
     assert.is_false(ok)
     assert.matches("more than once", err)
   end)

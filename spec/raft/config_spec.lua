@@ -1,4 +1,4 @@
-local config = require "lunode.raft.config"
+local config = require "lunode.raft.core.config"
 
 local function made(...)
   local list = {}

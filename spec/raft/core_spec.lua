@@ -1,9 +1,9 @@
 -- What transcripts do not show well: misuse, bounds, hostile messages, many steps.
 
-local config = require "lunode.raft.config"
+local config = require "lunode.raft.core.config"
 local core = require "lunode.raft.core"
-local memory_log = require "lunode.raft.memory_log"
-local message = require "lunode.raft.message"
+local memory_log = require "lunode.raft.core.memory_log"
+local message = require "lunode.raft.core.message"
 local node = require "spec.raft.node"
 local prng = require "spec.support.prng"
 local sorted = require "lunode.sorted"
@@ -305,11 +305,12 @@ describe("raft's scripts", function()
       "core", "config", "election", "follower", "leader", "log", "membership", "memory_log", "message", "progress",
       "reads",
     } do
-      local file = assert(io.open(assert(package.searchpath("lunode.raft." .. name, package.path))))
+      local module = name == "core" and "lunode.raft.core" or "lunode.raft.core." .. name
+      local file = assert(io.open(assert(package.searchpath(module, package.path))))
       local source = file:read "a"
       file:close()
       for required in source:gmatch "require[ (]+\"([^\"]+)\"" do
-        assert.matches("^lunode%.raft%.", required)
+        assert.matches("^lunode%.raft%.core%.", required)
       end
     end
   end)

@@ -174,52 +174,52 @@ local CORRUPT, STUCK = "^n%d does not come up: ECORRUPT", "^they do not come to 
 
 local bugs = {
   {
-    name = "a copy is in force before it is on the disk", module = "lunode.raft.store_snapshots",
+    name = "a copy is in force before it is on the disk", module = "lunode.raft.storage.store_snapshots",
     scenario = cut_behind, violation = CORRUPT,
     from = "ok, err = receiving.store:flush(function(failure)",
     to = "ok, err = (function(fn) fn() return true end)(function(failure)",
   },
   {
-    name = "the log is reset before the copy is in force", module = "lunode.raft.effects",
+    name = "the log is reset before the copy is in force", module = "lunode.raft.driver.effects",
     scenario = cut_during_install, violation = CORRUPT,
     from = "self.storage:put_snapshot(meta, self:when_durable(function()",
     to = "local function put(fn) reset_log(self, asked, function() self.storage:put_snapshot(meta, fn) end) end\n"
       .. "put(self:when_durable(function()",
   },
   {
-    name = "the log is cut before it is known elsewhere what it told", module = "lunode.raft.data",
+    name = "the log is cut before it is known elsewhere what it told", module = "lunode.raft.storage.data",
     scenario = cuts_after_truncation, violation = CORRUPT,
     from = "disk:put_snapshot(mark, function(err)", to = AT_ONCE .. "(mark, function(err)",
   },
   {
-    name = "the log is cut behind what the store has on the disk", module = "lunode.raft.data",
+    name = "the log is cut behind what the store has on the disk", module = "lunode.raft.storage.data",
     scenario = cuts, violation = CORRUPT,
     from = "math.min(self.durable, self.driver.told_applied,", to = "math.min(self.driver.told_applied,",
   },
   {
-    name = "a restart takes what was applied for new", module = "lunode.raft.data",
+    name = "a restart takes what was applied for new", module = "lunode.raft.storage.data",
     scenario = cuts, violation = "^n%d has another state at %d+",
     from = "disk.log:entries(disk.snapshot.index + 1, self.store:applied())",
     to = "disk.log:entries(disk.snapshot.index + 1, disk.snapshot.index)",
   },
   {
-    name = "pieces of two copies are mixed", module = "lunode.raft.store_snapshots",
+    name = "pieces of two copies are mixed", module = "lunode.raft.storage.store_snapshots",
     scenario = copies, violation = STUCK, seed = 7,
     from = "if receiving and receiving.meta.name == meta.name then", to = "if receiving then",
   },
   {
-    name = "a view is taken for what the store is now", module = "lunode.raft.store_snapshots",
+    name = "a view is taken for what the store is now", module = "lunode.raft.storage.store_snapshots",
     scenario = copies, violation = STUCK,
     from = "    meta = view.meta,\n",
     to = "    meta = setmetatable({ index = self.data.driver.applied }, { __index = view.meta }),\n",
   },
   {
-    name = "founders do not wait until all know", module = "lunode.raft.founding",
+    name = "founders do not wait until all know", module = "lunode.raft.admin.founding",
     scenario = wiped, violation = "^n%d takes part",
     from = "if not self.ending and #self:missing() == 0 then", to = "if not self.ending and has_all(self) then",
   },
   {
-    name = "a voter may come with another disk", module = "lunode.raft.peers",
+    name = "a voter may come with another disk", module = "lunode.raft.driver.peers",
     scenario = newcomer, violation = "^it is let in",
     from = "if member and member.disk then", to = "if member and not member.id then",
   },

@@ -53,7 +53,7 @@ describe("a cluster", function()
 
   sim_it("is founded although the first messages to a founder are lost", { seeds = 1 }, function(world)
     world:on_load(function(node, name, module)
-      if node.name == "n3" and name == "lunode.raft.founding" then
+      if node.name == "n3" and name == "lunode.raft.admin.founding" then
         local hear = module.hear
         function module.hear(driver, from, frame, reply)
           return hear(driver, from, world.now > 1 and frame or {}, reply)

@@ -161,7 +161,7 @@ describe("a member that restarts at another address", function()
 
   sim_it("is told to wait if the others run a release that cannot record it", function(world)
     world:on_load(function(_, name, join)
-      if name == "lunode.raft.join" then
+      if name == "lunode.raft.admin.join" then
         local answer = join.answer
         function join.answer(driver, id, frame, reply) -- 0.2.0 knows no "move"
           return answer(driver, id, frame[1] == "move" and { "unknown" } or frame, reply)

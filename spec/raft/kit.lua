@@ -129,7 +129,7 @@ end
 -- In the place of a member, on its disk: makes it a cluster of its own.
 local function recover(state)
   local told = {}
-  local survivor, err, code = require("lunode.raft.recover").open "data"
+  local survivor, err, code = require("lunode.raft.admin.recover").open "data"
   state.told, told.err, told.code = told, err, code
   if survivor then
     told.last, told.committed, told.obstacle = survivor.last, survivor.committed, survivor:obstacle()

@@ -12,7 +12,7 @@
 -- must commit everywhere, every member must answer what it was asked, and what clients saw must be linearizable.
 
 local clients = require "spec.raft.clients"
-local config = require "lunode.raft.config"
+local config = require "lunode.raft.core.config"
 local invariants = require "spec.raft.invariants"
 local node = require "spec.raft.node"
 local prng = require "spec.support.prng"

@@ -12,8 +12,8 @@
 -- digest }.
 
 local core = require "lunode.raft.core"
-local config = require "lunode.raft.config"
-local memory_log = require "lunode.raft.memory_log"
+local config = require "lunode.raft.core.config"
+local memory_log = require "lunode.raft.core.memory_log"
 
 local M = {}
 

@@ -1,4 +1,4 @@
-local pieces = require "lunode.raft.pieces"
+local pieces = require "lunode.raft.storage.pieces"
 
 local CHUNK = 128 << 10
 

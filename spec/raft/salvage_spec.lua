@@ -1,11 +1,11 @@
 -- What is left of a damaged log where no other member can help.
 
-local configs = require "lunode.raft.config"
+local configs = require "lunode.raft.core.config"
 local core = require "lunode.raft.core"
-local effects = require "lunode.raft.effects"
+local effects = require "lunode.raft.driver.effects"
 local guarded_log = require "lunode.raft.guarded_log"
-local recover = require "lunode.raft.recover"
-local salvage = require "lunode.raft.salvage"
+local recover = require "lunode.raft.admin.recover"
+local salvage = require "lunode.raft.storage.salvage"
 local storage = require "lunode.raft.storage"
 local stores = require "lunode.store"
 local task = require "lunode.task"

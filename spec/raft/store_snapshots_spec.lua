@@ -1,6 +1,6 @@
 -- Copies of a store, piece by piece: rows of all sizes, transfers that are cut off, and what no member should send.
 
-local copies = require "lunode.raft.store_snapshots"
+local copies = require "lunode.raft.storage.store_snapshots"
 local prng = require "spec.support.prng"
 local sorted = require "lunode.sorted"
 local store = require "lunode.store"

@@ -9,7 +9,7 @@
 -- command moves them. The commands stand below, each with its usage.
 
 local node = require "spec.raft.node"
-local config = require "lunode.raft.config"
+local config = require "lunode.raft.core.config"
 
 local M = {}
 

@@ -128,7 +128,7 @@ end)
 
 describe("the running digest", function()
   it("can be compared by members that started at different indexes, within what they remember", function()
-    local digests, written = require "lunode.raft.digests", 0
+    local digests, written = require "lunode.raft.repair.digests", 0
     local store = { digest = function() return written end }
     local early, late = digests.new(store, 0), nil
     for index = 1, 20000 do

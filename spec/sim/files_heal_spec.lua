@@ -126,7 +126,7 @@ for _, kind in ipairs { "kv", "service" } do
       world:run(0.5)
       assert.matches("differ", cluster:inside(odd, function(node, load)
         node.cluster:close()
-        local survivor = assert(load("lunode.raft.recover").open "data")
+        local survivor = assert(load("lunode.raft.admin.recover").open "data")
         survivor:close()
         return survivor.warning
       end))

@@ -53,7 +53,7 @@ return {
   },
   {
     name = "a new leader reads before it knows what is committed",
-    module = "lunode.raft.reads", from = "return self.commit >= self.noop_index", to = "return true",
+    module = "lunode.raft.core.reads", from = "return self.commit >= self.noop_index", to = "return true",
     scenario = scenarios.read_on_new_leader, violation = STALE,
     full = { scenario = random("linearizable", "PROCESSES"), violation = NOT_LINEARIZABLE, seed = 4, seeds = 200 },
   },

@@ -53,7 +53,7 @@ end
 function M.watch(world)
   local self = setmetatable({ world = world, drivers = {}, terms = {}, has_kept = {} }, metatable)
   world:on_load(function(node, name, module)
-    local open = name == "lunode.raft.data" and module.open
+    local open = name == "lunode.raft.storage.data" and module.open
     if open then
       function module.open(driver)
         local state, err, code, reason = open(driver)

@@ -2,7 +2,7 @@
 -- own. How, lunode.raft.recover knows.
 
 local files = require "lunode.cli.files"
-local recover = require "lunode.raft.recover"
+local recover = require "lunode.raft.admin.recover"
 local task = require "lunode.task"
 
 local M = {}

@@ -1,8 +1,8 @@
--- The report of a verification (raft/verification.lua) in readable form. Asks nobody.
+-- The report of a verification (raft/repair/verification.lua) in readable form. Asks nobody.
 
 local canonical = require "lunode.kv.cluster.canonical"
 local collections = require "lunode.collections"
-local contents = require "lunode.raft.contents"
+local contents = require "lunode.raft.repair.contents"
 local files = require "lunode.cli.files"
 local keys = require "lunode.kv.keys"
 local readable = require "lunode.cli.readable"

@@ -1,5 +1,5 @@
 -- `lunode cluster verify` and `rebuild`: has the leader compare the members or repair one, waits, and prints the
--- result. The work is done by raft/integrity.lua.
+-- result. The work is done by raft/repair/integrity.lua.
 
 local codes = require "lunode.codes"
 local dial_options = require "lunode.cli.dial_options"

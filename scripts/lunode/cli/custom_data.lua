@@ -2,7 +2,7 @@
 -- a store itself, like that of any node.
 
 local core = require "lunode.raft.core"
-local effects = require "lunode.raft.effects"
+local effects = require "lunode.raft.driver.effects"
 local files = require "lunode.cli.files"
 local inspect = require "lunode.repl.inspect"
 local interruptible = require "lunode.cli.interruptible"

@@ -1,7 +1,7 @@
 -- Who leads the other groups. The leader of a group follows that in etcd, and tells the other members: so a change
 -- goes from etcd to a node of each group, not to all. Who has not heard of one yet is told by the group itself, with
 -- MOVED. While etcd is unreachable, the leader asks the other groups directly.
-local facts = require "lunode.raft.facts"
+local facts = require "lunode.raft.links.facts"
 local loop = require "lunode.loop"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"

@@ -50,7 +50,8 @@ function M.alone()
     loop.random(math.mininteger, math.maxinteger), loop.random(math.mininteger, math.maxinteger),
     loop.random(math.mininteger, math.maxinteger))
   return {
-    listen = "127.0.0.1:0", init = { [ALONE] = "127.0.0.1:0" }, secret = require("lunode.raft.auth").secret(secret),
+    listen = "127.0.0.1:0", init = { [ALONE] = "127.0.0.1:0" },
+    secret = require("lunode.raft.links.auth").secret(secret),
   }, ALONE
 end
 

@@ -10,12 +10,12 @@
 --   {"admin", number, "propose", …}       likewise: see forwarding.lua
 
 local collections = require "lunode.collections"
-local configs = require "lunode.raft.config"
-local departure = require "lunode.raft.departure"
-local integrity = require "lunode.raft.integrity"
+local configs = require "lunode.raft.core.config"
+local departure = require "lunode.raft.admin.departure"
+local integrity = require "lunode.raft.repair.integrity"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local probe = require "lunode.raft.probe"
+local probe = require "lunode.raft.links.probe"
 local sorted = require "lunode.sorted"
 local version = require "lunode.version"
 

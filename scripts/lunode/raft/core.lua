@@ -48,9 +48,9 @@
 --
 -- The log that is read must hold at least what was reported to be persisted; see memory_log.lua.
 
-local config = require "lunode.raft.config"
-local log = require "lunode.raft.log"
-local message = require "lunode.raft.message"
+local config = require "lunode.raft.core.config"
+local log = require "lunode.raft.core.log"
+local message = require "lunode.raft.core.message"
 
 local M = {}
 
@@ -76,7 +76,7 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft" }
 
 for _, name in ipairs { "election", "leader", "follower", "reads", "membership" } do
-  for key, method in pairs(require("lunode.raft." .. name)) do
+  for key, method in pairs(require("lunode.raft.core." .. name)) do
     methods[key] = method
   end
 end

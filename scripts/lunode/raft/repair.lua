@@ -12,7 +12,7 @@ local healths = require "lunode.raft.health"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local sorted = require "lunode.sorted"
-local witnesses = require "lunode.raft.witnesses"
+local witnesses = require "lunode.raft.repair.witnesses"
 
 local M = {}
 

@@ -20,14 +20,14 @@
 --
 -- A disk has a number drawn at its making: so a server that comes back without its data is told from the one it was.
 
-local config = require "lunode.raft.config"
+local config = require "lunode.raft.core.config"
 local guarded_log = require "lunode.raft.guarded_log" --[[@as lunode.raft.guarded_log]]
 local hash = require "lunode.hash"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local metadata = require "lunode.raft.metadata"
+local metadata = require "lunode.raft.storage.metadata"
 local msgpack = require "lunode.msgpack"
-local salvage = require "lunode.raft.salvage"
+local salvage = require "lunode.raft.storage.salvage"
 
 local M = {}
 

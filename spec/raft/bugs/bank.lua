@@ -4,10 +4,10 @@
 --
 -- `swarm = false`: what goes wrong breaks no invariant that the random world checks, only the transcript shows it.
 
-local ELECTION, FOLLOWER, LEADER = "lunode.raft.election", "lunode.raft.follower", "lunode.raft.leader"
-local LOG, MEMBERSHIP, READS = "lunode.raft.log", "lunode.raft.membership", "lunode.raft.reads"
+local ELECTION, FOLLOWER, LEADER = "lunode.raft.core.election", "lunode.raft.core.follower", "lunode.raft.core.leader"
+local LOG, MEMBERSHIP, READS = "lunode.raft.core.log", "lunode.raft.core.membership", "lunode.raft.core.reads"
 local CORE = "lunode.raft.core"
-local PROGRESS, DRIVER = "lunode.raft.progress", "spec.raft.node"
+local PROGRESS, DRIVER = "lunode.raft.core.progress", "spec.raft.node"
 
 return {
   -- ------------------------------------------------------------ elections

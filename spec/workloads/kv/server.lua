@@ -53,7 +53,7 @@ end
 
 -- Followers compare digests once a second, and a restart forgets them. This compares each entry's share at once.
 local function compare_digests(member)
-  local digests = require "lunode.raft.digests"
+  local digests = require "lunode.raft.repair.digests"
   local new, writes = digests.new, member.group.writes
   function digests.new(...)
     local self = new(...)

@@ -8,7 +8,7 @@ return {
   },
   {
     name = "a leader whose slow clock sets the time",
-    module = "lunode.raft.clock", from = " or self.own < low - TOLERANCE and low", to = "",
+    module = "lunode.raft.driver.clock", from = " or self.own < low - TOLERANCE and low", to = "",
     violation = "one wrong clock has set the time",
   },
   {
@@ -18,7 +18,7 @@ return {
   },
   {
     name = "a member that follows a leader which contradicts its committed entries",
-    module = "lunode.raft.follower", from = "not self.installing and find_fork(self, m)", to = "false",
+    module = "lunode.raft.core.follower", from = "not self.installing and find_fork(self, m)", to = "false",
     violation = "a healthy cluster takes no writes",
   },
   {
@@ -29,13 +29,13 @@ return {
   },
   {
     name = "an outdated member that trusts a majority of earlier voters",
-    module = "lunode.raft.witnesses", from = "(has_majority or has_all)",
+    module = "lunode.raft.repair.witnesses", from = "(has_majority or has_all)",
     to = "(has_majority or has_all or count(here.config.voters, witnesses) >= here.config.quorum)",
     violation = "a leader lacks an acknowledged write",
   },
   {
     name = "an outdated member that waits for removed voters",
-    module = "lunode.raft.witnesses", from = "config_of(leader or longest) or here.config", to = "here.config",
+    module = "lunode.raft.repair.witnesses", from = "config_of(leader or longest) or here.config", to = "here.config",
     violation = "a member stays outdated",
   },
 }

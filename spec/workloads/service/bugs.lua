@@ -26,7 +26,7 @@ return {
   },
   {
     name = "a member with an older copy of its disk that never catches up",
-    module = "lunode.raft.follower", from = "    self.update.lost = match\n", to = "",
+    module = "lunode.raft.core.follower", from = "    self.update.lost = match\n", to = "",
     violation = "^the cluster does not serve",
   },
   {

@@ -36,7 +36,7 @@ end
 -- Calls `fn` whenever the host begins to send a snapshot.
 local function on_snapshot(world, host, fn)
   world:on_load(function(node, name, module)
-    local new = node == host.node and name == "lunode.raft.store_snapshots" and module.new
+    local new = node == host.node and name == "lunode.raft.storage.store_snapshots" and module.new
     if new then
       function module.new(...)
         local snapshots = new(...)

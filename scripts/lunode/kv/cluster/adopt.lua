@@ -1,6 +1,6 @@
 -- Makes the data directory of a node by itself that of a cluster's first member, who founds it alone; the others join.
--- So a cluster comes back from a backup, and a node with data becomes one. How: raft/adopt.lua.
-local adopt = require "lunode.raft.adopt"
+-- So a cluster comes back from a backup, and a node with data becomes one. How: raft/admin/adopt.lua.
+local adopt = require "lunode.raft.admin.adopt"
 local keys = require "lunode.kv.keys"
 local logger = require "lunode.logger"
 local stores = require "lunode.store"

@@ -2,7 +2,7 @@
 -- a node by itself: each includes the outcomes that the cluster logged after it, so that it can be replayed alone.
 local batch = require "lunode.batch"
 local core = require "lunode.raft.core"
-local effects = require "lunode.raft.effects"
+local effects = require "lunode.raft.driver.effects"
 local handler = require "lunode.kv.custom.handler"
 local keys_format = require "lunode.kv.path.keys_format"
 local log_commands = require "lunode.kv.log_commands"

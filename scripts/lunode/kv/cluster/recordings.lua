@@ -14,7 +14,7 @@
 -- a leader of a later term logs an attempt before its trial, and the leader after that fails the command.
 local batch = require "lunode.batch"
 local buggify = require "lunode.buggify"
-local election = require "lunode.raft.election"
+local election = require "lunode.raft.core.election"
 local errors = require "lunode.kv.errors"
 local handler = require "lunode.kv.custom.handler"
 local log_commands = require "lunode.kv.log_commands"

@@ -2,12 +2,12 @@
 -- know a command that is there has to stop. So one waits until all know it: while members are upgraded one after the
 -- other, or get a script that adds commands. Runs none.
 --
--- Each member tells each other one its commands (raft/facts.lua). The last report is stored, so it still counts after
+-- Each member tells each other one its commands (raft/links/facts). The last report is stored, so it still counts after
 -- a restart while that member is down. A member that has never reported counts as knowing all commands: the
 -- previous release has the built-in ones, and the log carries the recordings of custom ones.
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
-local facts = require "lunode.raft.facts"
+local facts = require "lunode.raft.links.facts"
 local log_commands = require "lunode.kv.log_commands"
 local logger = require "lunode.logger"
 local msgpack = require "lunode.msgpack"

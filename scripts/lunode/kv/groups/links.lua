@@ -1,7 +1,7 @@
 -- A connection to a node of another group: sends commands in a pipeline, and hands out their replies as they are. When
 -- it is lost, it says so for each command without a reply, and whether that was sent; it is not made again. Knows
 -- neither slots nor sessions. A connection may also be for listening: then all that comes is handed out.
-local encryption = require "lunode.raft.encryption"
+local encryption = require "lunode.raft.links.encryption"
 local logger = require "lunode.logger"
 local peers = require "lunode.kv.groups.peers"
 local resp = require "lunode.resp"

@@ -1,9 +1,9 @@
 -- How a node of one group makes itself known to one of another, where clients that know Redis Cluster come: by the
--- handshake of members (raft/auth.lua), in a command's arguments and replies. From then on it may send what commands of
+-- handshake of members (links/auth), in a command's arguments and replies. From then on it may send what commands of
 -- its clients have become (a transaction is one), and these are not checked against the rules of a user again.
 --
 -- Where the groups have no secret, only those get so far who may do everything anyway.
-local auth = require "lunode.raft.auth"
+local auth = require "lunode.raft.links.auth"
 local blocking = require "lunode.kv.path.blocking"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"

@@ -14,7 +14,7 @@ local loopback = require "lunode.node.custom.loopback"
 local membership = require "lunode.node.custom.membership"
 local rpc_server = require "lunode.rpc.server"
 local sorted = require "lunode.sorted"
-local transport = require "lunode.raft.transport"
+local transport = require "lunode.raft.links.transport"
 local wire = require "lunode.rpc.wire"
 
 local by_conn = wire.by_conn

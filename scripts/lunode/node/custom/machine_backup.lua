@@ -1,7 +1,7 @@
 -- The state machine of `self:replicate` in a backup: extra rows in the copy of the member's own store, which the first
 -- start after a restore moves to a new cluster. Format: docs/data-format.md.
 
-local adopt = require "lunode.raft.adopt"
+local adopt = require "lunode.raft.admin.adopt"
 local logs = require "lunode.log"
 local msgpack = require "lunode.msgpack"
 local own_stores = require "lunode.node.custom.store"

@@ -3,7 +3,7 @@
 
 local admins = require "lunode.raft.admin"
 local collections = require "lunode.collections"
-local forwarding = require "lunode.raft.forwarding"
+local forwarding = require "lunode.raft.driver.forwarding"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local machine_backup = require "lunode.node.custom.machine_backup"

@@ -1,8 +1,8 @@
 -- The options of `lunode kv` that make it a member of a cluster, and what they mean together. Opens no file but those
 -- of the secrets.
 
-local auth = require "lunode.raft.auth"
-local configs = require "lunode.raft.config"
+local auth = require "lunode.raft.links.auth"
+local configs = require "lunode.raft.core.config"
 local options = require "lunode.options.parser"
 local sorted = require "lunode.sorted"
 local text_file = require "lunode.text_file"

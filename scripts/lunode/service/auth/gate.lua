@@ -1,7 +1,7 @@
 -- Keeps clients out of a member that has just started until it knows the current users (node/gate). Once open, it stays
 -- open.
 
-local effects = require "lunode.raft.effects"
+local effects = require "lunode.raft.driver.effects"
 local errors = require "lunode.rpc.errors"
 local files = require "lunode.acl.file"
 local gates = require "lunode.node.gate"

@@ -4,7 +4,7 @@
 -- machine.lua has there. What was no command only marks a place, with a clock and a seed alone.
 
 local core = require "lunode.raft.core"
-local effects = require "lunode.raft.effects"
+local effects = require "lunode.raft.driver.effects"
 local groups = require "lunode.service.sharding.groups"
 local machines = require "lunode.service.state.machine"
 local msgpack = require "lunode.msgpack"

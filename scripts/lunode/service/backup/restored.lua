@@ -1,13 +1,13 @@
 -- A data directory that is a backup of a service, or of one of its members: the member that starts from it founds the
--- service anew, alone, and the others join. How: raft/adopt.lua. What it has in its log beside the rows is run first.
+-- service anew, alone, and the others join. How: raft/admin/adopt. What it has in its log beside the rows is run first.
 
-local adopt = require "lunode.raft.adopt"
+local adopt = require "lunode.raft.admin.adopt"
 local followed = require "lunode.service.backup.followed"
 local logger = require "lunode.logger"
 local logs = require "lunode.log"
 local lineage = require "lunode.service.state.lineage"
 local machines = require "lunode.service.state.machine"
-local metadata = require "lunode.raft.metadata"
+local metadata = require "lunode.raft.storage.metadata"
 local stores = require "lunode.store"
 
 local M = {}

@@ -2,7 +2,7 @@
 -- in their files. The leader then puts it into the log, and all switch at that entry (machine.lua). Until then all go
 -- on with what they ran before. Where there is no code yet, the first leader's counts.
 --
--- Members tell each other what they have (raft/facts.lua), and to read their files again:
+-- Members tell each other what they have (raft/links/facts.lua), and to read their files again:
 --
 --   {"code", {id, version, {operation, …}, where clients reach it, id whose `serve` has started or failed, its error,
 --     true from each release after 0.3.0}}
@@ -12,7 +12,7 @@ local collections = require "lunode.collections"
 local deferred = require "lunode.service.state.deferred"
 local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.path.executor"
-local facts = require "lunode.raft.facts"
+local facts = require "lunode.raft.links.facts"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local migration = require "lunode.service.state.migration"

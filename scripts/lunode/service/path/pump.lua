@@ -3,7 +3,7 @@
 --
 -- While a handler is suspended no entry is applied, so the rows under it do not change. Raft itself continues.
 
-local driver_effects = require "lunode.raft.effects"
+local driver_effects = require "lunode.raft.driver.effects"
 local executors = require "lunode.service.path.executor"
 local loop = require "lunode.loop"
 

@@ -10,7 +10,7 @@
 -- group passes it on. For service.watch see watch_protocols.lua.
 --
 -- With true behind `stale`, a client goes itself to the group that has a key, where {index, nil, nil, {name, addresses,
--- at, slot}} sends it. Nodes of other groups make themselves known with service.link, as members do (raft/auth.lua);
+-- at, slot}} sends it. Nodes of other groups make themselves known with service.link, as members do (raft/links/auth);
 -- then they pass calls on with service.pass, and move slots with service.copy: groups.lua.
 --
 -- Where the service wants a password, a connection gives it first: service.auth(password, user), which answers true.

@@ -3,7 +3,7 @@
 -- log, and ask each other for it.
 
 local access = require "lunode.service.auth.access"
-local auth = require "lunode.raft.auth"
+local auth = require "lunode.raft.links.auth"
 local clients = require "lunode.service.client"
 local errors = require "lunode.rpc.errors"
 local keyed = require "lunode.service.state.keyed"

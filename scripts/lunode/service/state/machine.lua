@@ -6,7 +6,7 @@
 --   time:i64be {"groups", name} arguments     as lunode.groups.transitions has it; or a map
 --
 -- The time is that of the whole service: it never goes back, nor stands still. The leader takes its clock, which
--- raft/clock.lua checks against the others'. If that is behind, it takes the last entry's time and 90 % of what has
+-- raft/driver/clock checks against the others'. If that is behind, it takes the last entry's time and 90 % of what has
 -- passed since. So the time returns to the clocks, and a clock that is set back does not make a lease last for hours.
 --
 -- Rows beside those of rows.lua, requests.lua, deferred.lua, migration.lua, users.lua and keyed.lua:
@@ -19,7 +19,7 @@
 
 local codes = require "lunode.service.code"
 local deferred = require "lunode.service.state.deferred"
-local effects = require "lunode.raft.effects"
+local effects = require "lunode.raft.driver.effects"
 local hash = require "lunode.hash"
 local keyed = require "lunode.service.state.keyed"
 local lineage = require "lunode.service.state.lineage"

@@ -5,7 +5,7 @@
 --   mNUMBER-group          after the entry at which the group took over the slots of that migration
 
 local buggify = require "lunode.buggify"
-local effects = require "lunode.raft.effects"
+local effects = require "lunode.raft.driver.effects"
 local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.path.executor"
 local history = require "lunode.service.state.history"

@@ -1,10 +1,10 @@
 -- What a follower does: take entries, commits and snapshots from the leader. Part of core.lua: methods of a raft.
 
-local config = require "lunode.raft.config"
+local config = require "lunode.raft.core.config"
 
 local M = {}
 
-local MAX_BUSY = require("lunode.raft.election").MAX_BUSY
+local MAX_BUSY = require("lunode.raft.core.election").MAX_BUSY
 
 -- The leader vouches for this index: it agrees with its log up to there.
 local function commit_to(self, index)

@@ -4,7 +4,7 @@
 -- A server uses the latest configuration in its log, committed or not. So it goes back with a truncated entry, and
 -- those since the applied index are kept to go back to.
 
-local config = require "lunode.raft.config"
+local config = require "lunode.raft.core.config"
 
 local M = {}
 

@@ -1,9 +1,9 @@
 -- What the owner of a driver may know about its member, and the few settings that it may change. Part of driver.lua:
 -- methods of a driver. All of them work before Raft has started, and those that only ask also after `close`.
 
-local configs = require "lunode.raft.config"
+local configs = require "lunode.raft.core.config"
 local loop = require "lunode.loop"
-local transport = require "lunode.raft.transport"
+local transport = require "lunode.raft.links.transport"
 
 ---@class lunode.raft.driver
 local M = {}

@@ -7,8 +7,8 @@
 local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
-local peers = require "lunode.raft.peers"
-local requests = require "lunode.raft.requests"
+local peers = require "lunode.raft.driver.peers"
+local requests = require "lunode.raft.driver.requests"
 
 local M = {}
 

@@ -15,16 +15,16 @@
 --   {"rebuild"}                      leader to follower
 --   {"snapshot", index}              follower to leader, while it is rebuilt
 
-local configs = require "lunode.raft.config"
-local contents = require "lunode.raft.contents"
+local configs = require "lunode.raft.core.config"
+local contents = require "lunode.raft.repair.contents"
 local entry_types = require "lunode.raft.core"
-local digests = require "lunode.raft.digests"
+local digests = require "lunode.raft.repair.digests"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local rebuild = require "lunode.raft.rebuild"
+local rebuild = require "lunode.raft.repair.rebuild"
 local repair = require "lunode.raft.repair"
 local task = require "lunode.task"
-local verification = require "lunode.raft.verification"
+local verification = require "lunode.raft.repair.verification"
 
 local compare_replicas = require("lunode.store")["compare_replicas"] -- only in the simulator
 

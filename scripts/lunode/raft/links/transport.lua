@@ -15,14 +15,14 @@
 --
 -- Transports with different labels share the listener of one address; the cluster name in a hello selects one of them.
 
-local auth = require "lunode.raft.auth"
-local configs = require "lunode.raft.config"
-local encryption = require "lunode.raft.encryption"
+local auth = require "lunode.raft.links.auth"
+local configs = require "lunode.raft.core.config"
+local encryption = require "lunode.raft.links.encryption"
 local loop = require "lunode.loop"
 local logger = require "lunode.logger"
 local msgpack = require "lunode.msgpack"
 local options_of = require "lunode.rpc.options"
-local secrets = require "lunode.raft.secrets"
+local secrets = require "lunode.raft.links.secrets"
 local sorted = require "lunode.sorted"
 local tcp_server = require "lunode.tcp_server"
 

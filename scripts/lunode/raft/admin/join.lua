@@ -11,14 +11,14 @@
 -- A member whose explicit address is not the one in the configuration asks in the same way, with {"move", address}.
 -- The leader records an address only after it has reached the server there.
 
-local auth = require "lunode.raft.auth"
-local configs = require "lunode.raft.config"
-local encryption = require "lunode.raft.encryption"
+local auth = require "lunode.raft.links.auth"
+local configs = require "lunode.raft.core.config"
+local encryption = require "lunode.raft.links.encryption"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local options_of = require "lunode.rpc.options"
-local probe = require "lunode.raft.probe"
+local probe = require "lunode.raft.links.probe"
 
 local M = {}
 

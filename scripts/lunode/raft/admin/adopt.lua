@@ -5,9 +5,9 @@
 -- was, so after a crash amid this the next start begins anew.
 
 local buggify = require "lunode.buggify"
-local founding = require "lunode.raft.founding"
+local founding = require "lunode.raft.admin.founding"
 local loop = require "lunode.loop"
-local pieces = require "lunode.raft.pieces"
+local pieces = require "lunode.raft.storage.pieces"
 local stores = require "lunode.store"
 
 local M = {}

@@ -11,7 +11,7 @@
 -- theirs: without this they could found the same cluster once more among themselves, and what it had acknowledged would
 -- be forgotten. The price: all founders have to be up at once, once.
 
-local configs = require "lunode.raft.config"
+local configs = require "lunode.raft.core.config"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"

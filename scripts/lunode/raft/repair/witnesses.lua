@@ -11,7 +11,7 @@
 -- recovery of Viewstamped Replication, unless all members are witnesses. All members also suffice where there are two
 -- voters: every quorum of two or more, in that configuration or the next, contains a witness.
 
-local configs = require "lunode.raft.config"
+local configs = require "lunode.raft.core.config"
 
 local M = {}
 

@@ -17,7 +17,7 @@
 -- cluster's number, "" where a member does not know it yet.
 
 local codes = require "lunode.codes"
-local encryption = require "lunode.raft.encryption"
+local encryption = require "lunode.raft.links.encryption"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 

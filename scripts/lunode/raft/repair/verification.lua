@@ -1,7 +1,7 @@
 -- One comparison of the full contents of all members at one log index, coordinated by the leader. Members hash the same
 -- chunk of their views (contents.lua); only chunks whose hashes differ are compared row by row. Changes nothing.
 
-local contents = require "lunode.raft.contents"
+local contents = require "lunode.raft.repair.contents"
 local hash = require "lunode.hash"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"

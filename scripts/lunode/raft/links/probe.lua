@@ -1,8 +1,8 @@
 -- Checks that a server answers at an address, before the leader records that address in the configuration.
 
-local auth = require "lunode.raft.auth"
+local auth = require "lunode.raft.links.auth"
 local codes = require "lunode.codes"
-local encryption = require "lunode.raft.encryption"
+local encryption = require "lunode.raft.links.encryption"
 local msgpack = require "lunode.msgpack"
 local options_of = require "lunode.rpc.options"
 

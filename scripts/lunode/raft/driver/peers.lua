@@ -1,15 +1,15 @@
 -- What goes to the other members of a cluster and comes from them, and who is believed to be one. Part of driver.lua:
 -- methods of a driver.
 
-local configs = require "lunode.raft.config"
-local events = require "lunode.raft.events"
-local founding = require "lunode.raft.founding"
-local join = require "lunode.raft.join"
+local configs = require "lunode.raft.core.config"
+local events = require "lunode.raft.links.events"
+local founding = require "lunode.raft.admin.founding"
+local join = require "lunode.raft.admin.join"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local requests = require "lunode.raft.requests"
+local requests = require "lunode.raft.driver.requests"
 local storage = require "lunode.raft.storage"
-local transport = require "lunode.raft.transport"
+local transport = require "lunode.raft.links.transport"
 
 local M = {}
 

@@ -8,8 +8,8 @@
 -- Two survivors of one cluster cannot both be kept: their logs may differ in what was not committed, and nobody is left
 -- to say which is right. Recover the one that is further, and let the other join it with an empty directory.
 
-local effects = require "lunode.raft.effects"
-local configs = require "lunode.raft.config"
+local effects = require "lunode.raft.driver.effects"
+local configs = require "lunode.raft.core.config"
 local core = require "lunode.raft.core"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"

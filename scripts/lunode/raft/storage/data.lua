@@ -6,10 +6,10 @@
 -- lag. What a log that is cut no longer tells of the last entry that went (its term, its time, the configuration
 -- as of it) is in the row "snapshot" of storage.lua, durably, before the log is cut.
 
-local copies = require "lunode.raft.store_snapshots"
+local copies = require "lunode.raft.storage.store_snapshots"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local scrub = require "lunode.raft.scrub"
+local scrub = require "lunode.raft.repair.scrub"
 local store_repair = require "lunode.raft.store_repair" --[[@as lunode.raft.store_repair]]
 local stores = require "lunode.store"
 

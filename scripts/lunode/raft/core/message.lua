@@ -25,7 +25,7 @@
 --
 -- `session` is the leader's number for its progress of one peer over one connection, given back with each answer.
 
-local config = require "lunode.raft.config"
+local config = require "lunode.raft.core.config"
 
 local M = {}
 

@@ -5,8 +5,8 @@ local buggify = require "lunode.buggify"
 local core = require "lunode.raft.core"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local message = require "lunode.raft.message"
-local requests = require "lunode.raft.requests"
+local message = require "lunode.raft.core.message"
+local requests = require "lunode.raft.driver.requests"
 local storage = require "lunode.raft.storage"
 
 local M = {}

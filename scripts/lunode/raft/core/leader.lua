@@ -1,14 +1,14 @@
 -- What a leader does: replicate its log, commit, keep in touch with a quorum, hand over. Part of core.lua: methods of
 -- a raft.
 
-local log = require "lunode.raft.log"
-local progress = require "lunode.raft.progress"
+local log = require "lunode.raft.core.log"
+local progress = require "lunode.raft.core.progress"
 
 local M = {}
 
 local COMMAND = 1
-local MAX_BUSY = require("lunode.raft.election").MAX_BUSY
-local BYTES_A_SECOND = require("lunode.raft.election").BYTES_A_SECOND
+local MAX_BUSY = require("lunode.raft.core.election").MAX_BUSY
+local BYTES_A_SECOND = require("lunode.raft.core.election").BYTES_A_SECOND
 local NONE = {} -- no entries; never changed
 
 -- ---------------------------------------------------------------- peers and quorums

@@ -2,7 +2,7 @@
 -- definite. Steps core with them once a turn; does not apply anything.
 
 local buggify = require "lunode.buggify"
-local election = require "lunode.raft.election"
+local election = require "lunode.raft.core.election"
 local errors = require "lunode.rpc.errors"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"

@@ -5,7 +5,7 @@
 -- an older disk image, and is outdated: it abstains until its peers have told it what it may have promised
 -- (repair.lua). See "Protocol-Aware Recovery for Consensus-Based Storage" (FAST 2018).
 
-local configs = require "lunode.raft.config"
+local configs = require "lunode.raft.core.config"
 local core = require "lunode.raft.core"
 local guarded_log = require "lunode.raft.guarded_log" --[[@as lunode.raft.guarded_log]]
 local log = require "lunode.log"
