@@ -92,6 +92,14 @@ describe("links under load", function()
       assert.same({ 64, 0 }, { cluster:get(id).state.most, cluster:get "n1".state.lost })
     end)
 
+    it("free the room of calls to " .. id .. " that have timed out", function()
+      local _, cluster, run = start(METHODS, 2)
+      links_of(cluster, "n1").outgoing[id].max_calls = 2
+      for _ = 1, 3 do
+        assert.same({ ["ETIMEDOUT?"] = 2 }, run("n1", many(2, id, "hold", { 5 }, { timeout = 0.1 })))
+      end
+    end)
+
     it("refuse an oversized message to " .. id .. ", and nothing else", function()
       local _, cluster, run = start(METHODS, 2)
       local big, numbers = MIB:rep(16), {}
@@ -183,6 +191,15 @@ describe("links under load", function()
       return outcomes
     end))
   end)
+end)
+
+describe("a quorum", function()
+  for members, majority in ipairs { 1, 2, 2, 3 } do
+    it(("of %d members is %d"):format(members, majority), function()
+      local _, _, run = start(METHODS, members)
+      assert.equal(majority, #run("n1", function(self) return self.peers:quorum("size", { "" }) end))
+    end)
+  end
 end)
 
 describe("members", function()

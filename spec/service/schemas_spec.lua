@@ -241,6 +241,16 @@ describe("a change of the schema", function()
     end
   end)
 
+  it("runs only the steps above the version of the row", function()
+    local function step(name) return function(_, trail) return trail .. name end end
+    local definition = service.define { name = "s", version = 4, read = { get = print }, migrate_row = {
+      [2] = step "2", [3] = step "3", [4] = step "4",
+    } }
+    for from, trail in ipairs { "234", "34", "4" } do
+      assert.equal(trail, definition.migrate_row("k", "", from))
+    end
+  end)
+
   it("passes a row that is false through steps that keep it", function()
     local definition = service.define { name = "s", version = 3, read = { get = print }, migrate_row = {
       [2] = function() end, [3] = function(_, value) return { is_on = value } end,
