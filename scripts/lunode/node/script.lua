@@ -2,6 +2,7 @@
 -- and its own resources (node/resources), so that a new version can fail beside the one that runs.
 
 local blame = require "lunode.blame"
+local secrets = require "lunode.secrets"
 
 local M = {}
 
@@ -12,6 +13,7 @@ local NOT_FOUND = "%1 beside the script, in the working directory, or in package
 ---@field file string  the script's name in error messages
 ---@field resources lunode.node.resources  what it has opened
 ---@field modules table<string, any>  the values of its own modules, by name
+---@field globals table?  of the script and its own modules; `run` sets it
 
 local MAX_REENTRIES = 8 -- a module may end a cycle itself, with a global
 
@@ -34,15 +36,28 @@ local function check_cycle(chain, name, loader)
   end
 end
 
+local function redacted_warn(first, ...)
+  local text = secrets.redact(first .. table.concat { ... })
+  return warn(text, table.unpack { ... and "" }) -- only a single argument can be a control message
+end
+
+local function redacted_print(...)
+  local values = table.pack(...)
+  for i = 1, values.n do
+    values[i] = secrets.redact(tostring(values[i]))
+  end
+  return print(table.unpack(values, 1, values.n))
+end
+
 ---Runs the top level of a script, and raises its errors.
 ---@param script lunode.node.script
 ---@param text string
 ---@param find fun(name: string): string?  returns the text of one of the script's own modules
----@param new_globals fun(require: fun(name: string): any): table
+---@param restrict? fun(globals: table)  adapts the globals to the kind of node before the script runs
 ---@return any result
----@return table globals
-function M.run(script, text, find, new_globals)
-  local loaded, globals = script.modules, nil
+function M.run(script, text, find, restrict)
+  local loaded = script.modules
+  local globals = setmetatable({ print = redacted_print, warn = redacted_warn }, { __index = _ENV })
   local function compile(source, name)
     local chunk, err = load(source:gsub("^#[^\n]*", ""), "@" .. name, "t", globals)
     return chunk or error(err, 0)
@@ -61,8 +76,11 @@ function M.run(script, text, find, new_globals)
     end
     return others[name] or loaded[name]
   end
-  globals = new_globals(require_one)
-  return compile(text, script.file)(), globals
+  globals.require, script.globals = require_one, globals
+  if restrict then
+    restrict(globals)
+  end
+  return (compile(text, script.file)())
 end
 
 ---The message for an error that `run` has raised.

@@ -26,10 +26,6 @@ function M.is_definition(value)
   return type(value) == "table" and (getmetatable(value) or {}).__name == "lunode.node"
 end
 
-local function new_globals(require)
-  return setmetatable({ require = require }, { __index = _ENV })
-end
-
 ---Calls the script's code as xpcall does. The loop is blocked meanwhile, so only the watchdog can end an endless loop.
 ---@param limit number|boolean|nil  seconds of CPU time; true: until the process is told to stop; nil: no watchdog
 ---@param fn function
@@ -70,7 +66,7 @@ function M.load(path, read, running, limit)
   local ok, result = M.call(limit, scripts.run, function(err)
     traceback = debug.traceback()
     return tostring(err)
-  end, code, text, find, new_globals)
+  end, code, text, find)
   if ok and M.is_definition(result) then
     code.name, code.settings, code.start, code.stop = result.name, result.settings, result.start, result.stop
     return code

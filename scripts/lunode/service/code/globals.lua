@@ -5,7 +5,6 @@
 
 local collections = require "lunode.collections"
 local runners = require "lunode.runner"
-local secrets = require "lunode.secrets"
 
 local M = {}
 
@@ -84,36 +83,18 @@ local function ordered_pairs(object)
   end, object, nil
 end
 
--- Keeps secrets out of what `print` and `warn` write.
-local function redact_print(globals)
-  local print, warn = globals.print, globals.warn
-  function globals.warn(first, ...)
-    local text = secrets.redact(first .. table.concat { ... })
-    return warn(text, table.unpack { ... and "" }) -- only a single argument can be a control message
-  end
-  function globals.print(...)
-    local values = table.pack(...)
-    for i = 1, values.n do
-      values[i] = secrets.redact(tostring(values[i]))
-    end
-    return print(table.unpack(values, 1, values.n))
-  end
-end
-
----@param require_one fun(name: string): any
----@return table
-function M.new(require_one)
+---@param globals table  as node/script has made them
+function M.restrict(globals)
   runners.guard(string, table)
   runners.guard(getmetatable("").__index) -- in a simulated node that is another table
-  local globals = collections.merge({}, _ENV)
+  local own = collections.merge({}, globals)
+  collections.merge(collections.merge(setmetatable(globals, nil), _ENV), own) -- libraries replace the metatable of _G
   globals._G, globals.pairs, globals.math = globals, ordered_pairs, collections.merge({}, math)
   globals.os, globals.io = guarded_library "os", guarded_library "io"
   globals.math.random, globals.math.randomseed = guarded("math", "random"), guarded("math", "randomseed")
-  redact_print(globals) -- before the script can copy them into locals
   function globals.require(name)
-    return (name == "os" or name == "io") and globals[name] or require_one(name)
+    return (name == "os" or name == "io") and globals[name] or own.require(name)
   end
-  return globals
 end
 
 ---The script has ended: from now on its operations run, and what one keeps in a new global would be lost at the next

@@ -49,16 +49,18 @@ local function run(code, text, bundled, find)
     end
     return not is_replaced(name) and texts[name] or nil -- its text stays in the bundle, so all members agree on the id
   end
-  local result, own = scripts.run(code, text, find_text, function(require_one)
-    return globals.new(function(name)
+  local result = scripts.run(code, text, find_text, function(own)
+    globals.restrict(own)
+    local require_one = own.require
+    function own.require(name)
       local module = require_one(name)
       if name == "lunode.service" and not code.modules[name] then -- the prompt finds it there, too
         code.modules[name] = rawset(module, "settings", settings.view(function() return code.settings end))
       end
       return module
-    end)
+    end
   end)
-  globals.close(own)
+  globals.close(code.globals)
   find = find or M.find
   return result
 end
