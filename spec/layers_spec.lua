@@ -155,6 +155,12 @@ describe("the folders of service", function()
     end
   end)
 
+  it("keep the member out of path/", function()
+    local pattern = [[^([^-"]|-[^-]|"[^"]*")*\bmember\b|lunode\.service\.member]]
+    assert.equal("", (select(2, process.run { "grep", "-rnE", pattern, "scripts/lunode/service/path" })))
+    assert.matches("member", (select(2, process.run { "grep", "-rnE", pattern, "scripts/lunode/service/watch" })))
+  end)
+
   it("have at most 20 files each", function()
     for folder, size in pairs(sizes) do
       assert(size <= 20, ("service/%s has %d files"):format(folder, size))

@@ -345,7 +345,8 @@ local WRITER = "lunode.service.path.writer"
 local bugs = {
   {
     name = "hides pending rows from reads", scenario = scenarios.stale_read, violation = "^a read saw a pending row",
-    module = "lunode.service.path.reads", from = "= machine.store, false", to = "= member.writer.pending, false",
+    module = "lunode.service.path.reads", from = "= machine.store, false",
+    to = "= self.parking.member.writer.pending, false",
   },
   {
     name = "holds an error until the rows that it has seen commit", scenario = scenarios.dependent_error,
@@ -413,7 +414,7 @@ local bugs = {
     violation = "^a retry was executed again", module = "lunode.service.path.operations",
     from = "  elseif record then\n", to = [[  elseif record then -- in the next write set
     require("lunode.loop").timer(0.5, function() writer:add { done = function() end, run = function()
-      requests.remember(writer.pending, record, call, writer.time, member.key_window)
+      requests.remember(writer.pending, record, call, writer.time, writer.key_window)
     end } end)
   elseif record then
 ]],

@@ -62,8 +62,8 @@ end
 
 adjust["lunode.service.path.writer"] = function(self, node, module)
   local new = module.new
-  function module.new(member)
-    local writer = new(member)
+  function module.new(...)
+    local writer = new(...)
     writer.add = self.is_released[node.name] and function() end or nil
     return writer
   end

@@ -18,7 +18,7 @@ local script_settings = require "lunode.node.settings"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
 local topology_options = require "lunode.cli.topology_options"
-local usages = require "lunode.service.path.usage"
+local usages = require "lunode.service.protocols.usage"
 
 local M = {}
 

@@ -1,7 +1,6 @@
 -- A process that serves: a member of the cluster that keeps the service's state, or the only one, and the servers that
 -- its clients call. Opens, connects and closes its parts; docs/architecture.md shows the path of a call through them.
 
-local abandonment = require "lunode.service.path.abandonment"
 local access = require "lunode.service.auth.access"
 local admin = require "lunode.raft.admin"
 local buggify = require "lunode.buggify"
@@ -12,21 +11,20 @@ local copies = require "lunode.node.copies"
 local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.path.executor"
 local figures = require "lunode.service.protocols.figures"
-local forwarding = require "lunode.service.path.forwarding"
 local gates = require "lunode.service.auth.gate"
-local keyed = require "lunode.service.state.keyed"
+local ledgers = require "lunode.service.path.ledger"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local machines = require "lunode.service.state.machine"
 local migrators = require "lunode.service.deploy.migrator"
 local msgpack = require "lunode.msgpack"
+local operations = require "lunode.service.path.operations"
 local peer_logs = require "lunode.service.watch.peer_logs"
 local places = require "lunode.node.member"
 local pumps = require "lunode.service.path.pump"
-local reads = require "lunode.service.path.reads"
 local requests = require "lunode.service.state.requests"
 local restored = require "lunode.service.backup.restored"
-local routing = require "lunode.service.path.routing"
+local routing = require "lunode.service.protocols.routing"
 local rpc = require "lunode.rpc"
 local rpc_methods = require "lunode.service.protocols.rpc_methods"
 local schedulers = require "lunode.service.jobs.scheduler"
@@ -44,7 +42,6 @@ local waiters = require "lunode.service.watch.waiters"
 local waiting = require "lunode.service.watch.waiting"
 local watchers = require "lunode.service.watch.watchers"
 local write_set = require "lunode.service.state.write_set"
-local writers = require "lunode.service.path.writer"
 
 local M = {}
 
@@ -107,12 +104,10 @@ local SMALL_OUTPUT = buggify.value("service RPC queued bytes", nil, 200)
 ---@field migrator lunode.service.migrator
 ---@field executor lunode.service.executor
 ---@field limits lunode.service.limits?
----@field key_window number  seconds
 ---@field patience number  seconds for which a call looks for a leader
----@field order integer  counts the calls
+---@field ledger lunode.service.ledger
 ---@field epoch integer  grows when the routes that callers remember may be wrong
----@field users_changed_at integer  the last call that was authorized before the users changed
----@field ending lunode.task.event?  resolved when no call is in progress any more
+---@field ending boolean?  it accepts no more calls
 ---@field closed boolean
 ---@field private pump lunode.service.pump
 ---@field private timers lunode.service.timers
@@ -133,15 +128,13 @@ end
 ---Why a member without code refuses calls.
 ---@return lunode.rpc.error
 function methods:without_code()
-  local failure = self.machine.code_failure
-  return failure and errors.definite("ECODE", "the service's code cannot be loaded on this member: " .. failure)
-    or errors.definite("ENOLEADER", "the members have not formed a cluster yet")
+  return operations.without_code(self.machine)
 end
 
 ---Why clients get no rows from this member, if they do not.
 ---@return lunode.rpc.error?
 function methods:unsound()
-  return self.health.refusal and errors.definite("ENOLEADER", self.health.refusal)
+  return calls.unsound(self.health)
 end
 
 ---What a client asks with, beside the operation and its arguments.
@@ -178,8 +171,7 @@ end
 ---@param reply lunode.service.reply
 ---@param conn? table
 function methods:submit(list, first, last, request, reply, conn)
-  local caller, order, previous, tail = request.caller, self.order - first + 1, nil, nil
-  self.active, self.order = self.active + last - first + 1, order + last
+  local caller, order, previous, tail = request.caller, self.ledger:begin(last - first + 1) - last, nil, nil
   local routes = caller.epoch == self.epoch and caller.routes or NO_ROUTES
   for i = first, last do
     local call = list[i]
@@ -194,64 +186,6 @@ function methods:submit(list, first, last, request, reply, conn)
       routes, tail = caller.epoch == self.epoch and caller.routes or NO_ROUTES, nil
     end
   end
-end
-
-local function deliver(self, list, first, last)
-  local count = last - first + 1
-  self.active, self.count.done = self.active - count, self.count.done + count
-  if self.ending and self.active == 0 then
-    self.ending:resolve()
-  end
-  local ok, err = pcall(list[first].reply, list, first, last) -- it may go on to the client's next requests
-  if not ok then
-    loop.report(tostring(err))
-  end
-end
-
----Ends jobs in order. Consecutive calls of a connection that have succeeded are answered together.
----@param list table[]
----@param last integer
----@param settle fun(member: lunode.service.member, job: any)  decides about any other job
-function methods:finish_all(list, last, settle)
-  local first = 1
-  while first <= last do
-    local job, stop = list[first], first - 1
-    local reply, conn = not job.is_internal and job.reply, job.conn
-    for i = first, reply and last or 0 do
-      local call = list[i]
-      if call.reply ~= reply or call.conn ~= conn or call.refusal or call.err then
-        break
-      end
-      stop = i
-    end
-    if stop < first then
-      settle(self, job)
-    else
-      deliver(self, list, first, stop)
-    end
-    first = (stop < first and first or stop) + 1
-  end
-end
-
----A call has its outcome, or a refusal.
----@param call lunode.service.call
-function methods:finish(call)
-  local refusal, count = call.refusal, self.count
-  if call.is_internal then
-    return call.reply({ call }, 1, 1)
-  elseif refusal and refusal.code == keyed.MOVED and not call.is_routed then
-    return routing.follow(self, call)
-  elseif refusal and refusal.code == "EWAIT" then
-    if not call.repeats then
-      return self.waiting:repeat_call(call)
-    end
-    count.done = count.done - 1 -- its next attempt is counted
-  elseif refusal then
-    count.refused = count.refused + 1
-  elseif call.err then
-    count.failed = count.failed + 1
-  end
-  return deliver(self, { call }, 1, 1)
 end
 
 ---Runs an operation for a client, and waits for it in a task.
@@ -284,11 +218,6 @@ function methods:change_users(args, request)
   return routing.run_here(self, self.calls, users.CHANGE, args, request or { caller = access.CONSOLE })
 end
 
----There is work for the end of this loop iteration, or of the next.
-function methods:wake()
-  self.pump:wake()
-end
-
 ---Returns the member's state and its counters since it started.
 ---@return table<string, string|number>
 function methods:metrics()
@@ -311,7 +240,7 @@ end
 local function retry_now(self)
   self.calls:retry_now()
   self.reads:retry_now()
-  self:wake()
+  self.pump:wake()
 end
 
 local function role_changed(self, term, leader)
@@ -430,18 +359,15 @@ local function new(options, load_code)
     driver = nil, cluster = nil, groups = nil, machine = nil, upgrades = nil, timers = nil, servers = {},
     gate = nil, calls = nil, reads = nil, forwarding = nil, writer = nil, pump = nil,
     executor = nil, copies = nil, admin = nil, requirepass = nil, refusals = {}, aclfile = options.aclfile,
-    limits = options.limits, key_window = options.idempotency_window or requests.KEY_WINDOW, patience = 0,
+    limits = options.limits, patience = 0,
     followed = nil, -- { since, to }: moments to which a continuous backup can go back
     heart = nil, watching = nil, sweeping = nil, -- timers
-    order = 0, users_changed_at = 0, epoch = 0,
-    active = 0, -- operations in progress
-    count = { done = 0, failed = 0, refused = 0 }, started = loop.now(),
-    ending = nil, failed = nil, closed = false,
+    epoch = 0, started = loop.now(), ending = nil, failed = nil, closed = false,
   }, metatable)
   self.timers, self.gate = timers.new(self), gates.new(self)
-  self.scheduler, self.abandonment = schedulers.new(self), abandonment.new(self)
+  self.scheduler = schedulers.new(self)
   self.serving, self.migrator, self.starts = serving.new(self), migrators.new(self), starts.new()
-  self.waiters, self.waiting, self.watchers = waiters.new(self), waiting.new(self), watchers.new(self)
+  self.waiters, self.waiting, self.watchers = waiters.new(self), waiting.new(self, routing.start), watchers.new(self)
   self.peer_logs = peer_logs.new(self)
   local function ask_again(only_moved)
     self.waiters:release("reads", only_moved)
@@ -482,14 +408,32 @@ local function new(options, load_code)
     end,
   }
   function self.machine.users.on_change()
-    self.users_changed_at, self.epoch = self.order, self.epoch + 1
+    self.ledger.users_changed_at, self.epoch = self.ledger.order, self.epoch + 1
     self.waiting:recheck()
     ask_again()
   end
-  self.calls, self.reads, self.forwarding = calls.new(self), reads.new(self), forwarding.new(self)
-  self.writer, self.pump = writers.new(self), pumps.new(self, options.limits)
-  self.executor = self.pump.executor
+  self.ledger = ledgers.new(function(call)
+    routing.follow(self, call)
+  end, function(call)
+    self.waiting:repeat_call(call)
+  end)
   return self
+end
+
+local function open_path(self, options)
+  local pump = pumps.new {
+    driver = self.driver, machine = self.machine, ledger = self.ledger, parking = self.waiters, limits = options.limits,
+    patience = self.patience, key_window = options.idempotency_window or requests.KEY_WINDOW,
+    is_clustered = options.cluster ~= nil,
+    authorize = function(call)
+      return access.refusal(self, call.request.caller, call.name, call.args)
+    end,
+    adopt_wait = function(...)
+      self.waiting:adopt(...)
+    end,
+  }
+  self.pump, self.executor, self.writer, self.abandonment = pump, pump.executor, pump.writer, pump.abandonment
+  self.calls, self.reads, self.forwarding = pump.calls, pump.reads, pump.forwarding
 end
 
 -- One for each protocol that is asked for.
@@ -573,6 +517,7 @@ function M.start(read_code, options)
   end
   source:keep(options.dir)
   self.cluster = options.cluster and self.driver
+  open_path(self, options)
   watch_health(self)
   use_password(self, options.requirepass)
   self.admin = admin.new(self.driver, function(id)
@@ -586,7 +531,7 @@ function M.start(read_code, options)
   end, function()
     return 0
   end, self.health)
-  self.upgrades = upgrades.new(self.driver, self.writer, read_configured, own, function()
+  self.upgrades = upgrades.new(self, read_configured, own, function()
     return self:client_address()
   end)
   talk:add(self.admin, "admin")
@@ -671,15 +616,15 @@ function methods:stop()
   if not self.serving:stop(function() self:stop() end) then -- its requests in progress still call operations
     return
   end
-  self.ending, self.epoch = task.event(), self.epoch + 1
+  self.ending, self.epoch = true, self.epoch + 1
   self.waiting:cancel(self)
   self.watchers:close()
   for _, server in ipairs(self.servers) do
     (server.stop_listening or server.close)(server)
   end
   task.spawn(function()
-    if self.active > 0 and self.ending:wait(GRACE) == nil and self.active > 0 then
-      logger.warn("%s: %d calls did not finish within %d s", self:definition().name, self.active, GRACE)
+    if not self.ledger:drain(GRACE) then
+      logger.warn("%s: %d calls did not finish within %d s", self:definition().name, self.ledger.active, GRACE)
     end
     self.admin:hand_over(function()
       self:close()
@@ -692,7 +637,7 @@ function methods:close()
   if self.closed then
     return
   end
-  self.closed, self.epoch = true, self.epoch + 1
+  self.closed, self.ledger.closed, self.epoch = true, true, self.epoch + 1
   self.waiting:cancel(self)
   self.watchers:close()
   self.timers:role_changed(false)

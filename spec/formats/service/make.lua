@@ -176,7 +176,7 @@ describe("the samples of a service", function()
       pay = function(ctx) error { code = "EFUNDS", message = "too little", missing = 7, attempt = ctx:id() } end,
     } }]])
     local member = assert(service.start(dir .. "/shop.lua", { dir = dir .. "/data", listen = "127.0.0.1:0" }))
-    member.key_window = CENTURY -- longer than the option allows, so that the sample does not expire
+    member.writer.key_window = CENTURY -- longer than the option allows, so that the sample does not expire
     local client <close> = service.connect { member:address() }
     local _, err = client:call("pay", {}, { key = "k" })
     member:close()

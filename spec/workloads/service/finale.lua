@@ -225,7 +225,7 @@ end
 local function check_idle(run)
   for _, host in ipairs(run.deployment:members()) do
     expect(run.world:run_until(function()
-      return host.member and host.member.active == 0 and host.member.servers[1]:stats().active == 0
+      return host.member and host.member.ledger.active == 0 and host.member.servers[1]:stats().active == 0
     end, PATIENCE), "%s has a call that never ends", host.name)
   end
 end

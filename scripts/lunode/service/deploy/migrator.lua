@@ -83,7 +83,7 @@ end
 local function run(job, writer)
   local machine, pending = writer.machine, writer.pending
   job.err, job.total, job.row, job.code_id, job.batch = nil, nil, nil, machine.code_id, writer.open.jobs
-  job.starts = writer.member.starts
+  job.starts = job.member.starts
   job.verdict = machine.code and migration.state(pending) and job.starts:admit(writer, "m", machine.code_id)
   if job.verdict == "fail" then
     job.err, job.rows = { message = starts.ERROR }, 1
@@ -168,12 +168,13 @@ function methods:look()
     return
   elseif self.is_running or member.closed or now < self.resumes_at and machine.code_id == self.failed_code then
     return
-  elseif member.order ~= self.order then
-    self.order, self.busy_until = member.order, now + BUSY
+  elseif member.ledger.order ~= self.order then
+    self.order, self.busy_until = member.ledger.order, now + BUSY
   end
   self.is_running = true
   member.writer:add {
-    run = run, rows = math.min(self.max_rows, M.limits.idle, now < self.busy_until and M.limits.busy or math.huge),
+    run = run, member = member,
+    rows = math.min(self.max_rows, M.limits.idle, now < self.busy_until and M.limits.busy or math.huge),
     done = function(job)
       was_done(self, job, loop.clock() - now)
     end,

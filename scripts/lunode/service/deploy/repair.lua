@@ -36,7 +36,7 @@ local function refusal_of(machine, key)
 end
 
 local function run(job, writer)
-  local executor, machine, pending = writer.member.executor, writer.machine, writer.pending
+  local executor, machine, pending = writer.executor, writer.machine, writer.pending
   job.changes, job.err = {}, refusal_of(machine, job.key)
   if job.err or job.is_abandoned then
     return

@@ -36,16 +36,16 @@ local FOR_INSTRUCTIONS = 30 -- rewriting a row takes about 150, so that this lim
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.upgrades" }
 
----@param driver lunode.raft.driver
----@param writer lunode.service.writer
+---@param member lunode.service.member
 ---@param read_code fun(current: lunode.service.code): lunode.service.code?, string?
 ---@param own lunode.service.code
 ---@param address fun(): string  where clients reach this member
 ---@return lunode.service.upgrades
-function M.new(driver, writer, read_code, own, address)
+function M.new(member, read_code, own, address)
+  local driver, writer = member.driver, member.writer
   local self = setmetatable({
     driver = driver, writer = writer, machine = writer.machine, read_code = read_code, own = own, address = address,
-    facts = nil,
+    member = member, facts = nil,
     faults = {}, -- what was wrong with others' files, by their ids; false: nothing
     linked = {}, -- ids of members that are connected
     proposed = false,
@@ -53,7 +53,7 @@ function M.new(driver, writer, read_code, own, address)
   }, metatable)
   self.facts = facts.new(driver, "code", function()
     local definition = self.own.definition
-    local started, failure = writer.member.serving:outcome()
+    local started, failure = member.serving:outcome()
     return { self.own.id, definition.version, definition.operations, self.address(), started, failure, true }
   end)
   return self
@@ -106,7 +106,7 @@ end
 local function switch(job, writer)
   drop_staged(job)
   job.verdict = nil
-  local code, machine, executor = job.code, writer.machine, writer.member.executor
+  local code, machine, executor = job.code, writer.machine, writer.executor
   if code.id == machine.code_id then
     return -- another leader was first
   end
@@ -115,13 +115,13 @@ local function switch(job, writer)
   if migrate and machine.groups and transitions.all_leaving(machine.store)[1] then
     return -- `migrate` would not see the slots that are being handed over, and they may stay. `look` tries again
   end
-  job.verdict = migrate and writer.member.starts:admit(writer, "c", code.id)
+  job.verdict = migrate and job.member.starts:admit(writer, "c", code.id)
   if job.verdict == "count" or job.verdict == "wait" then
     return
   elseif job.verdict == "fail" then
     refusal = "`migrate` does not finish: " .. starts.ERROR
   elseif migrate then
-    local memory = (writer.member.limits or {}).memory or executors.DEFAULTS.memory
+    local memory = (writer.limits or {}).memory or executors.DEFAULTS.memory
     job.staged = staged.new(writer.pending, FOR_MIGRATION * memory)
     executor.op.rows = job.staged
     executor:scale(FOR_MIGRATION, FOR_INSTRUCTIONS)
@@ -158,12 +158,12 @@ function methods:look()
   end
   self.proposed = true
   self.writer:add {
-    code = self.own, run = switch, frees = true, outdated = outdated_member(self),
+    code = self.own, member = self.member, run = switch, frees = true, outdated = outdated_member(self),
     done = function(job)
       self.proposed = false
       drop_staged(job)
       if job.verdict == "run" and not job.refusal then
-        self.writer.member.starts:release "c"
+        self.member.starts:release "c"
       elseif job.verdict == "count" and not job.refusal then
         self:look()
       end
@@ -185,7 +185,7 @@ function methods:read()
   if not code or code == self.own then
     return code, err
   end
-  err = self.writer.member.serving:rehearse(code)
+  err = self.member.serving:rehearse(code)
   if err then
     code.resources:discard()
     return nil, err
@@ -197,7 +197,7 @@ function methods:read()
   if code.id == self.machine.code_id and self.machine.has_write_sets then -- only this member's settings are new
     self.machine.code, self.machine.code_failure = code, nil
     self.machine:notify("on_code", code.id, code.definition.version)
-    self.writer.member.serving:look()
+    self.member.serving:look()
   end
   self:announce()
   self:look()
@@ -215,7 +215,7 @@ local function is_deployed(self, code)
   for _, id in ipairs(self.driver:config().ids) do
     local started, failure = table.unpack(self.facts.told[id] or {}, 5, 6) -- nil from an older release
     if id == self.driver.id then
-      started, failure = self.writer.member.serving:outcome()
+      started, failure = self.member.serving:outcome()
     elseif self.linked[id] and self.faults[id] == nil then
       is_done = false
     end
@@ -241,7 +241,7 @@ function methods:reload(seconds)
     return nil, errors.definite("ECODE", err)
   end
   self.faults, self.refused[code.id] = {}, nil
-  self.writer.member.starts:pardon()
+  self.member.starts:pardon()
   for _, id in ipairs(self.driver:config().ids) do
     if id ~= self.driver.id then
       self.driver:tell(id, { "reload" })
@@ -316,7 +316,7 @@ function methods:was_told(from, what, answer)
     local code, err = self:read()
     if code then
       self.refused[code.id] = nil
-      self.writer.member.starts:pardon()
+      self.member.starts:pardon()
       self:look()
     end
     answer { "reload", err }

@@ -123,7 +123,9 @@ local function perform(job, record, fn)
 end
 
 local function deliver(job, record)
-  local ok, status, detail = call_in_time(record, sends.attempt, job.scheduler.member, record)
+  local ok, status, detail = call_in_time(record, sends.attempt, function(...)
+    return job.scheduler.member:invoke(...)
+  end, record)
   job.round = record.effect.send.round
   if not (ok and status) then
     job.verdict, job.since = "unknown", ok and detail.since or nil
@@ -164,7 +166,7 @@ local function record_outcome(job, writer)
   local send = effect and effect.send
   job.calls, job.failures = 0, {}
   if not machine.code then
-    job.refusal = writer.member:without_code()
+    job.refusal = job.scheduler.member:without_code()
     return
   elseif job.scheduler.attempts.tasks[job.mark] ~= job.task then
     return -- it is from an earlier term; the next member of a queue would start beside the repeated attempt

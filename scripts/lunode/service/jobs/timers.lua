@@ -52,7 +52,7 @@ end
 
 -- A timer that has used up its starts is kept as a failed call. It stays stopped while this code has that record.
 local function may_run(job, writer)
-  local member, pending = writer.member, writer.pending
+  local member, pending = job.timers.member, writer.pending
   local id = ("timer-%016x"):format(hash.of(writer.machine.code_id, job.name))
   job.verdict = not deferred.get(pending, deferred.unsharded_row(id))
     and member.starts:admit(writer, "t" .. job.name, writer.machine.code_id)
@@ -65,12 +65,12 @@ local function may_run(job, writer)
 end
 
 -- The next run of a calendar may be far away, so its last failure is kept for a retry.
-local function run_by_calendar(job, writer, time)
+local function run_by_calendar(job, time)
   local record = {
     id = ("timer-%016x-run"):format(hash.of(0, job.name)), name = job.name, args = msgpack.encode { time // 1000 },
   }
   job.calls, job.failures = 0, {}
-  writer.member.scheduler:call(job, record)
+  job.timers.member.scheduler:call(job, record)
   return job.failures[1] and record.error
 end
 
@@ -92,7 +92,7 @@ local function run(job, writer)
   end
   local failure
   if type(schedule) == "table" then
-    failure = run_by_calendar(job, writer, time)
+    failure = run_by_calendar(job, time)
   else
     failure = (select(3, writer:execute(machine.code.definition.deferrable[name], { n = 0 }, nil)) or {}).message
   end

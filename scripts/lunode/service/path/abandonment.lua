@@ -11,7 +11,8 @@ M.REFUSAL = errors.definite("ENOLEADER", "the call was delayed on this member, a
 local CATCH_UP = 0.05 -- seconds after a pause: the end of a connection is read later than its requests
 
 ---@class lunode.service.abandonment
----@field member lunode.service.member
+---@field driver lunode.raft.driver?
+---@field ledger lunode.service.ledger
 ---@field awake number  when the process was last seen running
 ---@field catches_up number?  until when calls may have been sent during a pause
 ---@field paused_order integer  the last such call
@@ -21,29 +22,28 @@ local CATCH_UP = 0.05 -- seconds after a pause: the end of a connection is read 
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.abandonment" }
 
----@param member lunode.service.member
+---@param driver lunode.raft.driver?  nil if the service runs standalone
+---@param ledger lunode.service.ledger
 ---@return lunode.service.abandonment
-function M.new(member)
+function M.new(driver, ledger)
   return setmetatable({
-    member = member, awake = math.huge, catches_up = nil, paused_order = 0, late_order = 0, sampled_order = 0,
-    sampled_at = 0,
+    driver = driver, ledger = ledger, awake = math.huge, catches_up = nil, paused_order = 0, late_order = 0,
+    sampled_order = 0, sampled_at = 0,
   }, metatable)
 end
 
 ---Whether the process has just resumed, so that writes must wait. To be called in each loop iteration.
 ---@return boolean
 function methods:is_catching_up()
-  local member, now = self.member, loop.clock()
-  local driver = member.cluster
+  local driver, order, now = self.driver, self.ledger.order, loop.clock()
   if not driver then
     return false
   elseif now - self.awake > driver:election_timeout() + driver:heartbeat() then
     self.catches_up = now + CATCH_UP
   elseif self.catches_up and now >= self.catches_up then
-    self.catches_up, self.paused_order, self.late_order, self.sampled_order = nil, member.order, member.order,
-      member.order
+    self.catches_up, self.paused_order, self.late_order, self.sampled_order = nil, order, order, order
   elseif now >= self.sampled_at + driver:election_timeout() / 2 then
-    self.late_order, self.sampled_order, self.sampled_at = self.sampled_order, member.order, now
+    self.late_order, self.sampled_order, self.sampled_at = self.sampled_order, order, now
   end
   self.awake = now
   return self.catches_up ~= nil
@@ -60,7 +60,7 @@ function methods:refusal(call)
   end
   -- lunode.service.client keeps its connection when it gives up, and retries at another member if it has not.
   return (state and state.is_abandoned or call.is_abandoned or call.msgid and call.conn.closed
-    or call.repeats and call.order <= self.paused_order and self.member.driver:config().ids[2]) and M.REFUSAL or nil
+    or call.repeats and call.order <= self.paused_order and self.driver:config().ids[2]) and M.REFUSAL or nil
 end
 
 return M

@@ -4,8 +4,9 @@
 -- A call that leaves this member gets an id, so that it is executed once however often it is sent (requests.lua). A
 -- call that the member runs itself needs none: its writer learns from the log what became of it.
 
-local abandonment = require "lunode.service.path.abandonment"
+local abandonments = require "lunode.service.path.abandonment"
 local codes = require "lunode.codes"
+local collections = require "lunode.collections"
 local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -43,6 +44,13 @@ local NO_LEADER = errors.definite("ENOLEADER", "there is no leader: a majority o
 ---@field is_abandoned? boolean  its client has left
 ---@field is_internal? boolean  a step of a client's call, which is not counted
 
+---Why clients get no rows from this member, if they do not.
+---@param health lunode.raft.health
+---@return lunode.rpc.error?
+function M.unsound(health)
+  return health.refusal and errors.definite("ENOLEADER", health.refusal)
+end
+
 ---Whether another attempt may get over a refusal.
 ---@param call lunode.service.call
 ---@param err lunode.rpc.error
@@ -57,23 +65,27 @@ function M.may_retry(call, err, patience)
   return codes.of[err.code].retry == "member" and loop.now() < call.deadline
 end
 
----@class lunode.service.calls
----@field member lunode.service.member
+---@class lunode.service.calls: lunode.service.stage
+---@field writer lunode.service.writer
+---@field forwarding lunode.service.forwarding
+---@field abandonment lunode.service.abandonment
 ---@field waiting lunode.service.call[]
 ---@field is_unsorted boolean  calls have come back
 ---@field resumes_at number
----@field origin integer  makes this member's ids unique
 ---@field number integer
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.calls" }
 
----@param member lunode.service.member
+---@param stage lunode.service.stage
+---@param writer lunode.service.writer
+---@param forwarding lunode.service.forwarding
+---@param abandonment lunode.service.abandonment
 ---@return lunode.service.calls
-function M.new(member)
-  return setmetatable({
-    member = member, waiting = {}, is_unsorted = false, resumes_at = 0,
-    origin = loop.random(math.mininteger, math.maxinteger), number = 0, add = methods.add,
-  }, metatable)
+function M.new(stage, writer, forwarding, abandonment)
+  return setmetatable(collections.merge({
+    writer = writer, forwarding = forwarding, abandonment = abandonment,
+    waiting = {}, is_unsorted = false, resumes_at = 0, number = 0, add = methods.add,
+  }, stage), metatable)
 end
 
 ---The same request with an id.
@@ -83,10 +95,9 @@ function methods:identify(request)
   if request.id then
     return request
   end
-  local member = self.member
   self.number = self.number + 1
   return setmetatable({
-    id = (">i8I8"):pack(self.origin, self.number), since = member.machine:mark(member.driver.applied),
+    id = (">i8I8"):pack(self.ledger.origin, self.number), since = self.machine:mark(self.driver.applied),
     has_own_id = true,
   }, { __index = request })
 end
@@ -114,12 +125,12 @@ function methods:add(call)
     is_plain = is_plain and (kind == "string" or kind == "number" or kind == "boolean" or kind == "nil")
   end
   if not is_plain and not pack(call) then
-    return self.member:finish(call)
+    return self.ledger:finish(call)
   end
   local count = #waiting
   waiting[count + 1] = call
   if count == 0 then
-    self.member:wake()
+    self.wake()
   end
   return waiting
 end
@@ -132,11 +143,11 @@ end
 ---An attempt has ended: the call has an outcome or a refusal.
 ---@param call lunode.service.call
 function methods:settle(call)
-  local refusal, err, member = call.refusal, call.err, self.member
+  local refusal, err = call.refusal, call.err
   if refusal then
     call.is_uncertain = call.is_uncertain or not refusal.definite
-    if not member.closed and refusal ~= abandonment.REFUSAL
-      and (call.request.id or not call.is_uncertain) and M.may_retry(call, refusal, member.patience) then
+    if not self.ledger.closed and refusal ~= abandonments.REFUSAL
+      and (call.request.id or not call.is_uncertain) and M.may_retry(call, refusal, self.patience) then
       self.resumes_at = loop.now() + M.BACKOFF
       return requeue(self, call)
     end
@@ -144,22 +155,21 @@ function methods:settle(call)
     call.refusal = call.is_uncertain and errors.indefinite(refusal.code, refusal.message) or refusal
   elseif err and err.code == requests.LATE and not err.definite and not call.is_uncertain then
     if call.request.has_own_id then -- nobody else has known the id, so it was never executed
-      call.request.since = call.mark or member.machine:mark(member.driver.applied)
+      call.request.since = call.mark or self.machine:mark(self.driver.applied)
       return requeue(self, call)
     end
     call.err = errors.definite(err.code, err.message) -- of this attempt; the client knows of earlier ones
   end
-  member:finish(call)
+  self.ledger:finish(call)
 end
 
 ---Ends an attempt of a call, or any other job of the writer.
----@param member lunode.service.member
 ---@param job any
-function M.end_job(member, job)
+function methods:end_job(job)
   if job.done then
     return job:done()
   end
-  return member.calls:settle(job)
+  return self:settle(job)
 end
 
 local function by_order(a, b)
@@ -169,7 +179,7 @@ end
 local function drop_abandoned(self, list)
   local kept = {}
   for _, call in ipairs(list) do
-    call.refusal = self.member.abandonment:refusal(call)
+    call.refusal = self.abandonment:refusal(call)
     if call.refusal then
       self:settle(call)
     else
@@ -181,23 +191,23 @@ end
 
 ---Hands the calls that wait to the leader.
 function methods:dispatch()
-  local waiting, member = self.waiting, self.member
-  if member.abandonment:is_catching_up() or not waiting[1] or member.writer:is_in_doubt()
+  local waiting = self.waiting
+  if self.abandonment:is_catching_up() or not waiting[1] or self.writer:is_in_doubt()
     or loop.now() < self.resumes_at then
     return
   elseif self.is_unsorted then
     table.sort(waiting, by_order)
   end
   self.waiting, self.is_unsorted = {}, false
-  if waiting[1].order <= member.abandonment.late_order then
+  if waiting[1].order <= self.abandonment.late_order then
     waiting = drop_abandoned(self, waiting)
   end
-  local leader = member.driver:leader()
-  if leader == member.driver.id then
-    return member.writer:add_all(waiting)
+  local leader = self.driver:leader()
+  if leader == self.driver.id then
+    return self.writer:add_all(waiting)
   end
-  local sent, causes = {}, member.health.causes
-  local refusal = (causes.removed or causes.leaving or causes.forked) and member:unsound()
+  local sent, causes = {}, self.health.causes
+  local refusal = (causes.removed or causes.leaving or causes.forked) and M.unsound(self.health)
   for _, call in ipairs(waiting) do
     call.refusal = refusal or not leader and NO_LEADER or nil
     call.deadline = refusal and 0 or call.deadline -- no later attempt would succeed here
@@ -209,7 +219,7 @@ function methods:dispatch()
     end
   end
   if leader then
-    member.forwarding:send(sent, leader)
+    self.forwarding:send(sent, leader)
   end
 end
 

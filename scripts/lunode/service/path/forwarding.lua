@@ -10,7 +10,7 @@
 
 local access = require "lunode.service.auth.access"
 local buggify = require "lunode.buggify"
-local calls = require "lunode.service.path.calls"
+local collections = require "lunode.collections"
 local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
 local machines = require "lunode.service.state.machine"
@@ -24,8 +24,9 @@ local ITEM = 64 -- bytes of a call beside its strings
 -- Seconds that an answer waits for this member to apply the write.
 local CATCH_UP = buggify.value("service catch-up wait", 1, 0.001)
 
----@class lunode.service.forwarding
----@field member lunode.service.member
+---@class lunode.service.forwarding: lunode.service.stage
+---@field writer lunode.service.writer
+---@field end_job fun(job: any)
 ---@field asked table<integer, { call: lunode.service.call, to: string, term: integer }>  by number
 ---@field number integer
 ---@field answered { index: integer, deadline: number, calls: lunode.service.call[] }[]
@@ -33,10 +34,15 @@ local CATCH_UP = buggify.value("service catch-up wait", 1, 0.001)
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.forwarding" }
 
----@param member lunode.service.member
+---@param stage lunode.service.stage
+---@param writer lunode.service.writer
+---@param end_job fun(job: any)
 ---@return lunode.service.forwarding
-function M.new(member)
-  return setmetatable({ member = member, asked = {}, number = 0, answered = {}, unsent = {} }, metatable)
+function M.new(stage, writer, end_job)
+  return setmetatable(collections.merge({
+    writer = writer, end_job = end_job,
+    asked = {}, number = 0, answered = {}, unsent = {},
+  }, stage), metatable)
 end
 
 -- Sends items in as few messages as their sizes permit.
@@ -56,13 +62,13 @@ end
 local function settle(self, number, refusal)
   local call = self.asked[number].call
   self.asked[number], call.refusal = nil, refusal
-  self.member.calls:settle(call)
+  self.end_job(call)
 end
 
 ---@param list lunode.service.call[]  with ids and packed arguments
 ---@param leader string
 function methods:send(list, leader)
-  local driver, items = self.member.driver, {}
+  local driver, items = self.driver, {}
   local term = driver:term()
   for i, call in ipairs(list) do
     local request, wait = call.request, call.request.wait
@@ -122,13 +128,13 @@ end
 
 local function add_answer(call)
   local asker, err = call.asker, call.refusal or call.err
-  local member, unsent = asker.forwarding.member, asker.forwarding.unsent
+  local self, unsent = asker.forwarding, asker.forwarding.unsent
   if not asker.items[1] then
     unsent[#unsent + 1] = asker
-    member:wake()
+    self.wake()
   end
   asker.items[#asker.items + 1] = {
-    call.number, call.mark or member.machine.time, not err and (call.bytes or msgpack.encode(call.value)),
+    call.number, call.mark or self.machine.time, not err and (call.bytes or msgpack.encode(call.value)),
     err and err.code or false, err and err.message or false, err and err.definite or false, call.refusal ~= nil,
     err and err.data,
   }
@@ -137,7 +143,7 @@ end
 ---@param what any[]
 ---@param answer fun(what: any)
 function methods:was_told(from, what, answer)
-  local member, asker = self.member, { forwarding = self, answer = answer, items = {} }
+  local asker = { forwarding = self, answer = answer, items = {} }
   for i = 3, #what do
     local number, name, packed, id, since, key, user, checked, wait, hash = table.unpack(what[i])
     local caller = checked and access.as_checked(checked, hash) or access.CONSOLE
@@ -147,10 +153,10 @@ function methods:was_told(from, what, answer)
       request = { id = id, since = since, key = key or nil, user = user or nil, caller = caller },
     }
     if wait then
-      member.waiting:adopt(from, call, wait)
+      self.adopt_wait(from, call, wait)
     end
-    if ok and member.driver:is_leader() and member.driver:term() == what[2] then
-      member.writer:add(call)
+    if ok and self.driver:is_leader() and self.driver:term() == what[2] then
+      self.writer:add(call)
     else
       call.refusal = ok and errors.definite("ENOTLEADER", "not the leader")
         or errors.definite("EINVAL", "the arguments cannot be decoded: " .. args)
@@ -163,8 +169,8 @@ end
 
 ---Sends the answers of this loop iteration, and ends the calls whose writes are here by now.
 function methods:flush()
-  local member, answered = self.member, self.answered
-  local applied = member.driver.applied
+  local answered = self.answered
+  local applied = self.driver.applied
   if self.unsent[1] then
     for _, asker in ipairs(self.unsent) do
       send_items(applied, asker.items, asker.answer)
@@ -172,9 +178,9 @@ function methods:flush()
     end
     self.unsent = {}
   end
-  while answered[1] and (answered[1].index <= applied or member.closed or loop.now() >= answered[1].deadline) do
+  while answered[1] and (answered[1].index <= applied or self.ledger.closed or loop.now() >= answered[1].deadline) do
     local list = table.remove(answered, 1).calls
-    member:finish_all(list, #list, calls.end_job)
+    self.ledger:finish_all(list, #list, self.end_job)
   end
 end
 

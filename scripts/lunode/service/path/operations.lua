@@ -1,7 +1,6 @@
 -- What running a call means: authorization against the current users, the key's shard, deduplication, the handler.
 -- Writes are jobs of the leader's writer; reads run on the committed rows of any member.
 
-local access = require "lunode.service.auth.access"
 local errors = require "lunode.rpc.errors"
 local failures = require "lunode.service.path.failures"
 local keyed = require "lunode.service.state.keyed"
@@ -15,17 +14,26 @@ local M = {}
 
 local SPOILED = errors.definite("EINVAL", "the operation has to run again, and MessagePack cannot encode its arguments")
 
+---Why a member without code refuses calls.
+---@param machine lunode.service.machine
+---@return lunode.rpc.error
+function M.without_code(machine)
+  local failure = machine.code_failure
+  return failure and errors.definite("ECODE", "the service's code cannot be loaded on this member: " .. failure)
+    or errors.definite("ENOLEADER", "the members have not formed a cluster yet")
+end
+
 -- Returns the call's key; or nil and why it cannot run here.
-local function admit(member, call)
-  local machine = member.machine
-  if call.order <= member.users_changed_at then -- it was authorized under other rules, or by another member
-    local refusal = access.refusal(member, call.request.caller, call.name, call.args)
+local function admit(stage, call)
+  local machine = stage.machine
+  if call.order <= stage.ledger.users_changed_at then -- it was authorized under other rules, or by another member
+    local refusal = stage.authorize(call)
     if refusal then
       return nil, refusal
     end
   end
   if not machine.code then
-    return nil, member:without_code()
+    return nil, M.without_code(machine)
   elseif machine.is_spread then
     return keyed.served(machine, call.name, call.args)
   end
@@ -37,9 +45,9 @@ end
 
 local function builtin(writer, name)
   if name == transaction.NAME then
-    return transaction.handler(writer.machine.code.definition, writer.member.executor.op)
+    return transaction.handler(writer.machine.code.definition, writer.executor.op)
   elseif name == failures.NAME then
-    return failures.handler(writer.member.executor.op)
+    return failures.handler(writer.executor.op)
   elseif name == users.CHANGE then
     writer:effects().users = true
     return function(_, ...)
@@ -52,14 +60,14 @@ end
 ---@param writer lunode.service.writer
 ---@return "parked"?  the call waits, and is no part of the batch
 function M.write(call, writer)
-  local member, record = writer.member, nil
+  local record
   if call.is_repeated then -- the handler may have changed its arguments
     call.value, call.bytes, call.err, call.mark = nil, nil, nil, nil
     call.args = call.packed and machines.arguments(call.packed) or call.args
   end
-  local machine, key, refusal = member.machine, nil, nil
-  if call.order <= member.users_changed_at or machine.is_spread or not machine.code then
-    key, refusal = admit(member, call)
+  local machine, key, refusal = writer.machine, nil, nil
+  if call.order <= writer.ledger.users_changed_at or machine.is_spread or not machine.code then
+    key, refusal = admit(writer, call)
   end
   if refusal then
     call.refusal = refusal
@@ -72,7 +80,7 @@ function M.write(call, writer)
     if not record then
       return
     end
-    member.executor.op.is_early = false
+    writer.executor.op.is_early = false
   end
   local handler = machine.code.definition.write[call.name] or builtin(writer, call.name)
   if not handler then
@@ -82,25 +90,25 @@ function M.write(call, writer)
   local value, bytes, err = writer:execute(handler, call.args, key)
   call.value, call.bytes, call.err = value, bytes, err
   if err and err.code == "EWAIT" then
-    if member.waiters:add("writes", call, key) then
+    if writer.parking:add("writes", call, key) then
       return "parked"
     end
     record = not call.refusal and record or nil
   end
-  if record and call.err and call.request.key and member.executor.op.is_early then
+  if record and call.err and call.request.key and writer.executor.op.is_early then
     call.err.definite = false -- the key stays unused for a retry, so an attempt in transit may still succeed
   elseif record then
-    record.id = call.err and call.err ~= member.executor.rejection and record.crash_id or record.id
-    requests.remember(writer.pending --[[@as lunode.service.pending]], record, call, writer.time, member.key_window)
+    record.id = call.err and call.err ~= writer.executor.rejection and record.crash_id or record.id
+    requests.remember(writer.pending --[[@as lunode.service.pending]], record, call, writer.time, writer.key_window)
   end
 end
 
 ---The checks of a read that has tables as arguments, a shard, or a caller who was authorized under other rules.
 ---@param call lunode.service.call
----@param member lunode.service.member
+---@param reads lunode.service.reads
 ---@return function? handler, string? key  no handler: the call is refused
-function M.prepare_read(call, member)
-  local machine, code, key, refusal = member.machine, member.machine.code, nil, nil
+function M.prepare_read(call, reads)
+  local machine, code, key, refusal = reads.machine, reads.machine.code, nil, nil
   if call.packed then -- an earlier run, which waited or was aborted, may have changed the arguments
     call.args = machines.arguments(call.packed)
   elseif call.is_spoiled then
@@ -109,9 +117,9 @@ function M.prepare_read(call, member)
   elseif call.args.n then
     call.packed, call.is_spoiled = machines.snapshot_arguments(call.args)
   end
-  if call.order <= member.users_changed_at or machine.is_spread or not code then
-    key, refusal = admit(member, call)
-    member.executor.op.prefix = machine:prefix(key)
+  if call.order <= reads.ledger.users_changed_at or machine.is_spread or not code then
+    key, refusal = admit(reads, call)
+    reads.executor.op.prefix = machine:prefix(key)
   end
   local handler = not refusal and code and code.definition.read[call.name] or nil
   call.refusal = not handler and (refusal or removed(call.name)) or call.refusal

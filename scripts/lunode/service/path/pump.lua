@@ -3,16 +3,45 @@
 --
 -- While a handler is suspended no entry is applied, so the rows under it do not change. Raft itself continues.
 
-local driver_effects = require "lunode.raft.driver.effects"
+local abandonment = require "lunode.service.path.abandonment"
+local calls = require "lunode.service.path.calls"
+local collections = require "lunode.collections"
 local executors = require "lunode.service.path.executor"
+local forwarding = require "lunode.service.path.forwarding"
 local loop = require "lunode.loop"
+local reads = require "lunode.service.path.reads"
+local writers = require "lunode.service.path.writer"
 
 local M = {}
 
 local BETWEEN_SLICES = 0.001 -- seconds, if nothing else wakes the loop
 
+---All that the stages know of their member. The functions and `parking` are supplied by the layers above.
+---@class lunode.service.path_options
+---@field driver lunode.raft.driver
+---@field machine lunode.service.machine
+---@field ledger lunode.service.ledger
+---@field limits lunode.service.limits?
+---@field patience number  seconds for which a call looks for a leader
+---@field key_window number  seconds for which an idempotency key is remembered
+---@field is_clustered boolean
+---@field parking { add: function, release: function }  holds the calls that have used ctx:wait
+---@field adopt_wait fun(from: string, call: table, seconds: number)  lets a follower cancel its call
+---@field authorize fun(call: lunode.service.call): lunode.rpc.error?
+
+---@class lunode.service.stage: lunode.service.path_options
+---@field health lunode.raft.health
+---@field wake fun()
+
 ---@class lunode.service.pump
----@field member lunode.service.member
+---@field driver lunode.raft.driver
+---@field machine lunode.service.machine
+---@field ledger lunode.service.ledger
+---@field abandonment lunode.service.abandonment
+---@field calls lunode.service.calls
+---@field forwarding lunode.service.forwarding
+---@field reads lunode.service.reads
+---@field writer lunode.service.writer
 ---@field executor lunode.service.executor
 ---@field has_reads boolean  to run in this slice
 ---@field has_writes boolean
@@ -25,22 +54,35 @@ local BETWEEN_SLICES = 0.001 -- seconds, if nothing else wakes the loop
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.pump" }
 
----@param member lunode.service.member
----@param limits lunode.service.limits?
+---Creates and connects the stages.
+---@param given lunode.service.path_options
 ---@return lunode.service.pump
-function M.new(member, limits)
+function M.new(given)
   local self = setmetatable({
-    member = member, executor = nil, has_reads = false, has_writes = false, is_apply_due = false, ended = -math.huge,
-    is_woken = false, hook = nil, timer = nil, failures = 0,
+    driver = given.driver, machine = given.machine, ledger = given.ledger, has_reads = false, has_writes = false,
+    is_apply_due = false, ended = -math.huge, is_woken = false, hook = nil, timer = nil, failures = 0,
   }, metatable)
-  self.executor = executors.new(member.machine, limits, function()
+  local stage = collections.merge({
+    health = given.driver:get_health(),
+    wake = function()
+      return self:wake()
+    end,
+  }, given)
+  local function end_job(job)
+    return self.calls:end_job(job)
+  end
+  self.executor = executors.new(given.machine, given.limits, function()
     if self.has_reads then
-      member.reads:run()
+      self.reads:run()
     end
     if self.has_writes then
-      member.writer:run()
+      self.writer:run()
     end
   end)
+  self.abandonment = abandonment.new(given.is_clustered and given.driver or nil, given.ledger)
+  self.reads, self.writer = reads.new(stage, self.executor), writers.new(stage, self.executor, end_job)
+  self.forwarding = forwarding.new(stage, self.writer, end_job)
+  self.calls = calls.new(stage, self.writer, self.forwarding, self.abandonment)
   return self
 end
 
@@ -58,7 +100,7 @@ end
 ---@param entry lunode.raft.applied_entry
 ---@return table? later
 function methods:apply(entry)
-  local later = self.executor.is_suspended and driver_effects.LATER or self.member.machine:apply(entry)
+  local later = self.executor.is_suspended and self.driver.LATER or self.machine:apply(entry)
   if later then
     self.is_apply_due = true
     self:wake()
@@ -67,59 +109,58 @@ function methods:apply(entry)
 end
 
 local function work(self)
-  local member, executor = self.member, self.executor
+  local executor = self.executor
   if self.is_apply_due and not executor.is_suspended then
     self.is_apply_due = false
-    member.driver:go_on()
+    self.driver:go_on()
   end
-  if member.closed then
+  if self.ledger.closed then
     return
   end
-  self.failures = member.driver.store:failures()
-  member.writer:complete()
-  member.calls:dispatch()
+  self.failures = self.driver.store:failures()
+  self.writer:complete()
+  self.calls:dispatch()
   if not executor.is_suspended then
-    local has_reads, writer = member.reads:prepare(), member.writer
-    local may_run = (has_reads or writer.queue[writer.head] ~= nil) and not member.machine.applying
-      and not member.driver:get_clock():is_checking()
+    local has_reads, writer = self.reads:prepare(), self.writer
+    local may_run = (has_reads or writer.queue[writer.head] ~= nil) and not self.machine.applying
+      and not self.driver:get_clock():is_checking()
     self.has_reads, self.has_writes = has_reads and may_run, may_run and writer:prepare()
   end
   if executor.is_suspended or self.has_reads or self.has_writes then
     executor:resume()
   end
-  if member.closed then
+  if self.ledger.closed then
     return
-  elseif member.driver.store:failures() ~= self.failures then
+  elseif self.driver.store:failures() ~= self.failures then
     error("the store has failed", 0)
   elseif executor.is_suspended then
     if executor.copying then
-      member.driver:announce(executor.copying)
+      self.driver:announce(executor.copying)
     end
     self.timer = self.timer or loop.timer(BETWEEN_SLICES, nothing)
     self.timer:again(BETWEEN_SLICES)
   else
-    member.writer:flush()
-    member.reads:complete()
+    self.writer:flush()
+    self.reads:complete()
     if self.is_apply_due then
       self:wake()
     end
   end
-  member.forwarding:flush()
+  self.forwarding:flush()
 end
 
 ---REQUIRES: called before the driver has registered its own hook, which then submits what this one proposes.
 function methods:start()
-  self.member.machine.clock = self.member.driver:get_clock()
+  self.machine.clock = self.driver:get_clock()
   self.hook = loop.before_sleep(function()
     self.ended, self.is_woken = math.huge, false
     local ok, err = xpcall(work, debug.traceback, self)
     self.ended = loop.now()
-    local member = self.member
-    if not (ok or member.driver:halt_if_failed(self.failures)) then
-      member.driver:fail(tostring(err))
-    elseif not (ok or member.closed) then -- nothing that the handlers have computed counts; their calls go elsewhere
-      member.writer:was_replaced()
-      member.reads:close(assert(member:unsound()))
+    if not (ok or self.driver:halt_if_failed(self.failures)) then
+      self.driver:fail(tostring(err))
+    elseif not (ok or self.ledger.closed) then -- the handlers' results do not count; their calls go elsewhere
+      self.writer:was_replaced()
+      self.reads:close(assert(calls.unsound(self.driver:get_health())))
     end
   end)
 end

@@ -2,6 +2,7 @@
 -- run on this member's committed rows.
 
 local calls = require "lunode.service.path.calls"
+local collections = require "lunode.collections"
 local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.path.executor"
 local loop = require "lunode.loop"
@@ -15,8 +16,8 @@ local NO_CONNECTION = {}
 local BATCH_BYTES = 4 << 20 -- of results, at which they are sent before further calls run
 local BEHIND = errors.definite("ENOLEADER", "this member is behind the leader; try another one")
 
----@class lunode.service.reads
----@field member lunode.service.member
+---@class lunode.service.reads: lunode.service.stage
+---@field executor lunode.service.executor
 ---@field waiting lunode.service.call[]  not in `queue` yet
 ---@field queue lunode.node.reads  of lists of calls
 ---@field ready lunode.service.call[]
@@ -33,7 +34,7 @@ function methods:add(call)
   local count = #list
   list[count + 1] = call
   if count == 0 then
-    self.member:wake()
+    self.wake()
   end
   return list
 end
@@ -49,14 +50,14 @@ end
 local function refuse(self, list, err)
   for _, call in ipairs(list) do
     call.refusal = err
-    self.member:finish(call)
+    self.ledger:finish(call)
   end
 end
 
 local function retry(self, list, err)
   self.resumes_at = loop.now() + calls.BACKOFF
   for _, call in ipairs(list) do
-    if calls.may_retry(call, err, self.member.patience) then
+    if calls.may_retry(call, err, self.patience) then
       self.waiting[#self.waiting + 1] = call
     else
       refuse(self, { call }, err)
@@ -64,15 +65,17 @@ local function retry(self, list, err)
   end
 end
 
----@param member lunode.service.member
+---@param stage lunode.service.stage
+---@param executor lunode.service.executor
 ---@return lunode.service.reads
-function M.new(member)
-  local self = setmetatable({
-    member = member, waiting = {}, ready = {}, stalled = {}, head = 1, resumes_at = 0,
-  }, metatable)
+function M.new(stage, executor)
+  local self = setmetatable(collections.merge({
+    executor = executor,
+    waiting = {}, ready = {}, stalled = {}, head = 1, resumes_at = 0,
+  }, stage), metatable)
   self.queue = queues.new(function(upto, err)
     self.queue:drain(upto, err and retry or make_ready, self, err)
-    member:wake()
+    self.wake()
   end)
   return self
 end
@@ -104,8 +107,8 @@ end
 ---@return boolean may_run  calls are ready
 function methods:prepare()
   self.queue:expire(loop.now(), true, refuse, self, BEHIND)
-  if self.member.health.refusal then
-    self:close(assert(self.member:unsound()))
+  if self.health.refusal then
+    self:close(assert(calls.unsound(self.health)))
   end
   if self.stalled[1] and self.head == 1 then
     resume(self, false)
@@ -113,23 +116,23 @@ function methods:prepare()
   local list = self.waiting
   if list[1] and loop.now() >= self.resumes_at then
     self.waiting = {}
-    if self.member.driver:is_current() then
+    if self.driver:is_current() then
       make_ready(self, list)
     else
-      self.queue:add(list, self.member.patience)
+      self.queue:add(list, self.patience)
     end
   end
-  self.queue:ask(self.member.driver, true)
+  self.queue:ask(self.driver, true)
   return self.ready[self.head] ~= nil
 end
 
 ---Runs calls until the time slice is over. REQUIRES: called in the executor.
 function methods:run()
-  local member, ready = self.member, self.ready
-  local machine, op, runner = member.machine, member.executor.op, member.executor.runner
+  local ready = self.ready
+  local machine, op, runner = self.machine, self.executor.op, self.executor.runner
   op.rows, op.is_writable, op.now, op.ids = machine.store, false, machine:now() / 1000, machine.ids
   op.prefix = machine:prefix(nil)
-  local head, executor, slice, changed_at = self.head, member.executor, member.executor.slices, member.users_changed_at
+  local head, executor, slice, changed_at = self.head, self.executor, self.executor.slices, self.ledger.users_changed_at
   local handlers = machine.code and not machine.is_spread and machine.code.definition.read
   local run, between_checks, call, size = executor.run, executors.BETWEEN_CHECKS, ready[head], 0
   repeat
@@ -138,14 +141,14 @@ function methods:run()
       handler, ready[head] = nil, PARKED
       stall(self, call, call.conn)
     elseif not handler or call.args.n or call.order <= changed_at then
-      handler, key = operations.prepare_read(call, member)
+      handler, key = operations.prepare_read(call, self)
     end
     if handler then
       local value, bytes, err = run(executor, handler, call.args)
       call.value, call.bytes = value, bytes
       if err then
         call.err = err
-        ready[head] = err.code == "EWAIT" and member.waiters:add("reads", call, key) and PARKED or call
+        ready[head] = err.code == "EWAIT" and self.parking:add("reads", call, key) and PARKED or call
       elseif bytes then
         size = size + #bytes
       end
@@ -158,14 +161,14 @@ end
 
 ---Ends the calls that have run. REQUIRES: no handler is suspended.
 function methods:complete()
-  local member, ready, count = self.member, self.ready, self.head - 1
+  local ready, count = self.ready, self.head - 1
   if count == 0 then
     return
   end
   self.ready, self.head = table.move(ready, count + 1, #ready, 1, {}), 1
-  member:finish_all(ready, count, member.finish)
+  self.ledger:finish_all(ready, count)
   if self.ready[1] then
-    member:wake()
+    self.wake()
   end
 end
 

@@ -41,7 +41,7 @@ local function execute(writer, key, name, packed)
   end
   local value, bytes, err = writer:execute(handler, machines.arguments(packed), key, true)
   if err then
-    local is_rejected = err == writer.member.executor.rejection and err.code ~= "EWAIT" and err.code ~= "EAGAIN"
+    local is_rejected = err == writer.executor.rejection and err.code ~= "EWAIT" and err.code ~= "EAGAIN"
     return is_rejected and "rejected" or "crashed", { code = err.code, message = err.message }
   elseif bytes and #bytes >= deferred.MAX_BYTES then
     writer.pending:rollback()
@@ -80,17 +80,17 @@ local function receipt_id(record)
 end
 
 ---Makes one attempt, in a task.
----@param member lunode.service.member
+---@param invoke fun(name: string, args: any[], request: table): table?, lunode.rpc.error?  calls an operation
 ---@param record lunode.service.deferred  committed
 ---@return string? status  nil: the outcome is unknown
 ---@return any detail  as service.deliver returns it; without a status { code, message, since }
-function M.attempt(member, record)
+function M.attempt(invoke, record)
   local send = record.effect.send --[[@as lunode.service.send]]
   local args = { send.key or false, requests.id_of("send", receipt_id(record)), send.since, n = 3 }
   if not send.is_release then
     args[4], args[5], args.n = record.name, record.args, 5
   end
-  local outcome, err = member:invoke(keyed.DELIVER, args, { caller = access.CONSOLE })
+  local outcome, err = invoke(keyed.DELIVER, args, { caller = access.CONSOLE })
   if not outcome or outcome.err then
     return nil, err or outcome and outcome.err
   elseif buggify "service loses the answer to a send" then

@@ -6,7 +6,7 @@
 -- A job ends exactly once. If it has a definite refusal, none of its writes is in the log or ever will be.
 
 local buggify = require "lunode.buggify"
-local calls = require "lunode.service.path.calls"
+local collections = require "lunode.collections"
 local errors = require "lunode.rpc.errors"
 local history = require "lunode.service.state.history"
 local executors = require "lunode.service.path.executor"
@@ -53,9 +53,9 @@ local NOT_LEADER = errors.definite("ENOTLEADER", "not the leader")
 ---@field payload? string  the next entry, while the log has no room for it
 ---@field is_last? boolean
 
----@class lunode.service.writer
----@field member lunode.service.member
----@field machine lunode.service.machine
+---@class lunode.service.writer: lunode.service.stage
+---@field executor lunode.service.executor
+---@field end_job fun(job: any)
 ---@field pending lunode.service.pending?  nil: to be started afresh when nothing is in flight
 ---@field time integer  of the jobs that run now, in milliseconds
 ---@field slice integer  the executor's time slice in which `time` was read
@@ -79,15 +79,18 @@ local NOT_LEADER = errors.definite("ENOTLEADER", "not the leader")
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.writer" }
 
----@param member lunode.service.member
+---@param stage lunode.service.stage
+---@param executor lunode.service.executor
+---@param end_job fun(job: any)
 ---@return lunode.service.writer
-function M.new(member)
-  return setmetatable({
-    member = member, machine = member.machine, pending = nil, time = 0, cursors = {}, queue = {}, head = 1, open = nil,
+function M.new(stage, executor, end_job)
+  return setmetatable(collections.merge({
+    executor = executor, end_job = end_job,
+    pending = nil, time = 0, cursors = {}, queue = {}, head = 1, open = nil,
     sending = nil, flight = {}, direct = 0, is_barrier = false, full = nil, term = nil, ids = 0, number = 0,
     lost_at = nil, resumes_at = 0, slice = 0, expected = 0, gathered = 0, gathers_until = 0,
     execute = methods.execute,
-  }, metatable)
+  }, stage), metatable)
 end
 
 ---@param job lunode.service.job
@@ -95,7 +98,7 @@ function methods:add(job)
   local queue = self.queue
   queue[#queue + 1] = job
   if #queue == 1 then
-    self.member:wake()
+    self.wake()
   end
 end
 
@@ -107,7 +110,7 @@ end
 ---Whether it still has jobs from an earlier term, in doubt or not yet refused. Later calls must not overtake them.
 ---@return boolean
 function methods:is_in_doubt()
-  local driver = self.member.driver
+  local driver = self.driver
   return self.lost_at ~= nil or self.queue[self.head] ~= nil and driver:is_started() and not driver:is_leader()
 end
 
@@ -117,7 +120,7 @@ local function end_jobs(self, jobs, refusal)
   for i = 1, refusal and #jobs or 0 do
     jobs[i].refusal, jobs[i].is_repeated = refusal, true
   end
-  self.member:finish_all(jobs, #jobs, calls.end_job)
+  self.ledger:finish_all(jobs, #jobs, self.end_job)
 end
 
 local function take_queue(self)
@@ -129,8 +132,8 @@ end
 -- Puts the jobs of the batches in flight from `first` on, and all that ran after them, back into the queue.
 -- REQUIRES: none of these batches is in the log, or ever will be.
 local function requeue(self, first)
-  self.member.executor:abort()
-  self.member.waiters:release "writes"
+  self.executor:abort()
+  self.parking:release "writes"
   local batches, jobs = table.move(self.flight, first, #self.flight, 1, {}), {}
   batches[#batches + 1] = self.sending
   batches[#batches + 1] = self.open
@@ -156,7 +159,7 @@ local function give_up(self, reason)
 end
 
 function methods:role_changed()
-  if not self.term or self.member.driver:is_leader(self.term) then
+  if not self.term or self.driver:is_leader(self.term) then
     return
   end
   local kept = #self.flight
@@ -179,16 +182,16 @@ function methods:was_applied(term, number)
       for earlier = 1, i do -- those without an entry: this one proves that their term had not ended
         self.flight[earlier].is_complete = true
       end
-      return self.member:wake()
+      return self.wake()
     end
   end
 end
 
 local function check_leadership(self, batch)
   batch.is_checking = true
-  self.member.driver:read(function(ok)
+  self.driver:read(function(ok)
     batch.is_checking, batch.is_complete = false, batch.is_complete or ok == true and self.term == batch.term
-    self.member:wake()
+    self.wake()
   end)
 end
 
@@ -203,7 +206,7 @@ end
 ---Ends the jobs whose outcome is known by now.
 function methods:complete()
   end_complete(self)
-  local first, driver = self.flight[1], self.member.driver
+  local first, driver = self.flight[1], self.driver
   if not first then
     self.lost_at, self.is_barrier = nil, self.is_barrier and (self.open or self.sending) ~= nil
   elseif not self.lost_at then
@@ -213,7 +216,7 @@ function methods:complete()
   elseif driver:has_applied_beyond(first.term) then -- every entry of their term was applied here, and none was theirs
     requeue(self, 1)
     self.lost_at = nil
-  elseif loop.now() >= self.lost_at + self.member.patience then
+  elseif loop.now() >= self.lost_at + self.patience then
     for _, batch in ipairs(self.flight) do
       for _, job in ipairs(batch.jobs) do
         job.deadline = 0
@@ -258,10 +261,10 @@ local function propose_entries(self)
   while self.queue[self.head] and self.queue[self.head].entry do
     local job = self.queue[self.head]
     self.head, self.direct, self.time = self.head + 1, self.direct + 1, math.max(self.time, self.machine:now())
-    self.member.driver:propose(job.entry, function(_, err)
+    self.driver:propose(job.entry, function(_, err)
       self.direct, self.cursors, job.refusal = self.direct - 1, job.keeps_cursors and self.cursors or {}, err
       job:done()
-      self.member:wake()
+      self.wake()
     end, true, write_set.TIME:pack(self.time))
   end
 end
@@ -278,7 +281,7 @@ local SWITCH = {
 }
 
 local function start(self, term)
-  local machine, driver = self.machine, self.member.driver
+  local machine, driver = self.machine, self.driver
   self.term, self.pending, self.cursors, self.is_barrier = term, pendings.new(machine.store), {}, false
   -- The ids of format 1 are made of the entry's index.
   self.ids = machine.has_write_sets and machine.ids or math.max(machine.ids, (driver.applied + 1) << 16)
@@ -294,17 +297,17 @@ local function is_gathering(self)
     return false
   end
   self.gathered = count
-  self.member:wake()
+  self.wake()
   return true
 end
 
 ---Does what needs no executor. REQUIRES: no handler is suspended.
 ---@return boolean may_run  jobs can run now
 function methods:prepare()
-  local driver, machine = self.member.driver, self.machine
+  local driver, machine = self.driver, self.machine
   if not self.queue[self.head] or self.lost_at then
     return false
-  elseif not driver:is_leader() or self.member.health.is_wrong then -- the others would store what it computes
+  elseif not driver:is_leader() or self.health.is_wrong then -- the others would store what it computes
     end_jobs(self, take_queue(self), NOT_LEADER)
     return false
   elseif not driver:is_established() -- entries of earlier leaders may still change the rows
@@ -332,7 +335,7 @@ end
 
 ---Runs jobs until the time slice is over. REQUIRES: called in the executor, after `prepare` has returned true.
 function methods:run()
-  local executor, queue, pending = self.member.executor, self.queue, assert(self.pending)
+  local executor, queue, pending = self.executor, self.queue, assert(self.pending)
   local op, runner, jobs = executor.op, executor.runner, {}
   self.time, self.number = math.max(self.time, self.machine:now()), self.number + 1
   self.slice = executor.slices
@@ -344,7 +347,7 @@ function methods:run()
   if code and (code.definition.watch or pending.history) then
     history.begin(pending, code.definition)
   end
-  if self.machine.format < write_set.NEWEST and self.member.driver:format() >= write_set.NEWEST then
+  if self.machine.format < write_set.NEWEST and self.driver:format() >= write_set.NEWEST then
     pending:put("v", string.char(write_set.NEWEST))
     self:effects(true).format = write_set.NEWEST
   end
@@ -370,7 +373,7 @@ end
 ---Whether the open batch must end, for jobs that make several calls. After a suspension its time is out of date.
 ---@return boolean
 function methods:is_due()
-  local executor = self.member.executor
+  local executor = self.executor
   return executor.slices ~= self.slice or self.open.pending.is_full or executor.runner:is_due()
 end
 
@@ -381,7 +384,7 @@ end
 ---@param is_quiet? boolean
 ---@return any value, string? bytes, lunode.rpc.error? err  as executor:run
 function methods:execute(handler, args, key, is_quiet)
-  local executor, pending = self.member.executor, self.pending --[[@as lunode.service.pending]]
+  local executor, pending = self.executor, self.pending --[[@as lunode.service.pending]]
   executor.op.prefix, executor.op.is_writable = self.machine:prefix(key), true -- a transaction changes it
   pending:begin()
   local value, bytes, err = executor:run(handler, args, is_quiet)
@@ -424,7 +427,7 @@ local function refuse_batch(self, batch, err)
 end
 
 local function append(self, batch)
-  local driver = self.member.driver
+  local driver = self.driver
   assert(driver:is_leader(batch.term), "a write set belongs to its term")
   if not batch.payload then
     batch.payload, batch.is_last = batch.next_entry()
@@ -466,7 +469,7 @@ function methods:flush()
       check_leadership(self, batch)
     end
     if self.queue[1] then
-      self.member:wake()
+      self.wake()
     end
   end
   for _ = 1, PARTS_PER_ITERATION do
@@ -474,7 +477,7 @@ function methods:flush()
       return
     end
   end
-  self.member:wake()
+  self.wake()
 end
 
 return M

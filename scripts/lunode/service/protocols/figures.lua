@@ -10,11 +10,12 @@ local M = {}
 ---@param member lunode.service.member
 ---@return table<string, string|number>
 function M.of_member(member)
-  local status, definition, count = member.driver:status(), member:definition(), member.count
+  local status, definition, count = member.driver:status(), member:definition(), member.ledger.count
   return {
     service = definition.name, version = definition.version, id = member.driver.id, role = status.role,
     leader = status.leader or "", term = status.term or 0, committed = status.commit or 0, applied = status.applied,
-    calls = count.done, calls_failed = count.failed, calls_refused = count.refused, calls_active = member.active,
+    calls = count.done, calls_failed = count.failed, calls_refused = count.refused,
+    calls_active = member.ledger.active,
     migrated_rows = member.migrator:progress(),
     waiters = member.waiters.count, waiter_wakeups = member.waiters.wakeups, watchers = member.watchers.count,
     watch_changes = member.watchers.delivered, watch_log_reads = member.watchers.log_reads,

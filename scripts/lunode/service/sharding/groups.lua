@@ -132,7 +132,7 @@ function methods:shared_rows()
 end
 
 function methods:count_calls()
-  return self.member.count.done
+  return self.member.ledger.count.done
 end
 
 function methods:common_items(with_users)

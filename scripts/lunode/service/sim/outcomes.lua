@@ -65,8 +65,8 @@ end
 
 -- A member answers for all attempts of a call only if the client gave no id; otherwise the client does.
 local function watch_replies(ledger, node, member)
-  local finish, is_watched = member.finish, setmetatable({}, { __mode = "k" })
-  function member.finish(_, call)
+  local finish, is_watched = member.ledger.finish, setmetatable({}, { __mode = "k" })
+  function member.ledger.finish(_, call)
     local reply = call.reply
     if not (call.is_internal or is_watched[call]) and (not call.request.id or call.request.has_own_id) then
       is_watched[call] = true
@@ -76,7 +76,7 @@ local function watch_replies(ledger, node, member)
         return reply(...)
       end
     end
-    return finish(member, call)
+    return finish(member.ledger, call)
   end
 end
 

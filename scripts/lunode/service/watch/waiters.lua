@@ -6,7 +6,6 @@
 -- a new job, the queue is as the others left it, and they stay parked.
 
 local buggify = require "lunode.buggify"
-local calls = require "lunode.service.path.calls"
 local errors = require "lunode.rpc.errors"
 local list = require "lunode.task.list"
 local loop = require "lunode.loop"
@@ -231,9 +230,9 @@ local function park(self, map, call, prefix, key)
     unpark(self, waiter)
     call.refusal = wait.CANCELLED
     if map == self.reads then
-      return member:finish(call)
+      return member.ledger:finish(call)
     end
-    return calls.end_job(member, call)
+    return member.calls:end_job(call)
   end
 end
 

@@ -7,7 +7,6 @@ local access = require "lunode.service.auth.access"
 local errors = require "lunode.rpc.errors"
 local handlers = require "lunode.rpc.handlers"
 local loop = require "lunode.loop"
-local routing = require "lunode.service.path.routing"
 local sorted = require "lunode.sorted"
 local wait = require "lunode.service.path.wait"
 
@@ -15,15 +14,17 @@ local M = {}
 
 ---@class lunode.service.waiting
 ---@field member lunode.service.member
+---@field route fun(member: lunode.service.member, call: lunode.service.call)  starts a call again
 ---@field owned table<any, table<integer, lunode.service.wait>>  by Redis connection, follower's id, or the member
 ---@field number integer
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.waiting" }
 
 ---@param member lunode.service.member
+---@param route fun(member: lunode.service.member, call: lunode.service.call)  starts a call again
 ---@return lunode.service.waiting
-function M.new(member)
-  return setmetatable({ member = member, owned = {}, number = 0 }, metatable)
+function M.new(member, route)
+  return setmetatable({ member = member, route = route, owned = {}, number = 0 }, metatable)
 end
 
 local function own(self, owner, number, value)
@@ -115,7 +116,7 @@ function methods:repeat_call(call)
   call.is_uncertain = call.is_uncertain or not refusal.definite
   call.refusal, call.is_routed, call.deadline = nil, nil, nil
   self:begin(call, wait.of(refusal))
-  routing.start(self.member, call)
+  self.route(self.member, call)
 end
 
 ---On the leader: a follower has forwarded a call with its deadline.

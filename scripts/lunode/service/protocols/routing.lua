@@ -55,9 +55,9 @@ function M.run_here(member, queue, name, args, request)
     return nil, CLOSING
   end
   local done = task.event()
-  member.order = member.order + 1
+  member.ledger.order = member.ledger.order + 1
   queue:add {
-    name = name, args = args, request = request, order = member.order, is_internal = true,
+    name = name, args = args, request = request, order = member.ledger.order, is_internal = true,
     reply = function(calls)
       done:resolve(calls[1])
     end,
@@ -151,7 +151,7 @@ local function in_task(member, call, fn, ...)
       call.mark, call.value, call.bytes, call.err = outcome.index, outcome.value, nil, outcome.err
       call.moved = outcome.moved
     end
-    member:finish(call)
+    member.ledger:finish(call)
   end, ...)
 end
 
@@ -204,7 +204,7 @@ local function route_or_refuse(member, call, refusal)
   refusal = refusal or route(member, call)
   if refusal then
     call.refusal, call.is_routed = refusal, true
-    member:finish(call)
+    member.ledger:finish(call)
   end
 end
 
