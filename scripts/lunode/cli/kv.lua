@@ -66,6 +66,7 @@ local OWN = {
     help = "rename commands; an empty new name disables the command",
     accepts = "NAME=NEW pairs, such as CONFIG=,FLUSHALL=flush-it-all",
     parse = options.renames,
+    repeats = true,
   },
   {
     name = "load",
@@ -73,6 +74,7 @@ local OWN = {
     help = "scripts to run before the node starts, which add commands with kv.command",
     accepts = "a comma-separated list of Lua scripts",
     parse = options.names,
+    repeats = true,
     instead_of = { "--loadmodule" },
   },
   tls_options.port,

@@ -1,6 +1,7 @@
 -- Settings from four places: option, environment, config file, default, the first of them that has one.
 -- Does not know any setting: a verb declares its own in a list of these, in the order `help` shows them.
 
+local collections = require "lunode.collections"
 local config = require "lunode.options.config"
 local suggest = require "lunode.options.suggest"
 local values = require "lunode.options.values"
@@ -21,6 +22,7 @@ local M = {}
 ---@field instead_of? string[]  names that people try, as another program has them
 ---@field hidden? boolean  not in the list of `help`, which names it otherwise
 ---@field is_lenient? boolean  `parse` also gets the booleans and floats of a config file, as text
+---@field repeats? boolean  its value is a list or a map, to which each use on the command line adds
 ---@field flag? boolean  takes no value: the option alone means "yes". Its values are those of `yes_no`
 
 M.EXIT_FAILURE = 1
@@ -279,13 +281,29 @@ local function credential(name, getenv)
   end
 end
 
+-- Extends a list by the items that it lacks, or a map by all pairs.
+local function combine(earlier, later)
+  if not later[1] then
+    return collections.merge(earlier, later)
+  end
+  local is_listed = collections.set_of(earlier)
+  for _, item in ipairs(later) do
+    earlier[#earlier + 1] = not is_listed[item] and item or nil
+  end
+  return earlier
+end
+
 -- Option, environment or credential: {value}, or nil.
 local function from_outside(option, given, getenv)
-  local text = given[option.name]
-  if text then
-    return { parse_value(option, text, "--" .. option.name) }
+  local texts, value = given[option.name], nil
+  if texts then
+    for i = option.repeats and 1 or #texts, #texts do
+      local parsed = parse_value(option, texts[i], "--" .. option.name)
+      value = value and combine(value, parsed) or parsed
+    end
+    return { value }
   end
-  text = variable(option.name, getenv)
+  local text = variable(option.name, getenv)
   if text then
     return { parse_value(option, text, M.variable(option.name)) }
   end
@@ -296,7 +314,8 @@ end
 local function gather(list, words, getenv, loaded, is_lenient)
   local given = {}
   local position = M.scan(list, words, 1, function(option, text, word)
-    given[option.name] = text or refuse(M.EXIT_USAGE, "%s needs a value: %s", word, option.accepts)
+    given[option.name] = given[option.name] or {}
+    table.insert(given[option.name], text or refuse(M.EXIT_USAGE, "%s needs a value: %s", word, option.accepts))
   end, is_lenient)
   if position == "help" then
     return "help"
