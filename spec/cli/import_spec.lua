@@ -300,6 +300,16 @@ describe("lunode import is complete, or it fails:", function()
     fails("more data follows the dump", start_import(path, lunode.kv()))
   end)
 
+  it("it imports nothing from the base of an append-only directory", function()
+    source:pipeline { { "SET", "balance", "old" }, { "BGREWRITEAOF" } }
+    wait.till(function()
+      return source:call("INFO", "persistence"):find "aof_rewrite_in_progress:0"
+    end)
+    local path, node = source:call("CONFIG", "GET", "dir")[2] .. "/appendonlydir/appendonly.aof.1.base.rdb", lunode.kv()
+    fails("the base of an append%-only file", start_import(path, node))
+    assert.equal(0, node:client():call "DBSIZE")
+  end)
+
   it("it fills a sharded store, but never with the keys of another database", function()
     local node = groups.start(2).nodes[1]
     local target = redis.connect(node.host, node.port)

@@ -67,7 +67,11 @@ local function read_all(input, on_key, on_library, on_module)
     elseif code == EXPIRY then
       expiry = input:fixed "<i4" * 1000
     elseif code == AUX then
-      input:strings(2)
+      local name, value = input:string(), input:string()
+      if name == "aof-base" and value == "1" then
+        error("it is the base of an append-only file, which lacks the writes since the last rewrite; "
+          .. "start the server on its directory, and import from it or from a file written by SAVE", 0)
+      end
     elseif HINTS[code] then
       for _ = 1, HINTS[code] do
         input:number()
