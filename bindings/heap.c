@@ -1,6 +1,7 @@
 #include "heap.h"
 
 #include <dlfcn.h>
+#include <malloc.h>
 #include <stdbool.h>
 #include <stdlib.h>
 #include <string.h>
@@ -13,6 +14,8 @@ enum { OPTION_PURGE_DELAY = 15 };
 
 static void *(*allocate_small)(size_t) = malloc;
 static void (*free_small)(void *) = free;
+static bool (*is_small)(const void *);
+static size_t (*size_of_small)(const void *);
 static void (*collect)(bool);
 static void (*set_option)(int, long);
 static bool favors_speed;
@@ -27,6 +30,8 @@ void ln_heap_open(void) {
     if (library) {
         *(void **)&allocate_small = dlsym(library, "mi_malloc_small");
         *(void **)&free_small = dlsym(library, "mi_free");
+        *(void **)&is_small = dlsym(library, "mi_is_in_heap_region");
+        *(void **)&size_of_small = dlsym(library, "mi_usable_size");
         *(void **)&collect = dlsym(library, "mi_collect");
         *(void **)&set_option = dlsym(library, "mi_option_set");
     }
@@ -61,9 +66,16 @@ static void give(void *block, size_t size) {
     (size <= MAX_SMALL ? free_small : free)(block);
 }
 
+/* Slower than trusting the caller. MAX_SMALL is a size class, so the result names the owner too. */
+static size_t size_of(void *block) {
+    return is_small && is_small(block) ? size_of_small(block) : malloc_usable_size(block);
+}
+
 void *ln_heap_realloc(void *block, size_t old, size_t size) {
     if (!block)
         return size > 0 ? take(size) : NULL;
+    if (old == 0)
+        old = size_of(block);
     if (size == 0) {
         give(block, old);
         return NULL;

@@ -13,7 +13,8 @@
  * serves all blocks. REQUIRES: ln_heap_realloc has not been called. */
 void ln_heap_open(void);
 
-/* As a lua_Alloc. `old` must be exact, because it tells which allocator owns the block. */
+/* As a lua_Alloc. `old` must be exact, because it tells which allocator owns the block, or 0: the
+ * standard interpreter ignores it, so some C modules do not keep track of it. */
 void *ln_heap_realloc(void *block, size_t old, size_t size);
 
 /* Returns this thread's empty pages of small blocks to the system. */

@@ -88,9 +88,34 @@ describe("the Lua heap", function()
     assert.is_true(tonumber(peak) < 60, peak)
   end)
 
+  local function assert_loads(name, source)
+    local path = tmp.dir() .. "/" .. name
+    tmp.write(path .. ".c", source)
+    output { "sh", "-c", 'cc -shared -fPIC $(pkg-config --cflags lua5.4) -o "$0.so" "$0.c"', path }
+    assert.equal("true\n", run(("package.cpath = %q print((require %q))"):format(path .. ".so", name)))
+  end
+
+  it("serves a C module that resizes and frees blocks without their old size", function()
+    assert_loads("sizeless", [[
+      #include <lauxlib.h>
+      #include <string.h>
+      int luaopen_sizeless(lua_State *L) {
+          void *data;
+          lua_Alloc allocator = lua_getallocf(L, &data);
+          for (size_t from = 1; from < 200; from++)
+              for (size_t to = 1; to < 200; to++) {
+                  char *block = allocator(data, memset(allocator(data, NULL, 0, from), to, from), 0, to);
+                  if (block[(from < to ? from : to) - 1] != (char)to)
+                      return luaL_error(L, "a block has lost its contents");
+                  allocator(data, block, 0, 0);
+              }
+          return 0;
+      }
+    ]])
+  end)
+
   it("serves the states that a C module runs in other threads", function()
-    local dir = tmp.dir()
-    tmp.write(dir .. "/threads.c", [[
+    assert_loads("threads", [[
       #include <lauxlib.h>
       #include <pthread.h>
       static void *fill(void *L) {
@@ -112,8 +137,6 @@ describe("the Lua heap", function()
           return 0;
       }
     ]])
-    output { "sh", "-c", 'cc -shared -fPIC $(pkg-config --cflags lua5.4) -o "$0/threads.so" "$0/threads.c"', dir }
-    assert.equal("true\n", run(("package.cpath = %q print((require 'threads'))"):format(dir .. "/?.so")))
   end)
 
   it("keeps the contents of blocks of every size, also under a limit on the address space", function()
