@@ -303,15 +303,32 @@ describe_both("a client of etcd", function(world)
 end)
 
 describe("a client of etcd", function()
-  it("gives its password to one that has users, over TLS", function()
-    local path = certificate.make "etcd"
-    local server, tls = support.start(path), { ca = path }
+  local function add_root(server)
     for _, step in ipairs {
       { "user/add", { name = "root", password = "secret" } }, { "role/add", { name = "root" } },
       { "user/grant", { user = "root", role = "root" } }, { "enable", json.object {} },
     } do
       assert(server:ask("/v3/auth/" .. step[1], step[2]))
     end
+  end
+
+  it("authenticates again when etcd has returned with an earlier state", function()
+    local server = support.start()
+    local client <close> = etcd.connect { endpoints = server.endpoints, username = "root", password = "secret" }
+    for _ = 1, 50 do
+      assert.is_nil((client:put("a", "1")))
+    end
+    add_root(server)
+    assert.is_nil((client:get "a"))
+    server:forget()
+    add_root(server)
+    assert.is_nil(client:get "a" and client:get "a")
+  end)
+
+  it("gives its password to one that has users, over TLS", function()
+    local path = certificate.make "etcd"
+    local server, tls = support.start(path), { ca = path }
+    add_root(server)
     local function put(options)
       options.endpoints, options.tls = server.endpoints, tls
       local client <close> = etcd.connect(options)

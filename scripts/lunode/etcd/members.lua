@@ -141,6 +141,14 @@ end
 
 -- ---------------------------------------------------------------- asking
 
+-- A token names a Raft index, which etcd waits for before it checks the token. After a restore that index may be far
+-- ahead, so etcd does not refuse the token but stays silent.
+local function drop_token_after(self, code)
+  if code == "ETIMEDOUT" then
+    self.token = nil
+  end
+end
+
 local function ask(self, at, path, body, seconds)
   local headers = self.token and { Authorization = self.token } or nil
   local response, text, code, unsent = self.clients[at]:request("POST", path, {
@@ -150,6 +158,7 @@ local function ask(self, at, path, body, seconds)
     self.heard[at] = loop.clock()
     return read(self, self.urls[at], path, response)
   end
+  drop_token_after(self, code)
   return nil, (unsent and errors.definite or errors.indefinite)(code, ("%s: %s"):format(self.urls[at], text)), false
 end
 
@@ -360,6 +369,7 @@ function methods:stream(path, body, on_message)
     elseif response then
       err = follow(self, at, response, on_message)
     else
+      drop_token_after(self, code)
       err = errors.definite(code, ("%s: %s"):format(self.urls[at], text))
     end
   end
