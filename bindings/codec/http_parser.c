@@ -123,7 +123,8 @@ static int on_value(llhttp_t *http, const char *at, size_t len) {
     struct parser *p = parser_of(http);
     if (p->in_body)
         return count(p, len);
-    if (!p->in_value)
+    /* A client must accept folding (RFC 9112, section 5.2). The piece starts with its indent. */
+    if (!p->in_value && http->type == HTTP_REQUEST)
         return fail(p, -EPROTO, "obsolete line folding in a header field");
     last_field(p)->end += len;
     p->in_value = at + len == p->end;

@@ -14,6 +14,31 @@ local FIELDS = {
 }
 local BODIES = { "", "", "abc", "\r\n", "1\r\na\r\n0\r\n\r\n" }
 
+describe("a folded header", function()
+  it("is joined in a response, wherever the bytes are cut", function()
+    local text = "HTTP/1.1 200 OK\r\nNote: a\r\n b\r\nContent-Length: 0\r\n\r\n"
+    for cut = 1, #text - 1 do
+      local parser <close> = http_parser.new "response"
+      parser:feed(text:sub(1, cut))
+      assert.same({}, { parser:next() })
+      parser:feed(text:sub(cut + 1))
+      assert.equal("a b", select(2, parser:next()).headers.note)
+    end
+  end)
+end)
+
+describe("a date", function()
+  it("is read in each of its three forms", function()
+    local parse = require("lunode.http.wire").parse_date
+    for _, form in ipairs { "!%a, %d %b %Y %T GMT", "!%A, %d-%b-%y %T GMT", "!%a %b %e %T %Y" } do
+      for time = 0, 3000000000, 23456789 do
+        assert.equal(time, parse(os.date(form, time)))
+      end
+    end
+    assert.is_nil(parse "120")
+  end)
+end)
+
 describe("parser:take_request", function()
   it("takes a whole request, and leaves one that the server must examine", function()
     local parser <close> = http_parser.new "request"

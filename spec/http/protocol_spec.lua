@@ -453,6 +453,12 @@ describe_both("HTTP", function(world)
     end)
   end)
 
+  test("names the client, unless the caller does", function()
+    local url = serve { ["GET /"] = function(request) return request.headers["user-agent"] end }
+    assert.equal("lunode", http.get(url).body)
+    assert.equal("mine", http.get(url, { headers = { ["User-Agent"] = "mine" } }).body)
+  end)
+
   describe("gzip", function()
     local text = ("some text\n"):rep(30000)
     local packed, empty

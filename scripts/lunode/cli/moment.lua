@@ -1,6 +1,8 @@
 -- Parses the target of `lunode restore --to`: a time or the index of a log entry. Input with two possible meanings is
 -- refused, because a restore to the wrong one looks like a success.
 
+local calendar = require "lunode.calendar"
+
 local M = {}
 
 ---@class lunode.cli.moment
@@ -18,17 +20,11 @@ local DATE_TIMES = {
   "^(%d%d%d%d)%-?(%d%d)%-?(%d%d)T(%d%d)(%d%d)(%d%d)(.*)$",
 }
 
--- Seconds since the epoch of a UTC date and time. os.time cannot compute this: it knows only the local time zone.
+-- Seconds since the epoch of a UTC date and time.
 ---@param fields string  "YYYYMMDDhhmmss"
 ---@return integer? seconds  nil if the calendar has no such day or time
 local function utc_seconds(fields)
-  local function field(first, last)
-    return tonumber(fields:sub(first, last), 10)
-  end
-  local month = field(5, 6)
-  local year = field(1, 4) - (month < 3 and 1 or 0) -- counted from March, so that the leap day ends the year
-  local days = year * 365 + year // 4 - year // 100 + year // 400 + (153 * ((month + 9) % 12) + 2) // 5 + field(7, 8)
-  local seconds = (days - 719469) * DAY + field(9, 10) * 3600 + field(11, 12) * 60 + field(13, 14)
+  local seconds = calendar.seconds(fields)
   return os.date("!%Y%m%d%H%M%S", seconds) == fields and seconds or nil
 end
 

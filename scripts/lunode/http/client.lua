@@ -145,6 +145,7 @@ local function prepare(self, method, target, given)
   if not headers.host then
     table.insert(lines, 2, "Host: " .. self.host .. "\r\n")
   end
+  lines[#lines + 1] = not headers["user-agent"] and "User-Agent: lunode\r\n" or nil
   request.closes = wire.has_token(headers.connection, "close")
   -- A part of a compressed body cannot be decompressed, and HEAD should describe the body that GET returns.
   request.gzip = not headers["accept-encoding"] and not headers.range and method ~= "HEAD"

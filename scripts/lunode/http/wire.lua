@@ -1,6 +1,7 @@
 -- HTTP/1.1 as both sides need it: messages that come in over a task's stream, and heads that go out. Does not know what
 -- is asked or answered.
 
+local calendar = require "lunode.calendar"
 local http_parser = require "lunode.http_parser"
 local json = require "lunode.json"
 local suggest = require "lunode.options.suggest"
@@ -112,6 +113,22 @@ function M.date(time)
   year = year + era * 400 + (month <= 2 and 1 or 0)
   return ("%s, %02d %s %04d %02d:%02d:%02d GMT"):format(DAYS[days % 7 + 1], day, MONTHS[month], year,
     second // 3600 % 24, second // 60 % 60, second % 60)
+end
+
+---Reads a date in any of the three forms of RFC 9110, section 5.6.7. A year of two digits is from 1970 to 2069.
+---@param text string
+---@return integer? time  seconds since the Unix epoch
+function M.parse_date(text)
+  local day, name, year, time = text:match "^%a+, (%d%d)[ -](%a+)[ -](%d%d%d?%d?) (%d%d:%d%d:%d%d) GMT$"
+  if not day then
+    name, day, time, year = text:match "^%a+ (%a+) +(%d%d?) (%d%d:%d%d:%d%d) (%d%d%d%d)$"
+  end
+  for month = 1, #MONTHS do
+    if MONTHS[month] == name then
+      year = #year == 2 and (year < "70" and "20" or "19") .. year or year
+      return calendar.seconds(("%04d%02d%02d%s"):format(year, month, day, (time:gsub(":", ""))))
+    end
+  end
 end
 
 M.TOKEN = "^[%w!#$%%&'*+.^_`|~-]+$" -- RFC 9110, section 5.6.2

@@ -5,6 +5,7 @@ local blame = require "lunode.blame"
 local buggify = require "lunode.buggify"
 local deferred = require "lunode.service.state.deferred"
 local executors = require "lunode.service.path.executor"
+local http_wire = require "lunode.http.wire"
 local lanes = require "lunode.service.jobs.lanes"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -55,12 +56,18 @@ end
 ---@field since? integer  the time of a send's receiver
 ---@field args? string  for the operation `done`
 
+-- An effect may pass on the header Retry-After, which has seconds or a date.
+local function seconds_until(retry_after)
+  local time = type(retry_after) == "string" and http_wire.parse_date(retry_after)
+  return time and math.max(0, time - loop.time()) or tonumber(retry_after)
+end
+
 ---Notes a failure in the job. Raises if the error has no text.
 ---@param job lunode.service.attempt_job
 ---@param err any
 ---@param code any
 local function describe(job, err, code)
-  local seconds = type(err) == "table" and tonumber(err.retry_after)
+  local seconds = type(err) == "table" and seconds_until(err.retry_after)
   if seconds and seconds >= 0 then
     job.retry_after = math.ceil(math.min(seconds, MAX_RETRY_AFTER) * 1000)
   end

@@ -34,7 +34,7 @@ local M = {}
 local MAX_CONNECTIONS = 16384 -- each watcher and each call that waits holds one
 local LARGE_BODY = 1 << 20
 local YES = { [""] = true, ["1"] = true, ["true"] = true, yes = true, on = true } -- values of ?stale
-local CHALLENGE = { ["WWW-Authenticate"] = 'Basic realm="lunode"' }
+local REQUIRED_HEADERS = { [401] = { ["WWW-Authenticate"] = 'Basic realm="lunode"' }, [405] = { Allow = "POST" } }
 local INTERRUPTED = errors.indefinite("ECANCELED",
   "the client closed its side of the connection, or the request timed out; the call may have been executed")
 
@@ -67,7 +67,7 @@ local function refuse(err, status)
   local body = pcall(json.encode, err.data) and errors.to_wire(err, true)
   body = body ~= err and body or { definite = err.definite }
   body.code, body.message = valid_text(err.code), valid_text(err.message)
-  return body, status, status == 401 and CHALLENGE or nil
+  return body, status, REQUIRED_HEADERS[status]
 end
 
 local function caller_of(request)
