@@ -400,10 +400,11 @@ describe("declared arguments", function()
 
   sim_it("take a trailing slash for an argument only if a string is required", { seeds = 1 }, function(world)
     local app = kit.start(world, kit.script([[
-      arguments = { none = {}, page = { "string", "integer?" }, list = { "string?" } },
-      read = { none = count, page = count, list = count }]], "local function count(_, ...) return #{ ... } end"),
-      { members = 1 })
+      arguments = { none = {}, page = { "string", "integer?" }, list = { "string?" }, dir = { "string" } },
+      read = { none = count, page = count, list = count, dir = function(_, path) return ("/%s"):format(path) end }]],
+      "local function count(_, ...) return #{ ... } end"), { members = 1 })
     app:settle()
+    assert.same({ "/", 200 }, { app:http("n1", "/dir/") })
     for path, count in pairs { ["/none/"] = 0, ["/list/"] = 0, ["/page/"] = 1, ["/page/a/"] = 1, ["/page/a/1/"] = 2 } do
       assert.same({ count, 200 }, { app:http("n1", path) })
     end

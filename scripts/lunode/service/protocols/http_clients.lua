@@ -126,8 +126,8 @@ local function routes_of(member, allowed)
     local handler = args[#args] == "" and member:definition().read[name]
     local rules = handler and (member:definition().argument_rules or {})[name]
     local rule = rules and rules[#args]
-    if rules and not (rule and rule.type == "string" and not rule.is_optional) then
-      return read(#args - 1)
+    if rules then
+      return read(rule and rule.type == "string" and not rule.is_optional and #args or #args - 1)
     elseif handler and not debug.getinfo(handler, "u").isvararg then
       local body, status, headers = read(#args - 1)
       if status ~= 500 then
