@@ -33,8 +33,9 @@ local ENDED = { done = true, failed = true, cancelled = true }
 
 -- ---------------------------------------------------------------- starting and waiting
 
----Starts fn(…) as a task in the next loop iteration. The task inherits no deadline, because it may outlive the block
----that started it. `local t <close> = task.spawn(…)` cancels it at the end of the block.
+---Starts fn(…) as a task once the caller has returned or begun to wait, which may be in the same loop iteration. The
+---task inherits no deadline, because it may outlive the block that started it.
+---`local t <close> = task.spawn(…)` cancels it at the end of the block.
 ---@param fn fun(...): ...
 ---@param ... any
 ---@return lunode.task
