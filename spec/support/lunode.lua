@@ -55,7 +55,7 @@ local function words(options)
   for _, word in ipairs(options.wrapper or {}) do
     copy[#copy + 1] = word
   end
-  copy[#copy + 1] = M.bin
+  copy[#copy + 1] = options.bin or M.bin
   for _, word in ipairs(options) do
     copy[#copy + 1] = word
   end
@@ -70,7 +70,7 @@ function M.run(options)
   return process.run(words(options))
 end
 
----Starts the binary and leaves it running.
+---Starts the binary, or the one that `options.bin` names, and leaves it running.
 ---@param options table  words; env, cwd, stdin as in lunode.test.process; wrapper: words before the binary
 ---@return lunode.test.process
 function M.start(options)
