@@ -105,6 +105,10 @@ function timer:close() end
 ---@param delay? number
 function timer:again(delay) end
 
+---Sets a function that `again` calls, so that the script host learns which code has restarted the timer.
+---@param fn fun(timer: lunode.timer)
+function timer:on_again(fn) end
+
 ---Returns whether the timer is still pending.
 ---@return boolean
 function timer:is_active() end

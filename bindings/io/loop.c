@@ -21,7 +21,7 @@
 #define HOOK_TYPE   "lunode.hook"
 #define SIGNAL_TYPE "lunode.signal"
 
-/* ---- timers: active ones are pinned; the callback is user value 1 */
+/* ---- timers: active ones are pinned; the callback is user value 1, and `on_again` 2 */
 
 struct timer_box {
     struct ln_timer timer;
@@ -68,7 +68,7 @@ static int loop_timer(lua_State *L) {
     int64_t interval = lua_isnoneornil(L, 3) ? 0 : ln_check_seconds(L, 3);
     luaL_argcheck(L, lua_isnoneornil(L, 3) || interval > 0, 3, "interval must be positive");
     struct ln_process *p = ln_process_of(L);
-    struct timer_box *box = ln_process_new_box(L, p, sizeof *box, 1);
+    struct timer_box *box = ln_process_new_box(L, p, sizeof *box, 2);
     *box = (struct timer_box){.process = p, .ref = LUA_NOREF, .delay = delay};
     luaL_setmetatable(L, TIMER_TYPE);
     lua_pushvalue(L, 2);
@@ -89,6 +89,17 @@ static int timer_again(lua_State *L) {
     if (!lua_isnoneornil(L, 2))
         box->delay = ln_check_seconds(L, 2);
     timer_start(L, box, 1, box->timer.interval);
+    if (lua_getiuservalue(L, 1, 2) == LUA_TFUNCTION) {
+        lua_pushvalue(L, 1);
+        lua_call(L, 1, 0);
+    }
+    return 0;
+}
+
+static int timer_on_again(lua_State *L) {
+    (void)check_timer(L);
+    lua_settop(L, 2);
+    lua_setiuservalue(L, 1, 2);
     return 0;
 }
 
@@ -442,8 +453,11 @@ static int loop_handles(lua_State *L) {
 
 /* ---- the module */
 
-static const luaL_Reg timer_methods[] = {
-    {"close", timer_close}, {"again", timer_again}, {"is_active", timer_is_active}, {NULL, NULL}};
+static const luaL_Reg timer_methods[] = {{"close", timer_close},
+                                         {"again", timer_again},
+                                         {"on_again", timer_on_again},
+                                         {"is_active", timer_is_active},
+                                         {NULL, NULL}};
 static const luaL_Reg hook_methods[] = {{"close", hook_close}, {NULL, NULL}};
 static const luaL_Reg signal_methods[] = {{"close", signal_close}, {NULL, NULL}};
 

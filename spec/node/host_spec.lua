@@ -106,6 +106,46 @@ for kind, start in pairs(KINDS) do
       end)
     end
 
+    for what, arm in pairs {
+      ["sets a timer"] = "loop.timer(0.1, beat, 0.1)", ["restarts a timer"] = "timer:again(0.1)",
+      ["spawns a task"] = "task.spawn(function() while true do task.sleep(0.1) beat() end end)",
+    } do
+      for where, use in pairs {
+        ["at its start"] = "kept.arm()", ["in a timer"] = "loop.timer(0.1, kept.arm)",
+        ["in a task"] = "task.spawn(kept.arm)",
+        ["in a callback"] = 'udp.bind("0.0.0.0", 82, { on_message = kept.arm }):send("?", "127.0.0.1", 82)',
+      } do
+        it(("gives it to the new code if an old function %s %s"):format(what, where), function()
+          local world, KEPT = sim.new(), "local kept = package.loaded "
+          local reload = start(world, KEPT .. ([[local function beat() print "beat" end
+            local timer = loop.timer(99, beat, 0.1)
+            function kept.arm() %s end]]):format(arm))
+          local function beats()
+            world:run(5)
+            local before = printed(world, "beat")
+            world:run(1)
+            return printed(world, "beat") > before
+          end
+          reload(KEPT .. use)
+          assert.is_true(beats())
+          reload ""
+          assert.is_false(beats())
+        end)
+      end
+    end
+
+    it("ends old code that connects again from a timer of on_close", function()
+      local world = sim.new()
+      world:node("backend", function() require("lunode.tcp_server").listen("0.0.0.0", 90, {}) end)
+      start(world, [[local function dial()
+          print "dials"
+          require("lunode.tcp_client").connect("backend", 90, { on_close = function() loop.timer(0.1, dial) end })
+        end
+        dial()]]) ""
+      world:run(5)
+      assert.equal(1, printed(world, "dials"))
+    end)
+
     it("lets a running handler finish with its timer, its task and its connection", function()
       local world = sim.new()
       world:node("backend", function()
@@ -235,6 +275,26 @@ describe("a service", function()
 end)
 
 describe("a custom node", function()
+  for _, body in ipairs {
+    "self.addresses = { own = 1 }", "self.addresses = self.addresses or {} self.addresses.own = 1",
+  } do
+    it("keeps its field after " .. body, function()
+      local world = sim.new()
+      local cluster = world:cluster(node_script(body), 1)
+      world:run(1)
+      assert(cluster:reload(node_script ""))
+      assert.same({ own = 1 }, cluster:get "n1".addresses)
+    end)
+  end
+
+  it("keeps a timer that a failed start has restarted", function()
+    local world = sim.new()
+    KINDS["a custom node"](world, "self.state.timer = loop.timer(3, function() print 'beat' end)")
+      "self.state.timer:again() error 'broken'"
+    world:run(5)
+    assert.equal(1, printed(world, "beat"))
+  end)
+
   it("keeps the resources of long handlers through two reloads, but not its background tasks", function()
     local world = sim.new()
     local cluster = world:cluster(node_script([[local backend = rpc.peer "n2:7000"

@@ -4,6 +4,9 @@
 -- A set ends in three steps. It is retired: its listeners, timers and background tasks stop. It drains: the handlers
 -- that are running finish, with its outgoing connections and with the timers and tasks that they have started. It is
 -- closed: whatever its code still starts is stopped at once.
+--
+-- An object belongs to the code whose handler has opened it. That need not be the code that has defined the calling
+-- function: an object in `self.state` keeps its methods, and their modules, through a reload. See `for_caller`.
 
 local file_io = require "lunode.file_io"
 local hash = require "lunode.hash"
@@ -37,6 +40,7 @@ local MAX_NOTED = 256 -- files
 ---@field prune_at integer
 ---@field compact_at integer
 ---@field taken lunode.node.listener[]  of older code, until the handover is committed
+---@field on_take_over fun()[]
 ---@field files table<string, integer|false>  hashes of the files that the code has read outside of handlers, by path
 ---@field file_count integer
 ---@field handlers table<lunode.task, true>  the tasks that answer requests
@@ -53,7 +57,11 @@ local MAX_NOTED = 256 -- files
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.resources" }
 
-local owners = setmetatable({}, WEAK_KEYS) ---@type table<lunode.task, lunode.node.resources>
+local owners = setmetatable({}, WEAK_KEYS) ---@type table<table, lunode.node.resources>  of tasks and RPC requests
+local heirs = setmetatable({}, WEAK_KEYS) ---@type table<any, lunode.node.resources>  of objects that have changed sets
+local calling = setmetatable({}, WEAK_KEYS) ---@type table<lunode.task|false, lunode.node.resources>  see `bind`
+local latest ---@type lunode.node.resources?  of the custom node's code that runs
+local serving ---@type lunode.node.resources?  of a service's code that runs
 local in_use = {} ---@type lunode.node.resources[]  the sets of code that has opened something
 local used = setmetatable({}, WEAK_KEYS) ---@type table<table, lunode.node.resources[]>  by member
 
@@ -63,7 +71,7 @@ function M.new()
     name = nil, is_loading = false, opened = {}, compact_at = MIN_PRUNED, tasks = {}, prune_at = MIN_PRUNED,
     taken = {}, files = {}, file_count = 0, is_displaced = false, listeners = {}, predecessors = {}, served = {},
     handlers = setmetatable({}, WEAK_KEYS), deadline = math.huge, is_rehearsal = false, is_retired = false,
-    is_closed = false,
+    is_closed = false, on_take_over = {},
   }, metatable)
 end
 
@@ -122,6 +130,18 @@ function methods:forget(object)
   owners[object] = nil
 end
 
+---Takes an object from another set.
+---@param object { close: function }
+function methods:inherit(object)
+  heirs[object] = self
+  self:add(release, object)
+end
+
+-- The object of a resource, unless another set has inherited it.
+local function object_of(self, resource)
+  return (heirs[resource.object] or self) == self and resource.object or nil
+end
+
 ---The tasks that have not ended.
 ---@return lunode.task[]
 function methods:running()
@@ -167,7 +187,7 @@ local function close_all(self)
   local opened = self.opened
   self.opened = {}
   for _, resource in ipairs(opened) do
-    local object = resource.object
+    local object = object_of(self, resource)
     if owners[object] == self then
       cancel(object)
     elseif object and getmetatable(object) ~= scheduler.metatable then
@@ -202,7 +222,7 @@ end
 local function stop_all(self, kept, seconds)
   self.is_retired = true
   for _, resource in ipairs(self.opened) do
-    local object, stop = resource.object, resource.stop
+    local object, stop = object_of(self, resource), resource.stop
     if object and stop and not (kept[object] or (stop == release or stop == cancel) and is_running(resource.holder))
     then
       stop(object, seconds)
@@ -237,7 +257,9 @@ local function watch_handlers(self)
   local requests = {}
   for one in next, scheduler.live do -- the order does not show
     local ctx = rpc_handlers.context_of(one)
-    requests[#requests + 1] = ctx and self.served[ctx.conn.methods] and ctx or nil
+    if ctx and self.served[ctx.conn.methods] then
+      requests[#requests + 1], owners[ctx] = ctx, owners[ctx] or self
+    end
   end
   return function()
     while requests[1] and not is_running(requests[#requests]) do
@@ -304,7 +326,10 @@ end
 ---@param last? fun()
 function methods:take_over(seconds, last)
   local old = self.predecessors[1]
-  self.predecessors = {}
+  for _, fn in ipairs(self.on_take_over) do
+    fn()
+  end
+  self.predecessors, self.on_take_over, latest = {}, {}, self.is_whole and self or latest
   listeners.commit(self, M.GRACE)
   if old then
     old:close(seconds, last)
@@ -324,6 +349,15 @@ function methods:run_stop(hook, argument)
   end
 end
 
+local function is_used(set)
+  for _, sets in next, used do -- the order does not show
+    if sets[1] == set or sets[2] == set then
+      return true
+    end
+  end
+  return false
+end
+
 ---Closes the sets of a service's code that no member uses any more. A process may have several members.
 ---@param name string
 ---@param user? table  the member that calls; from now on it uses only the next two sets
@@ -331,14 +365,10 @@ end
 ---@param upcoming? lunode.node.resources
 function M.close_unused(name, user, running, upcoming)
   if user then
-    used[user] = { running, upcoming }
+    used[user], serving = { running, upcoming }, running or serving
   end
   for i = #in_use, 1, -1 do
-    local set, is_used = in_use[i], false
-    for _, sets in next, used do -- the order does not show
-      is_used = is_used or name ~= "" and (sets[1] == set or sets[2] == set)
-    end
-    if set.name == name and not is_used then
+    if in_use[i].name == name and (name == "" or not is_used(in_use[i])) then
       table.remove(in_use, i):close()
     end
   end
@@ -349,6 +379,7 @@ end
 ---The code will not run: closes what it has opened, and gives back the listeners that it has taken.
 function methods:discard()
   self.name, self.is_retired, self.is_closed = "", true, true
+  calling[false] = calling[false] ~= self and calling[false] or nil -- the watchdog also aborts the cleanup of `bind`
   if self.is_whole and (self.opened[1] or self.taken[1]) then
     self:close()
   end
@@ -388,17 +419,44 @@ function methods:has_stale_files()
   return false
 end
 
----The set for what this set's code opens now.
----@param in_timer lunode.node.resources?  the set whose timer is calling back
----@return lunode.node.resources?
-function methods:for_caller(in_timer)
-  local current = not self.is_loading and task.current()
+-- ---------------------------------------------------------------- ownership
+
+local LEAVE = setmetatable({}, { __close = function()
+  calling[scheduler.current() or false] = nil
+end })
+
+---Makes a function a handler of the set: what it opens belongs to the set, whichever code's modules it uses.
+---@param fn any  a value other than a function is returned as it is
+---@return any
+function methods:bind(fn)
+  return type(fn) == "function" and function(...)
+    if self == latest and not self.is_retired or calling[scheduler.current() or false] then
+      return fn(...)
+    end
+    local _ <close> = LEAVE
+    calling[scheduler.current() or false] = self
+    return fn(...)
+  end or fn
+end
+
+-- The callbacks of a custom node's ports are not bound, because that would slow down each message. So a caller belongs
+-- to the running code unless it is known to be older.
+local function for_caller_of_retired(self)
+  local holder = caller()
+  local served = holder and holder.conn and holder.conn.methods
+  return owners[holder] or latest and (latest.served[served] or not self.served[served]) and latest or self
+end
+
+---The set for what is opened now through the modules of this set's code.
+---@return lunode.node.resources?  nil: it is not tracked
+function methods:for_caller()
+  local current = scheduler.current() or false
   if self.is_whole then
-    return self
-  elseif current then
-    return owners[current]
-  elseif in_timer and not self.is_loading then
-    return in_timer
+    return calling[current] or self.is_retired and for_caller_of_retired(self) or self
+  elseif not self.is_loading and (current or calling[current]) then
+    return calling[current] or owners[current]
+  elseif serving and is_used(serving) and not is_used(self) and (self.name == serving.name or self.is_retired) then
+    return serving:for_caller()
   end
   for _, set in ipairs(in_use) do
     if set == self then

@@ -1,6 +1,5 @@
 -- The I/O modules as a script's `require` returns them: each function that opens something adds it to a set of
--- node/resources. That is the set of the calling task, or that of the code outside of tasks. What other tasks open,
--- such as effects, is not tracked.
+-- node/resources. That is the set of the calling handler. What a service's effects open is not tracked.
 
 local collections = require "lunode.collections"
 local file_io = require "lunode.file_io"
@@ -14,7 +13,6 @@ local M = {}
 local cancel, release = resources.cancel, resources.release
 local receivers = setmetatable({}, { __mode = "k" }) ---@type table<lunode.udp_socket, function>
 local streams = setmetatable({}, { __mode = "k" }) ---@type table<lunode.task, any>  of the tasks of `task.listen`
-local in_timer ---@type lunode.node.resources?  the set whose timer is calling back
 
 local function close(object)
   object:close()
@@ -81,7 +79,8 @@ end
 
 local function in_set(set, handler, stop)
   return type(handler) == "function" and function(...)
-    set.handlers[set:adopt(task.current(), stop)] = true
+    local owner = set.is_closed and set:for_caller() or set -- newer code may have kept the handler
+    owner.handlers[owner:adopt(task.current(), stop)] = true
     return handler(...)
   end or handler
 end
@@ -99,12 +98,27 @@ local function with_grace(set, handler)
   end or handler
 end
 
+-- Returns the arguments of a call, with the callbacks among their options bound to the set.
+local function bind_callbacks(set, ...)
+  local args = table.pack(...)
+  for i = 1, args.n do
+    local given = args[i]
+    for name, value in next, type(given) == "table" and not getmetatable(given) and given or {} do -- into a copy
+      if type(name) == "string" and (name == "callback" or name:find "^on_") then
+        args[i] = args[i] == given and collections.merge({}, given) or args[i]
+        args[i][name] = set:bind(value)
+      end
+    end
+  end
+  return table.unpack(args, 1, args.n)
+end
+
 -- A rehearsal ends before anything has an effect outside of the process.
 local function outside(set, fn, ...)
   if set.is_rehearsal and not set.is_loading then
     scheduler.check_wait()
   end
-  return fn(...)
+  return fn(bind_callbacks(set, ...))
 end
 
 local function client(set, fn, ...)
@@ -115,24 +129,34 @@ local function callback(set, fn, ...)
   return set:add(release, fn(...))
 end
 
-local LEAVE_TIMER = setmetatable({}, { __close = function()
-  in_timer = nil
-end })
-
 -- Closing a timer is not enough, because `again` restarts it, and because its callback may set the next one.
 local function timer(set, fn, delay, on_time, ...)
-  local holder = resources.caller()
-  return callback(set, fn, delay, type(on_time) == "function" and function(object)
+  local holder, handler = resources.caller(), set:bind(on_time)
+  local object = callback(set, fn, delay, type(on_time) == "function" and function(own)
     if set.is_closed or set.is_retired and not resources.is_running(holder) then
-      return object:close()
+      return own:close()
     end
-    local _ <close> = LEAVE_TIMER
-    in_timer = set
-    on_time(object)
+    handler(own)
   end or on_time, ...)
+  object:on_again(function(own) -- newer code that restarts the timer becomes its owner
+    local heir = (set.is_whole or set.is_retired) and set:for_caller()
+    if not heir or heir.is_retired or heir == set then
+      return
+    end
+    local function move()
+      set, holder, handler = heir, resources.caller(), heir:bind(on_time)
+      heir:inherit(own)
+    end
+    if heir.is_loading and not set.is_retired then -- if the new code fails, the old one still needs it
+      return table.insert(heir.on_take_over, move)
+    end
+    move()
+  end)
+  return object
 end
 
 local function defer(set, fn, deferred)
+  deferred = set:bind(deferred)
   return fn(type(deferred) == "function" and function()
     return not set.is_closed and deferred()
   end or deferred)
@@ -191,7 +215,7 @@ local WRAPPERS = {
     peer = client,
     serve = function(set, fn, address, served, options)
       set.served[served or set] = true
-      return listen_on_address(set, stop_listening, fn, address, served, options)
+      return listen_on_address(set, stop_listening, fn, address, served, bind_callbacks(set, options))
     end,
   },
   ["lunode.task"] = {
@@ -212,6 +236,7 @@ local WRAPPERS = {
       if type(options) == "table" then
         local on_connect = options.on_connect
         options = collections.merge({}, options)
+        options.on_close = set:bind(options.on_close) -- the only one that runs after the set is retired
         function options.on_connect(conn)
           set:add(close, conn)
           return on_connect and on_connect(conn)
@@ -235,7 +260,7 @@ function M.require(of_code, name)
   local module, own = require(name), {}
   for field, wrapper in pairs(wrappers) do -- into another table: the order does not show
     own[field] = function(...)
-      local set = of_code:for_caller(in_timer)
+      local set = of_code:for_caller()
       if set then
         return wrapper(set, module[field], ...)
       end

@@ -63,12 +63,13 @@ function M.load(path, read, running, limit)
   local opened, traceback = resources.new(), nil
   local code = { file = path, resources = opened, modules = {} }
   opened.is_loading, opened.is_whole, opened.predecessors = true, true, { running and running.resources }
-  local ok, result = M.call(limit, scripts.run, function(err)
+  local ok, result = M.call(limit, opened:bind(scripts.run), function(err)
     traceback = debug.traceback()
     return tostring(err)
   end, code, text, find)
   if ok and M.is_definition(result) then
-    code.name, code.settings, code.start, code.stop = result.name, result.settings, result.start, result.stop
+    code.name, code.settings, code.stop = result.name, result.settings, result.stop
+    code.start = opened:bind(result.start)
     return code
   end
   opened:discard()

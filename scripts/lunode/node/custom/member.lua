@@ -2,6 +2,7 @@
 -- runs in a process (cli/custom) and in a simulation (sim/cluster).
 
 local codes = require "lunode.node.custom.code"
+local collections = require "lunode.collections"
 local links = require "lunode.node.custom.links"
 local loop = require "lunode.loop"
 local membership = require "lunode.node.custom.membership"
@@ -45,6 +46,8 @@ local POLL = 0.01 -- seconds
 ---@field store lunode.node.store
 ---@field links lunode.node.custom.links
 ---@field ports table<string, lunode.node.custom.port>  of `code`, by their method, name and number
+---@field addresses table<string, string>  of the named ports
+---@field shown_addresses table<string, any>  `self.addresses`, unless the script has replaced that
 ---@field shape table<string, string>  which of the unnamed ports and `peers` the script uses
 ---@field staged table<string, table>?  what a `start` that is running has registered
 ---@field starting lunode.node.custom.code?  whose `start` is running
@@ -254,7 +257,12 @@ local function switch(self, code, staged)
     self.replicated.callbacks = staged.replicate
   end
   ports.refill(self.links.methods, staged["peers:serve"])
-  self.code, self.links.callbacks, self.self.addresses = code, staged["peers:listen"] or {}, addresses
+  self.code, self.links.callbacks = code, staged["peers:listen"] or {}
+  for name in pairs(self.addresses) do -- scripts older than named ports may keep their own entries there
+    self.shown_addresses[name] = nil
+  end
+  self.addresses = addresses
+  collections.merge(self.shown_addresses, addresses)
   set.served[self.links.methods] = true
   set:was_loaded(self.name)
   if old then
@@ -362,11 +370,12 @@ function M.start(options, code)
   local self = setmetatable({
     options = options, name = code.name, id = options.id, ids = sorted.keys(is_member), is_member = is_member,
     links = links.new(options.id), draining = {}, ports = {}, shape = {}, is_stopping = false, closed = false,
-    store = store,
+    store = store, addresses = {}, shown_addresses = {},
   }, metatable)
   self.self = setmetatable({
     id = options.id, members = sorted.keys(is_member), address = options.listen, state = {}, store = store,
-    addresses = {}, peers = peers.new(self), settings = settings.view(function() return self.values end),
+    addresses = self.shown_addresses, peers = peers.new(self),
+    settings = settings.view(function() return self.values end),
   }, { __index = api, __name = "lunode.node.self" })
   members[self.self] = self
   err, exit_code = run(self, code)
