@@ -12,6 +12,7 @@ local FILES = [[
   http/client http/server json msgpack redis rpc task
 ]]
 local ADDED_IN_0_3 = "examples_contacts examples_dynamo examples_relay node/custom repl/tutorial"
+local ADDED_IN_0_4 = " node/forwarding node/replicated_log service/guide_clients"
 
 local OPERATIONS_PAGE = "docs/guide/operations.md does what it says, in line 8"
 local DUMP = "`lunode dump` prints a newer format number"
@@ -29,6 +30,7 @@ local RELEASES = {
     [OPERATIONS_PAGE] = DUMP,
     [CLUSTER_PAGE] = RECOVER,
   } },
+  { commit = "b12de32b", files = FILES .. ADDED_IN_0_3 .. ADDED_IN_0_4, exceptions = {} },
 }
 
 for _, release in ipairs(RELEASES) do
