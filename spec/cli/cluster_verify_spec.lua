@@ -131,7 +131,7 @@ describe("lunode cluster verify and rebuild", function()
     local nodes = groups.start(2).nodes
     assert.equal(0, cluster_command("127.0.0.1:" .. nodes[1].port, "verify")) -- both groups have a leader by now
     local driver = nodes[1].cluster
-    driver.state.observer.recheck_at = math.huge
+    driver.repair.integrity.recheck_at = math.huge
     driver.health:set("disputed", "for the spec")
     local code, output = cluster_command("127.0.0.1:" .. nodes[2].port, "groups")
     assert.matches("\ng1 [^\n]* n1 diverged\ng2 [^\n]* ok\n", output)

@@ -236,7 +236,7 @@ end
 ---Takes all that it has from one that is not running.
 function methods:wipe(name)
   local disk = self.world:get(name).disk
-  disk.journals, disk.names = {}, {}
+  disk.journals, disk.names, disk.files = {}, {}, nil
 end
 
 ---All members but this one.

@@ -114,7 +114,7 @@ describe("recovering", function()
     local cluster = kit.cluster(world, 1)
     cluster:leader()
     world:kill "n1"
-    world:get("n1").disk.journals, world:get("n1").disk.names = {}, {}
+    cluster:wipe "n1"
     assert.is_truthy(recover(world, cluster, "n1").err)
     cluster:member("n2", nil, {})
     world:run(2)

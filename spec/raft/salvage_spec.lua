@@ -17,7 +17,7 @@ local function open(dir, ...)
     list[i] = { id = id, voter = true, address = id .. ":1" }
   end
   return storage.open {
-    dir = dir, cluster = "c", id = "a", founders = assert(configs.new(list)), heals = true, segment_size = 65536,
+    dir = dir, cluster = "c", id = "a", founders = assert(configs.new(list)), segment_size = 65536,
   }
 end
 

@@ -120,8 +120,8 @@ describe("a member that writes other rows than the rest", function()
     driver.store:put(keys.row "key", driver.store:get(keys.row "key"))
     call(world, leader, "SET", "other", "1")
     world:run(5)
-    assert.equal(1, driver.digest_mismatches)
-    assert.equal(1, #cluster:is_up(leader).admin.integrity.runs)
+    assert.equal(1, driver:status().digest_mismatches)
+    assert.equal(1, #cluster:is_up(leader).cluster.repair.integrity.runs)
     assert.same({}, diverged(cluster))
   end)
 end)
@@ -156,7 +156,7 @@ describe("a verification", function()
       assert.same({ n1 = "ok", n2 = "ok", n3 = "ok" }, (verify(world, follower)))
     until replies[100]
     world:run(2)
-    assert.equal(0, cluster:is_up(follower).cluster.digest_mismatches)
+    assert.equal(0, cluster:is_up(follower).cluster:status().digest_mismatches)
   end)
 
   sim_it("names changed, missing and extra keys among many, and the key of an element",
@@ -208,7 +208,7 @@ describe("a verification", function()
       assert.same({ n1 = "diverged", n2 = "diverged", n3 = "diverged" }, (verify(world, leader)))
       assert.matches("has diverged; name it as the source", call(world, leader, "RAFT", "REBUILD", second).error)
       world:kill(third)
-      cluster:is_up(second).admin.integrity.contents.answer = function(_, _, _, _, reply)
+      cluster:is_up(second).cluster.repair.integrity.contents.answer = function(_, _, _, _, reply)
         reply(false, "its disk fails")
       end
       assert.same({ [leader] = "ok", [second] = "not compared", [third] = "not compared" }, (verify(world, leader)))
@@ -224,7 +224,7 @@ describe("a rebuild", function()
     call(world, leader, "RAFT", "REBUILD", follower)
     assert.is_true(#replies < 200)
     assert(world:run_until(function() return replies[200] end, 30))
-    assert.equal("done", cluster:is_up(follower).admin.integrity.rebuild.state)
+    assert.equal("done", cluster:is_up(follower).cluster.repair.rebuild.state)
     for i, reply in ipairs(replies) do
       assert.same(i, reply)
     end
@@ -232,7 +232,7 @@ describe("a rebuild", function()
 
   local function rebuilt(cluster, name)
     return cluster.world:run_until(function()
-      return cluster:is_up(name).admin.integrity.rebuild.state == "done"
+      return cluster:is_up(name).cluster.repair.rebuild.state == "done"
     end, 10)
   end
 
@@ -260,7 +260,7 @@ describe("a rebuild", function()
       end
     end)
     local follower = leader == cluster.names[1] and cluster.names[2] or cluster.names[1]
-    local rebuild = cluster:member(follower).admin.integrity.rebuild
+    local rebuild = cluster:member(follower).cluster.repair.rebuild
     world:fault { kind = "disk_latency", nodes = cluster.names, seconds = 1 }
     world:run(0.05)
     cluster:inside(leader, function(member)

@@ -47,7 +47,7 @@ local function assert_no_mismatch(cluster)
   cluster:run(2.5)
   cluster:agree()
   for _, name in ipairs(cluster.names) do
-    assert.equal(0, cluster:is_up(name).cluster.digest_mismatches)
+    assert.equal(0, cluster:is_up(name).cluster:status().digest_mismatches)
   end
 end
 
@@ -224,7 +224,7 @@ describe("data of keys format 4", function()
           cluster:is_up(name).cluster.options.format = 6
         end
       end
-      cluster:is_up(leader).admin.integrity.contents.essence = function() end -- as the older release
+      cluster:is_up(leader).cluster.repair.integrity.contents.essence = function() end -- as the older release
       assert.equal(0, verify(cluster, ask))
       cluster.states[leader].is_old = false
       for i, name in ipairs(cluster.names) do

@@ -41,7 +41,7 @@ local function observe(self, state)
   end
   function state.installed(_, meta)
     check_entry(self, driver, meta)
-    if self.wrong and (state.observer.repair.is_running or driver.health:is_diverged()) then
+    if self.wrong and (driver.repair.is_running or driver.health:is_diverged()) then
       check_repair(self, state)
     end
     return installed(state, meta)

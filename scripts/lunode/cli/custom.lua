@@ -18,8 +18,8 @@ local task = require "lunode.task"
 
 local M = {}
 
--- These options are for users, Redis clients or self-repair, which a custom node does not have.
-local UNUSED = " requirepass requirepass-file aclfile announce redirect self-repair "
+-- These options are for users or Redis clients, which a custom node does not have.
+local UNUSED = " requirepass requirepass-file aclfile announce redirect "
 -- Scripts for 0.3.0 may have settings with these names, which take precedence.
 local YIELDING = " cluster-address join election-timeout heartbeat-interval "
 

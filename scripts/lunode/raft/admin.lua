@@ -1,18 +1,17 @@
 -- Looks after a cluster, for who asks one of its members: the status of all, and changes, which the leader makes.
 -- Decides nothing about them: the driver does.
 --
--- Members tell each other, over the connections there are (driver's `tell`):
+-- Members tell each other, over the connections there are (driver's `tell_admin`):
 --
 --   {"admin", number, "status", handicap} {"admin", number, own status}
 --   {"admin", number, "change", change}   {"admin", number, true}, or {"admin", number, false, text, definite, passing}
---   {"admin", number, "integrity", …}     the same, with a result in place of true: see integrity.lua
+--   {"admin", number, "integrity", …}     the same, with a result in place of true: see repair.lua
 --   {"admin", number, "leave", …}         see departure.lua
 --   {"admin", number, "propose", …}       likewise: see forwarding.lua
 
 local collections = require "lunode.collections"
 local configs = require "lunode.raft.core.config"
 local departure = require "lunode.raft.admin.departure"
-local integrity = require "lunode.raft.repair.integrity"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local probe = require "lunode.raft.links.probe"
@@ -27,7 +26,7 @@ local CHANGE_PATIENCE = 10
 ---@class lunode.raft.admin
 ---@field count integer  questions to other members that wait for their answers
 ---@field departure lunode.raft.departure
----@field integrity lunode.raft.integrity
+---@field client_of fun(id: string): string?  where clients reach a member; set by the owner
 ---@field on_propose fun(payload: any, reply: function)?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.admin" }
@@ -56,29 +55,15 @@ function M.client_address(host, port, address)
   return ("%s:%d"):format(host, port)
 end
 
-local OPAQUE = "lunode cannot compare or rebuild the state of a custom node; replace the member instead"
-
--- Stands in for integrity.lua if the state belongs to a script.
-local NO_INTEGRITY = {
-  rebuild = {},
-  close = function() end,
-  answer = function(_, _, reply) reply(false, OPAQUE, true) end,
-  verify = function(_, _, fn) loop.defer(function() fn(nil, "ERR " .. OPAQUE) end) end,
-  begin_rebuild = function(_, _, _, fn) loop.defer(function() fn(false, OPAQUE, true) end) end,
-}
-
 ---@param member lunode.raft.driver
----@param client_of fun(id: string): string?  where clients reach a member
----@param options? { is_opaque: boolean }  the members' states cannot be compared
 ---@return lunode.raft.admin
-function M.new(member, client_of, options)
+function M.new(member)
   local self = setmetatable({
-    member = member, client_of = client_of, integrity = nil, departure = nil,
+    member = member, client_of = function() end, departure = nil,
     asked = {}, -- number → { to, fn, timer }
     count = 0, -- of these
     number = 0, -- the last one given
   }, metatable)
-  self.integrity = options and options.is_opaque and NO_INTEGRITY or integrity.new(self, member)
   self.departure = departure.new(self, member)
   return self
 end
@@ -98,7 +83,7 @@ end
 local function ask(self, to, seconds, fn, ...)
   self.number = self.number + 1
   local number = self.number
-  if not self.member:tell(to, { "admin", number, ... }) then
+  if not self.member:tell_admin(to, { "admin", number, ... }) then
     return loop.defer(function()
       fn(nil, "not connected", true)
     end)
@@ -114,12 +99,11 @@ end
 
 methods.ask = ask
 
----The connection to a member stands; or is lost, and it answers no more.
----@param id string
----@param up boolean
-function methods:link_changed(id, up)
-  for _, number in ipairs(up and {} or sorted.keys(self.asked)) do
-    if self.asked[number] and self.asked[number].to == id then
+---Fails the questions to a member whose connection is lost.
+---@param id? string  (default: all members)
+function methods:end_questions(id)
+  for _, number in ipairs(sorted.keys(self.asked)) do
+    if self.asked[number] and (not id or self.asked[number].to == id) then
       end_question(self, number, nil, "the connection was lost", false)
     end
   end
@@ -135,14 +119,6 @@ function methods:was_answered(from, what)
   end
 end
 
-function methods:close()
-  self.integrity:close()
-  for _, question in pairs(self.asked) do -- nobody is told: no order can be seen
-    question.timer:close()
-  end
-  self.asked, self.count = {}, 0
-end
-
 -- ---------------------------------------------------------------- what members are asked
 
 local function own_status(admin)
@@ -153,7 +129,7 @@ local function own_status(admin)
     id = member.id, role = status.role, term = status.term or 0, leader = status.leader or "",
     commit = status.commit or 0, applied = status.applied or 0, first = status.first or 0, last = status.last or 0,
     version = version, git_commit = GIT_COMMIT, peers = {}, last_term = member.core and member.core.log.last_term,
-    page = member.page, rebuild = admin.integrity.rebuild.state, unreached = {},
+    page = member.page, rebuild = member.repair.rebuild.state, unreached = {},
     state = health.state, problem = problem, full = health.causes.full ~= nil,
     outdated = health.causes.outdated ~= nil, -- `state` shows only the most serious cause
     diverged = health:is_diverged() or health.needs_repair, -- older releases have no other word for data that are bad
@@ -182,7 +158,7 @@ local function change_here(admin, change, fn)
   if change.kind == "transfer" then
     member:transfer(change.id, finish)
   elseif change.kind == "rebuild" then
-    admin.integrity:begin_rebuild(change.id, change.address, fn)
+    member.repair:begin_rebuild(change.id, change.address, fn)
   elseif change.kind == "remove" or change.kind == "demote" then
     admin.departure:change(change, fn)
   elseif change.kind == "add" and configs.is_wildcard(change.address) then
@@ -231,7 +207,7 @@ function methods:was_told(from, what, answer)
   elseif what[3] == "leave" and from == self.member:leader() then
     self.departure:was_asked(what[4] == true, reply)
   elseif what[3] == "integrity" then
-    self.integrity:answer(from, reply, table.unpack(what, 4, 8))
+    self.member.repair:answer(from, reply, table.unpack(what, 4, 8))
   else
     answer { "admin", number, false, "this member does not support the request; it may run an older version", true }
   end
@@ -273,7 +249,10 @@ end
 ---@param run any  its name, from an earlier report; nil begins one
 ---@param fn fun(report: any[]?, refusal: string?)  once, later; see verification.lua for the report
 function methods:verify(run, fn)
-  self.integrity:verify(type(run) == "string" and run or nil, fn)
+  if not self.member.repair then
+    return loop.defer(function() fn(nil, "CLUSTERDOWN there is no leader") end)
+  end
+  self.member.repair:verify(type(run) == "string" and run or nil, fn)
 end
 
 ---Hands the leadership over before this member ends, if it leads and anybody else can: so the others need not find out

@@ -17,6 +17,7 @@
 -- transfer            {to, id?}              hand the leadership over (3.10)
 -- campaign            {}                     start an election without waiting for a timeout, if there is no leader
 -- recall              {term}                 it may have voted in any term up to this one, and has forgotten
+-- forget              {peer}                 a peer has lost entries that it had acknowledged
 -- snapshot_saved      {index}                the state up to here is durable, and the log was cut there
 -- snapshot_sent       {peer, session, ok}    the transfer that a `snapshot` message began has ended
 -- snapshot_installed  {index, log_term, ok}  what update.install asked for is done, or has failed
@@ -494,6 +495,15 @@ function events:recall(event)
     self:become_follower(event.term, nil)
   end
   self.vote = self.vote or self.id
+end
+
+-- The new progress has another session, so no acknowledgement from before the loss counts. Commits are not undone.
+function events:forget(event)
+  if self.peers[event.peer] then
+    self.peers[event.peer] = nil
+    self:update_peers()
+    self:replicate(self.peers[event.peer])
+  end
 end
 
 function events:snapshot_saved(event)

@@ -28,6 +28,7 @@
 -- leader transfers its leadership, and refuses proposals only if no other voter can take over; a follower takes no
 -- entries. Any other failure of the disk ends the member.
 
+local admin = require "lunode.raft.admin"
 local auth = require "lunode.raft.links.auth"
 local buggify = require "lunode.buggify"
 local codes = require "lunode.codes"
@@ -43,9 +44,11 @@ local loop = require "lunode.loop"
 local peers = require "lunode.raft.driver.peers"
 local pieces = require "lunode.raft.storage.pieces"
 local queries = require "lunode.raft.driver.queries"
+local repair = require "lunode.raft.repair"
 local requests = require "lunode.raft.driver.requests"
 local scheduler = require "lunode.task.scheduler"
 local snapshots = require "lunode.raft.storage.snapshots"
+local sorted = require "lunode.sorted"
 local storage = require "lunode.raft.storage"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
@@ -67,6 +70,7 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---@field restore? fun(pieces: fun(): string?)  replaces the state. The pieces are the snapshot's bytes, split anywhere
 ---@field attach? fun(store: lunode.store_handle): true?, string?, string?  replaces `snapshot` and `restore` if all
 ---  state is in the store, which must contain exactly the applied entries. Only the driver calls `advance` and `close`
+---@field canonical_rows? lunode.raft.canonical_rows  internal: equal states have equal rows, so members are compared
 
 ---@class lunode.raft.applied_entry
 ---@field index integer
@@ -114,6 +118,8 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---@field oldest_format? integer  the oldest one that is proposed; a member that lacks it is refused (default 1)
 ---@field protocol? integer  newest version of the member protocol to use (default: the latest)
 ---@field segment_size? integer  size of a log segment in bytes
+---@field self_repair? boolean  rebuild a damaged state from the leader automatically (default true)
+---@field tells_admin? boolean  internal: the owner tells no list that begins with "admin"; see driver/peers.lua
 
 ---Outside raft/, only the fields id, store, applied, time, closed and failed may be read. queries.lua has the rest.
 ---@class lunode.raft.driver
@@ -127,6 +133,8 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---@field closed boolean
 ---@field failed string?
 ---@field health lunode.raft.health
+---@field admin lunode.raft.admin
+---@field repair lunode.raft.repair  exists as long as `core`
 ---@field failures_before integer  of the store, when the last entry began to be applied
 ---@field scarce_bytes fun(self): integer?
 ---@field is_full fun(self): boolean  whether its disk soon takes no more entries
@@ -174,7 +182,10 @@ local function tick(self)
   inform_health(self)
   self.health:tick(self.applies_on)
   self.snapshots:tick(self.patience)
-  self.state:tick()
+  self.state:tick(self.snapshots:covered())
+  if not self.closed then
+    self.repair:tick()
+  end
   if self.closed then
     return
   end
@@ -188,11 +199,6 @@ local function tick(self)
     elseif self:is_full() then
       self.state:make_room()
       self.requests:hand_over()
-    elseif self.health.causes.stalled and not self.state.observer then -- otherwise repair.lua hands over
-      local successor = self.core:successor(self.health.handicap - 1)
-      if successor then
-        self:step { type = "transfer", to = successor }
-      end
     end
   end
   self:step { type = "tick" }
@@ -239,7 +245,7 @@ end
 local OPTIONS = {
   "address", "cluster", "dir", "election_timeout", "format", "heartbeat", "id", "join", "listen", "log_keep", "machine",
   "members", "oldest_format", "on_answer", "on_failure", "on_link", "on_role", "on_room", "on_told", "protocol",
-  "secret", "segment_size", "self_repair", "snapshot_bytes", "store", "tls",
+  "secret", "segment_size", "self_repair", "snapshot_bytes", "store", "tells_admin", "tls",
 }
 
 local function check(options)
@@ -269,6 +275,23 @@ local function check(options)
   return founders
 end
 
+local function make_repair(self)
+  return repair.new {
+    options = self.options, core = self.core, health = self.health, storage = self.storage, state = self.state,
+    snapshots = self.snapshots, position = self, admin = self.admin, fail = self.storage.on_failure,
+    step = function(event) self:step(event) end,
+    resume = function() self:go_on() end,
+    is_older = function(id) return self:format_of(id) < self.options.format end,
+    callers = function()
+      local ids = {}
+      for _, id in ipairs(sorted.keys(self.transport.incoming)) do
+        ids[#ids + 1] = not self:was_removed(id) and id or nil
+      end
+      return ids
+    end,
+  }
+end
+
 local function make_core(self)
   local ok, made = pcall(core.new, {
     id = self.id, config = configs.decode(self.applied_config), log = self.storage:log_access(), now = loop.now(),
@@ -285,6 +308,7 @@ local function make_core(self)
     return self:fail(made)
   end
   self.core = made
+  self.repair = make_repair(self)
   inform_health(self)
   -- The end of the turn ticks: a heartbeat that came while this member was busy is heard before a leader is missed.
   self.timer = loop.timer(self.options.heartbeat, function()
@@ -347,7 +371,7 @@ function M.open(options)
   o.oldest_format = math.min(options.oldest_format or 1, o.format)
   local disk, err, code, reason = storage.open {
     dir = options.dir, cluster = options.cluster, id = options.id, founders = founders,
-    segment_size = options.segment_size, heals = options.self_repair ~= nil and options.machine.attach ~= nil,
+    segment_size = options.segment_size,
   }
   if not disk then
     return nil, err, code, reason
@@ -378,31 +402,32 @@ function M.open(options)
     backlog = {}, -- what the disk had no room for: { update, after }, first to last
     writing = nil, -- { persisted, after } of this turn
     syncing = {}, -- those under way, first to last
-    hard_state = nil, closed = false, failed = nil, health = nil, failures_before = 0, digest_mismatches = 0,
+    hard_state = nil, closed = false, failed = nil, health = nil, failures_before = 0, admin = nil, repair = nil,
   }, metatable)
   self.health = health.new(options.dir, function()
     return not self.closed and self.store or nil
   end)
-  self.health.obstacle = not options.self_repair and "self-repair is off (--self-repair)" or nil
+  repair.recall_health(self.health, disk, o)
+  function disk.on_failure(failure)
+    self:fail(failure)
+  end
+  function disk.on_damage(from, damage)
+    self.health:set("log", damage)
+    return self.core ~= nil and from <= self.core.applied -- a peer gets a snapshot instead
+  end
   self.health:watch("full", function()
     return self.core and self:is_full() and health.FULL
   end)
   self.health:watch("stalled", function()
     return find_stall(self)
   end)
-  self.clock = clocks.new(self)
+  self.clock, self.admin = clocks.new(self), admin.new(self)
   local ok
   ok, err, code, reason = open_state(self)
   if not ok then
     self:close()
     return nil, err, code, reason
   end
-  -- A member whose log was cut must abstain whether or not anything repairs it: its vote could elect a leader that
-  -- lacks acknowledged entries.
-  local outdated = disk:causes().outdated
-  self.health.member = (disk:note "forked" or outdated and disk:knows_peers()) and self.id or self.health.member
-  self.health:set("outdated", outdated)
-  self.health:set("forked", disk:note "forked")
   self.requests, self.snapshots = requests.new(self, peers.MAX_PAYLOAD, effects.HEAD), snapshots.new(self)
   self.transport, err, code, reason = self:open_transport()
   if not self.transport then
@@ -442,7 +467,7 @@ function methods:close()
     return
   end
   self.closed = true
-  for _, name in ipairs { "timer", "hook", "joiner", "founding", "transport", "snapshots" } do
+  for _, name in ipairs { "timer", "hook", "joiner", "founding", "repair", "transport", "snapshots" } do
     if self[name] then
       self[name]:close()
     end
@@ -454,6 +479,7 @@ function methods:close()
   if self.requests then
     self.requests:close(self.failed)
   end
+  self.admin:end_questions()
 end
 
 -- ---------------------------------------------------------------- what it is asked
@@ -572,7 +598,8 @@ end
 function methods:status()
   local status = self.core and self.core:status() or { id = self.id, role = self.founding and "founding" or "starting" }
   status.snapshot = self.storage.snapshot.index
-  status.applied, status.is_leader, status.digest_mismatches = self.applied, self:is_leader(), self.digest_mismatches
+  status.applied, status.is_leader = self.applied, self:is_leader()
+  status.digest_mismatches = self.repair and self.repair.integrity and self.repair.integrity.mismatches or 0
   status.waiting_for = self.founding and self.founding:missing() or nil
   return status
 end

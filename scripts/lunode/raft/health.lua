@@ -14,6 +14,8 @@ local M = {}
 M.scrub = { bytes = 64 << 10, interval = 0.1, rest = 10, min_rest = 10, max_rest = 86400 }
 
 M.FULL = "the disk is full: writes are refused until there is space again"
+M.OFF = "self-repair is off (--self-repair)"
+M.OLD_LEADER = "the leader runs a release that cannot rebuild this member; upgrade it"
 M.NO_MAJORITY = "self-repair waits for a sound majority with a leader"
 M.UNCONFIRMED = "self-repair waits until a majority confirms the leader's data (see `lunode cluster verify`)"
 
@@ -40,8 +42,8 @@ local function rebuild(self)
     return restore(self)
   elseif self.causes.full then
     return "the disk is full, and a rebuild needs space for a second copy of the data; free some space"
-  elseif not self.obstacle then
-    return "self-repair will rebuild it from the leader"
+  elseif not self.obstacle or self.obstacle == M.OLD_LEADER then
+    return self.obstacle or "self-repair will rebuild it from the leader"
   elseif self.obstacle == M.NO_MAJORITY or self.obstacle == M.UNCONFIRMED then -- only --from needs no majority
     return ("%s; if that lasts, run %s, or restore a backup if no member is sound"):format(self.obstacle,
       command(self, ("rebuild %s --from SOUND_ID"):format(self.member)))
@@ -51,7 +53,8 @@ end
 
 local function catch_up(self)
   return self.lacks_voters and ("too many voters may have lost entries to elect a leader; if that lasts, stop all "
-    .. "members, and run `lunode cluster recover DATA` for the one with the longest log") or rebuild(self)
+    .. "members, and run `lunode cluster recover DATA` for the one with the longest log")
+    or "it catches up once the other voters have answered, so start those that are down"
 end
 
 local function choose(self)

@@ -46,10 +46,17 @@ local DAMAGE = { ECORRUPT = true, ENOENT = true }
 ---@field data string?    the directory of the state, where that is an ordered store: see data.lua
 ---@field current_term integer?  of a checkpoint: the member's term when the entry was applied, or a later one
 
+---How far the state machine is.
+---@class lunode.raft.position
+---@field applied integer
+---@field store lunode.store_handle?
+
+---@alias lunode.raft.state lunode.raft.data|lunode.raft.pieces
+
 ---@class lunode.raft.storage
 ---@field log lunode.log_handle
 ---@field metadata lunode.raft.metadata
----@field heals boolean?  damaged files are repaired
+---@field on_failure fun(err: string)  a write without a callback has failed
 ---@field on_damage? fun(from: integer, err: string): boolean  whether the member can do without entries from there on
 ---@field disk string
 ---@field group string  the cluster's number; "" while this server waits to be added
@@ -91,6 +98,39 @@ local function write_and_sync(self, change, fn)
   loop.defer(function()
     fn(err)
   end)
+end
+
+-- The callback of a write that the member cannot do without.
+local function when_durable(self, fn)
+  return function(err)
+    if self.is_closed then
+      return
+    elseif err then
+      self.on_failure(err)
+    elseif fn then
+      fn()
+    end
+  end
+end
+
+---Calls `fn` when all rows that were written so far are durable.
+---@param fn fun()
+function methods:sync(fn)
+  self.metadata:sync(when_durable(self, fn))
+end
+
+-- Writes the rows that differ, as one atomic step; false deletes a row.
+local function update_rows(self, rows)
+  for row, text in pairs(rows) do -- only removes
+    if self.metadata.rows[row] == (text or nil) then
+      rows[row] = nil
+    end
+  end
+  return next(rows) and write_and_sync(self, function()
+    for row, text in pairs(rows) do -- the store orders them
+      self.metadata:set(row, text or nil)
+    end
+  end, when_durable(self))
 end
 
 ---A full disk is no failure: there is room again, some time.
@@ -263,7 +303,7 @@ local function replace_log(self, dir, options, damage)
   damage = damage:gsub("; nothing was changed.*", "")
   logger.warn("raft: %s; %s, and the old segments are kept as *.damaged", damage,
     left.is_complete and "the store has those entries" or "this member abstains until it has caught up")
-  base.data, self.snapshot = self.snapshot.data, base
+  base.data, base.name, base.chunks, self.snapshot = self.snapshot.data, self.snapshot.name, self.snapshot.chunks, base
   self.metadata:set("snapshot", msgpack.encode(base))
   self.metadata:set("note/replacing log", is_alone and "" or nil) -- no peer would restore what a crash drops now
   local ok, err, code = self:set_outdated(("%s may have lost entries or its vote: %s"):format(id, damage))
@@ -285,7 +325,7 @@ local function open_log(self, options)
     handle:close()
     return nil, ("the repair of the log in %s was interrupted; move its *.log files and SYNCED elsewhere, rename each "
       .. "NAME.log.damaged to NAME.log, and start again with free disk space"):format(dir), "ECORRUPT"
-  elseif code ~= "ECORRUPT" or not self.heals then
+  elseif code ~= "ECORRUPT" or options.is_inspection then
     return handle, err, code
   end
   local ok
@@ -296,8 +336,8 @@ local function open_log(self, options)
   return guarded_log.open(dir, given, "expected")
 end
 
----@param options { dir: string, cluster: string, id: string, founders: lunode.raft.config, heals: boolean? }
----  founders: without members for a server that waits to be added
+---@param options { dir: string, cluster: string, id: string, founders: lunode.raft.config, is_inspection: boolean? }
+---  founders: without members for a server that waits to be added. is_inspection: a damaged log is not replaced
 ---@return lunode.raft.storage?
 ---@return string? err, lunode.code? code  "EFOREIGN": the directory is another's; else as log.open and store.open
 ---@return string? reason  of EFOREIGN: "founders" are others, or its "data" are no member's. "files": the store or the
@@ -305,10 +345,10 @@ end
 function M.open(options)
   local self = setmetatable({
     log = nil, metadata = nil, identity = nil, disk = nil, group = nil, founded = nil, snapshot = nil,
-    receiving = nil, read_failure = nil, heals = options.heals, on_damage = nil,
+    receiving = nil, read_failure = nil, on_damage = nil, on_failure = error, is_closed = false,
   }, metatable)
   local err, code, ok, reason
-  self.metadata, err, code = metadata.open(options.dir, options.heals, options)
+  self.metadata, err, code = metadata.open(options.dir, options)
   if not self.metadata then
     return nil, err, code, "files"
   end
@@ -322,7 +362,7 @@ function M.open(options)
   if not (ok and self.log) then
     self:close()
     return nil, err, code, (ok and not self.log or code == "ECORRUPT") and "files" or reason
-  elseif self.heals then
+  elseif not options.is_inspection then
     self.metadata:sync(function() end) -- the first copy
   end
   return self
@@ -332,11 +372,12 @@ end
 ---REQUIRES: it is open.
 ---@return boolean
 function methods:is_corrupt()
-  return not (self.heals and self:knows_peers())
+  return not self:knows_peers()
     and (self.read_failure == "ECORRUPT" or select(3, self.metadata.store:failures()) == "ECORRUPT")
 end
 
 function methods:close()
+  self.is_closed = true
   if self.log then
     self.log:close()
   end
@@ -473,19 +514,16 @@ end
 function methods:causes()
   local outvoted = self.metadata.rows.diverged and self.metadata.rows.outvoted -- an older release clears only the first
   return { outvoted = outvoted, disputed = not outvoted and self.metadata.rows.diverged or nil,
-    outdated = self.metadata.rows.outdated }
+    outdated = self.metadata.rows.outdated, forked = self:note "forked" }
 end
 
----Keeps them; `fn(err)` is called when that is durable.
+---Stores the causes that outlast a restart.
 ---@param causes table<string, string>
----@param fn fun(err: string?)
-function methods:keep_causes(causes, fn)
-  write_and_sync(self, function()
-    for _, row in ipairs { "diverged", "outvoted", "outdated" } do
-      local reason = row == "diverged" and (causes.outvoted or causes.disputed) or causes[row]
-      self.metadata:set(row, reason)
-    end
-  end, fn)
+function methods:keep_causes(causes)
+  update_rows(self, {
+    diverged = causes.outvoted or causes.disputed or false, outvoted = causes.outvoted or false,
+    outdated = causes.outdated or false,
+  })
 end
 
 ---@param name string
@@ -494,14 +532,11 @@ function methods:note(name)
   return self.metadata.rows["note/" .. name]
 end
 
----Stores a fact about this member's data, or deletes it; `fn(err)` is called when that is durable.
+---Stores a fact about this member's data, or deletes it.
 ---@param name string
----@param text string?
----@param fn fun(err: string?)
-function methods:keep_note(name, text, fn)
-  write_and_sync(self, function()
-    self.metadata:set("note/" .. name, text)
-  end, fn)
+---@param text string|false|nil
+function methods:keep_note(name, text)
+  update_rows(self, { ["note/" .. name] = text or false })
 end
 
 ---Whether this server has ever met another member.
@@ -557,6 +592,18 @@ function methods:chunks(meta)
     if n < meta.chunks then
       n = n + 1
       return (assert(self.metadata.store:get(chunk_key(meta.name, n)), "a snapshot chunk is missing"))
+    end
+  end
+end
+
+---Reads all chunks of the snapshot in force.
+---@return string? damage
+function methods:check_chunks()
+  local store = self.metadata.store
+  for n = 1, self.snapshot.chunks do
+    local ok, chunk = pcall(store.get, store, chunk_key(self.snapshot.name, n))
+    if not (ok and chunk) then
+      return ("chunk %d of the snapshot cannot be read: %s"):format(n, select(2, store:failures()) or "it is missing")
     end
   end
 end

@@ -2,7 +2,6 @@
 -- its clients call. Opens, connects and closes its parts; docs/architecture.md shows the path of a call through them.
 
 local access = require "lunode.service.auth.access"
-local admin = require "lunode.raft.admin"
 local buggify = require "lunode.buggify"
 local calls = require "lunode.service.path.calls"
 local check_wait = require("lunode.task.scheduler").check_wait
@@ -299,6 +298,7 @@ local function open_driver(self, name, options, talk)
     id = id, cluster = name, dir = options.dir, store = { engine = options.engine, cache = options.cache },
     format = write_set.NEWEST, oldest_format = write_set.FORMAT,
     machine = {
+      canonical_rows = {},
       attach = function(store)
         return attach(self, store)
       end,
@@ -520,9 +520,10 @@ function M.start(read_code, options)
   open_path(self, options)
   watch_health(self)
   use_password(self, options.requirepass)
-  self.admin = admin.new(self.driver, function(id)
+  self.admin = self.driver:get_admin()
+  function self.admin.client_of(id)
     return id == self.driver.id and self:client_address() or self.upgrades:client_of(id)
-  end)
+  end
   function self.admin.departure.is_busy()
     return next(self.forwarding.asked) ~= nil or self.forwarding.answered[1] ~= nil
   end
@@ -534,7 +535,6 @@ function M.start(read_code, options)
   self.upgrades = upgrades.new(self, read_configured, own, function()
     return self:client_address()
   end)
-  talk:add(self.admin, "admin")
   talk:add(self.upgrades, "code", "reload")
   talk:add(self.forwarding, "calls")
   talk:add(self.waiting, "unwait")
@@ -663,7 +663,6 @@ function methods:close()
     self.groups:close()
   end
   self.copies:close()
-  self.admin:close()
   if self.watching then
     self.watching:close()
   end

@@ -3,7 +3,7 @@
 return {
   {
     name = "a repair from a leader that nobody has compared",
-    module = "lunode.raft.repair", from = "  self.admin:verify(nil, on_report)",
+    module = "lunode.raft.repair", from = "  self:verify(nil, on_report)",
     to = '  on_report { "leader-confirmed", "yes" }', violation = "a repair has copied a wrong row",
   },
   {

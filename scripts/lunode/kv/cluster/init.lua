@@ -5,7 +5,6 @@
 --     cluster = { listen = "127.0.0.1:7001", init = { n1 = "127.0.0.1:7001", n2 = …, n3 = … } } }
 --
 -- Rows of its own in the state: 0xFF "member/" id → "HOST:PORT", where clients reach a member; each says so itself.
-local admin = require "lunode.raft.admin"
 local canonical = require "lunode.kv.cluster.canonical"
 local idle_times = require "lunode.kv.cluster.idle_times"
 local log_commands = require "lunode.kv.log_commands"
@@ -127,6 +126,7 @@ function M.open(node, options, open_groups)
     segment_size = options.segment,
     store = { cache = options.cache, engine = options.engine, overlay = options.overlay, limit = options.limit },
     machine = {
+      canonical_rows = canonical,
       attach = function(store)
         return attach(node, store)
       end,
@@ -159,19 +159,17 @@ function M.open(node, options, open_groups)
       return nil, err, code
     end
   end
-  node.admin = admin.new(node.cluster, function(id)
+  node.admin = node.cluster:get_admin()
+  function node.admin.client_of(id)
     local host, port = members.client_address(node, id)
     return host and ("%s:%d"):format(host, port)
-  end)
+  end
   function node.admin.departure.is_busy()
     return node.writes:count_waiting() > 0
   end
   watch_health(node)
-  node.admin.integrity.contents.walk = canonical.walk
-  node.admin.integrity.contents.essence = canonical.essence
   talk:add(node.writes.proposals, "forward", "refused")
   talk:add(node.writes.vocabulary, "commands")
-  talk:add(node.admin, "admin")
   talk:add(node.writes, "replies")
   talk:add(node.writes.applier, "kill")
   node.idle_times = idle_times.new(node, node.cluster)

@@ -553,7 +553,7 @@ end
 ---@return true
 function methods:close()
   local node = self.node
-  for _, part in ipairs { self.heart or false, node.topology or false, node.admin, node.groups or false } do
+  for _, part in ipairs { self.heart or false, node.topology or false, node.groups or false } do
     if part then
       part:close()
     end

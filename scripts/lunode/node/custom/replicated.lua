@@ -1,7 +1,6 @@
 -- `self:replicate`: the script's state machine as a cluster member, with the options, the administration and the
 -- handover of the other kinds of node (node/member, raft/admin).
 
-local admins = require "lunode.raft.admin"
 local collections = require "lunode.collections"
 local forwarding = require "lunode.raft.driver.forwarding"
 local logger = require "lunode.logger"
@@ -53,7 +52,6 @@ function M.open(member, machine)
     return nil, "forward must be true or false"
   end
   local given = collections.merge({ election_timeout = ELECTION_TIMEOUT }, options.cluster)
-  given.self_repair = false
   local fault = machine_backup.adopt(member.store, {
     dir = options.dir .. "/raft", cluster = member.name, id = options.id, init = given.init,
     is_store = machine.attach ~= nil,
@@ -68,11 +66,9 @@ function M.open(member, machine)
   if not driver then
     return nil, err
   end
-  -- The members' rows are not compared, because a correct script may encode equal values in different ways.
-  self.driver, self.admin = driver, admins.new(driver, function() end, { is_opaque = true })
+  self.driver, self.admin = driver, driver:get_admin()
   self.forwarding = forwarding.new(driver, self.admin, places.patience(given))
   self.timer = follow_config(member, driver)
-  talk:add(self.admin --[[@as lunode.node.part]], "admin")
   if machine.forward then
     driver:propose_through(self.forwarding)
   end
@@ -153,11 +149,7 @@ end
 function methods:close()
   self.timer:close()
   self.driver:close()
-  for _, id in ipairs(self.driver:config().ids) do -- ends the forwarded proposals
-    self.admin:link_changed(id, false)
-  end
   self.forwarding:close()
-  self.admin:close()
 end
 
 return M

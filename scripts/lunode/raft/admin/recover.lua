@@ -74,20 +74,20 @@ local function read_log(self)
   self.config = config
 end
 
----Opens the directory of a member that does not run, and changes nothing in it unless `heals` is set.
+---Opens the directory of a member that does not run, and changes nothing in it unless `repairs` is set.
 ---@param dir string
----@param heals boolean?  replace a damaged log, as a start does
+---@param repairs boolean?  replace a damaged log, as a start does
 ---@return lunode.raft.survivor?
 ---@return string? err, lunode.code? code  "ELOCKED": it runs; "EFOREIGN": it is no member's
----@return string? reason  "files": `heals` may help
-function M.open(dir, heals)
+---@return string? reason  "files": `repairs` may help
+function M.open(dir, repairs)
   local identity, err, code = identify(dir)
   if not identity then
     return nil, err, code
   end
   local disk, committed, reason
   disk, err, code, reason = storage.open {
-    dir = dir, cluster = identity.cluster, id = identity.id, founders = configs.new {}, heals = heals,
+    dir = dir, cluster = identity.cluster, id = identity.id, founders = configs.new {}, is_inspection = not repairs,
   }
   if not disk then
     return nil, err, code, reason
@@ -100,7 +100,7 @@ function M.open(dir, heals)
   local last, term = disk.log:last(), (disk.log:state())
   local causes = disk:causes()
   local self = setmetatable({
-    warning = causes.outvoted or causes.disputed or causes.outdated or disk:note "forked",
+    warning = causes.outvoted or causes.disputed or causes.outdated or causes.forked,
     disk = disk, id = identity.id, cluster = identity.cluster, group = disk.group, term = term, last = last,
     last_term = disk.log:term(last) or 0, committed = committed, time = nil, config = nil,
   }, metatable)
@@ -164,7 +164,7 @@ function methods:recover(fn)
     if err then
       return fn(err)
     end
-    self.disk:keep_note("forked", nil, function() end) -- its history is the cluster's now
+    self.disk:keep_note("forked", nil) -- its history is the cluster's now
     local term = math.max(self.term, self.last_term) + 1
     local ok, failure = log:set_state(term)
     if ok and self.committed > self.last then

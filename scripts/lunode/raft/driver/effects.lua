@@ -61,22 +61,11 @@ function M:compact(index)
   end
 end
 
----Records a cause of bad health, or its end, so that it outlasts a restart.
----@param name string
----@param reason string?
-function M:keep_cause(name, reason)
-  local has_changed = (reason == nil) ~= (self.health.causes[name] == nil)
-  self.health:set(name, reason)
-  if has_changed then
-    self.storage:keep_causes(self.health.causes, self:when_durable())
-  end
-end
-
 ---Stops applying entries, because the store is in an unknown state. A member that can be rebuilt keeps its place in the
 ---quorum, which needs only its log; any other stops.
 ---@param reason string
 function M:halt(reason)
-  if self.state.observer and self.health.member then
+  if self.health.member then
     self.health:set("halted", reason)
   else
     self:fail(self.health:advise(reason))
@@ -168,6 +157,10 @@ local function apply(self, entry)
     self:meet_members()
   end
   self.state:was_applied(entry)
+  local integrity = self.repair.integrity
+  if integrity and not (self.closed or self.health.is_halted) then
+    integrity:was_applied(entry)
+  end
   return result
 end
 
@@ -175,8 +168,8 @@ end
 local function apply_all(self)
   local entries, count = self.to_apply, 0
   self.commit_at_apply = self.core.commit
-  while entries[count + 1] and not self.health.is_halted
-    and (self.applies_on or self.state:has_room()) do -- half an entry cannot be flushed
+  while entries[count + 1] and not self.health.is_halted -- half an entry cannot be flushed
+    and (self.applies_on or not self.snapshots.is_rebuilding and self.state:has_room()) do
     local entry = entries[count + 1]
     assert(entry.index == self.applied + 1, "invariant: entries are applied in order, each once")
     local result = apply(self, entry)
@@ -349,10 +342,14 @@ end
 -- A snapshot that was received takes the place of the log and of the state machine.
 local function install(self, asked)
   local meta = self.state:begin_install(assert(self.state:complete(), "there is nothing to install"))
+  if meta.data then
+    self.repair:will_replace_store(self.state.name, meta.data) -- its notes are written before the snapshot's row
+  end
   self.storage:put_snapshot(meta, self:when_durable(function()
     reset_log(self, asked, function()
       self:stand_at(meta)
       if self.state:installed(meta) then
+        self.repair:was_replaced()
         logger.info("raft: installed a snapshot up to entry %d", meta.index)
         self.behind_at = -math.huge
         self.requests:were_skipped(meta.index)
@@ -407,13 +404,6 @@ local function tell_dropped(self, dropped)
   end
 end
 
-local function note_fork(self, fork)
-  local reason = ("%s has committed entries up to %d, but the leader %s has another entry %d, so the cluster has lost "
-    .. "acknowledged writes"):format(self.id, self.core.commit, fork.leader, fork.index)
-  self.health:set("forked", reason)
-  self.storage:keep_note("forked", reason, self:when_durable())
-end
-
 local function carry_out(self, update)
   if update.persisted then
     persist(self, update)
@@ -430,11 +420,11 @@ local function carry_out(self, update)
   if update.install then
     install(self, update.install)
   end
-  if update.lost and self.state.observer then
-    self.state.observer.repair:has_lost(update.lost)
+  if update.lost then
+    self.repair:has_lost(update.lost)
   end
   if update.forked then
-    note_fork(self, update.forked)
+    self.repair:has_forked(update.forked)
   end
   if update.proposed then
     self.requests:were_proposed(update.proposed)

@@ -162,6 +162,21 @@ function M:tell(id, what)
   return not self.closed and self.transport:send(id, { "told", what })
 end
 
+-- Nodes have always sent admin requests with `tell`. The owner of a bare driver may tell anything, so there they have
+-- frames of their own, which older releases ignore.
+local function is_admin(self, kind, what)
+  return (kind == "admin" or self.options.tells_admin and (kind == "told" or kind == "answer"))
+    and type(what) == "table" and what[1] == "admin"
+end
+
+---Internal: sends a request of admin.lua.
+---@param id string
+---@param what any[]
+---@return boolean sent
+function M:tell_admin(id, what)
+  return not self.closed and self.transport:send(id, { self.options.tells_admin and "told" or "admin", what })
+end
+
 -- A voter is one with the disk that the configuration has for it: who was let in before that was known here, under its
 -- id, is not heard any more.
 local function is_itself(self, from, disk)
@@ -191,6 +206,10 @@ local function on_frame(self, from, frame, reply, disk)
     return self.snapshots:on_offer(from, frame, reply)
   elseif kind == "chunk" then
     return self.snapshots:on_chunk(from, frame, reply)
+  elseif is_admin(self, kind, frame[2]) then
+    return call_owner(self.admin.was_told, self.admin, from, frame[2], function(answer)
+      reply { kind == "told" and "answer" or kind, answer }
+    end)
   elseif kind == "told" then
     return call_owner(self.options.on_told, from, frame[2], function(answer)
       reply { "answer", answer }
@@ -309,6 +328,7 @@ function M:open_transport()
     on_lost = function(id)
       self.snapshots:abort(id)
       call_owner(self.options.on_link, id, false)
+      self.admin:end_questions(id)
     end,
     on_frame = function(id, frame, reply, disk)
       on_frame(self, id, frame, reply, disk)
@@ -323,6 +343,8 @@ function M:open_transport()
         self.health:set("removed", REMOVED)
       elseif kind == "clock" then
         self.clock:was_answered(id, frame)
+      elseif kind and is_admin(self, kind, frame[2]) then
+        call_owner(self.admin.was_answered, self.admin, id, frame[2])
       elseif kind == "answer" then
         call_owner(self.options.on_answer, id, frame[2])
       elseif kind == "founding" then

@@ -147,6 +147,11 @@ function M:get_health()
   return self.health
 end
 
+---@return lunode.raft.admin
+function M:get_admin()
+  return self.admin
+end
+
 ---@return lunode.raft.clock
 function M:get_clock()
   return self.clock
@@ -314,7 +319,7 @@ end
 ---Whether writes must wait instead of being forwarded, because this member is being rebuilt.
 ---@return boolean
 function M:holds_writes()
-  return self.state ~= nil and self.state.holds_writes == true
+  return self.repair ~= nil and self.repair.rebuild.state == "running"
 end
 
 return M

@@ -25,12 +25,17 @@ local TAIL = ">I4i8" -- of the summary of a longer value: its length and its has
 
 M.PAUSE = 0.001 -- seconds between two slices
 
----@class lunode.raft.contents
----@field walk fun(view: lunode.snapshot, from: string, visit: fun(key: string, value: string))  the rows to compare,
----  in order: all rows, unless the kind of node replaces it
----@field essence fun(key: string, summary: string): string?  for a row that contains a hint: the rest of its value,
+---Declares that equal states of a machine have equal rows, so that members can be compared.
+---@class lunode.raft.canonical_rows
+---@field walk? fun(view: lunode.snapshot, from: string, visit: fun(key: string, value: string))  the rows to compare,
+---  in order (default: all)
+---@field essence? fun(key: string, summary: string): string?  for a row that contains a hint: the rest of its value,
 ---  which alone is compared
----@field private driver lunode.raft.driver
+
+---@class lunode.raft.contents: lunode.raft.canonical_rows
+---@field private position lunode.raft.position
+---@field private health lunode.raft.health
+---@field private storage lunode.raft.storage
 ---@field pin? { run: string, index: integer, used: number, view: lunode.snapshot?, reply: function? }
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.contents" }
@@ -41,10 +46,16 @@ local function walk_all(view, from, visit)
   end
 end
 
----@param driver lunode.raft.driver
+---@param position lunode.raft.position
+---@param health lunode.raft.health
+---@param storage lunode.raft.storage
+---@param rows lunode.raft.canonical_rows
 ---@return lunode.raft.contents
-function M.new(driver)
-  return setmetatable({ driver = driver, walk = walk_all, essence = function() end, pin = nil }, metatable)
+function M.new(position, health, storage, rows)
+  return setmetatable({
+    position = position, health = health, storage = storage, walk = rows.walk or walk_all,
+    essence = rows.essence or function() end, pin = nil,
+  }, metatable)
 end
 
 local function summarize(value)
@@ -77,18 +88,18 @@ end
 
 ---Takes the view if the store has reached the index. To be called after each entry.
 function methods:advance()
-  local pin, applied = self.pin, self.driver.applied
+  local pin, applied = self.pin, self.position.applied
   if not pin or pin.view or applied < pin.index then
     return
   elseif applied > pin.index then
     return self:release(("it had already applied entry %d"):format(applied))
   end
-  local view, err = self.driver.store:snapshot()
+  local view, err = self.position.store:snapshot()
   if not view then
     return self:release(err)
   end
   pin.view = view
-  pin.reply { self.driver.health.causes.outvoted ~= nil, self.driver.storage:note "source" }
+  pin.reply { self.health.causes.outvoted ~= nil, self.storage:note "source" }
 end
 
 function methods:tick()
@@ -118,7 +129,7 @@ local function read_slice(self, run, from, visit)
   if ok or err == SLICE_END then
     return true, next_key or false
   end
-  return false, self.driver.health:explain(tostring(err))
+  return false, self.health:explain(tostring(err))
 end
 
 local function hash_chunk(self, run, from, reply)

@@ -1,8 +1,8 @@
--- Replaces the store of a running follower with a snapshot of the leader's. Does not decide whether that is right.
+-- Replaces the state of a running follower with a snapshot of the leader's. Does not decide whether that is right.
 --
 -- The member keeps its log, term and vote, and continues to acknowledge entries, so it breaks no promise that Raft
 -- relies on. It only stops applying entries until the snapshot has arrived: then the snapshot is at least as new as
--- the store that it replaces, and no entry is applied twice. If anything fails, the old store stays in use.
+-- the state that it replaces, and no entry is applied twice. If anything fails, the old state stays in use.
 
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -15,9 +15,10 @@ local TIMEOUT = 60 -- seconds without progress
 
 ---@class lunode.raft.rebuild
 ---@field state string  of the last rebuild since the start: "", "running", "done", or why it failed
----@field least integer  the snapshot must be at this index or later
----@field private driver lunode.raft.driver
----@field private request fun(source: string, index: integer)  asks for a snapshot at that index or later
+---@field private core lunode.raft
+---@field private snapshots lunode.raft.snapshots
+---@field private request fun(source: string)
+---@field private resume fun()
 ---@field private source string?
 ---@field private ask_at number
 ---@field private received integer?  chunks
@@ -25,49 +26,45 @@ local TIMEOUT = 60 -- seconds without progress
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.rebuild" }
 
----@param driver lunode.raft.driver
----@param request fun(source: string, index: integer)
+---@param core lunode.raft
+---@param snapshots lunode.raft.snapshots
+---@param request fun(source: string)  asks for a snapshot that includes all applied entries
+---@param resume fun()  applies the entries that have waited
 ---@return lunode.raft.rebuild
-function M.new(driver, request)
+function M.new(core, snapshots, request, resume)
   return setmetatable({
-    driver = driver, request = request, state = "", least = 0, source = nil, ask_at = 0, received = nil,
-    deadline = 0,
+    core = core, snapshots = snapshots, request = request, resume = resume, state = "", source = nil, ask_at = 0,
+    received = nil, deadline = 0,
   }, metatable)
 end
 
 ---Begins to rebuild this member.
 ---@param source string  the leader
+---@param is_serving boolean  it may have writes in flight
 ---@return string? refusal
-function methods:start(source)
-  local driver = self.driver
-  if driver.core.leader ~= source or driver.core.installing then
-    return ("%s does not follow %s at the moment"):format(driver.id, source)
+function methods:start(source, is_serving)
+  local core = self.core
+  if core.leader ~= source or core.installing then
+    return ("%s does not follow %s at the moment"):format(core.id, source)
   elseif self.state == "running" then
-    return self.source ~= source and ("%s is being rebuilt from %s"):format(driver.id, self.source) or nil
+    return self.source ~= source and ("%s is being rebuilt from %s"):format(core.id, self.source) or nil
   end
   logger.warn("raft: rebuilding this member from a snapshot of %s", source)
-  self.state, self.source, self.ask_at, self.deadline = "running", source, 0, loop.now() + TIMEOUT
-  driver.state.holds_writes = true
-  if driver.health.needs_repair then
-    driver.state.rebuilding = true
-  else
-    self.ask_at = loop.now() + DRAIN
-  end
+  self.state, self.source, self.deadline = "running", source, loop.now() + TIMEOUT
+  self.ask_at, self.snapshots.is_rebuilding = is_serving and loop.now() + DRAIN or 0, not is_serving
 end
 
 local function give_up(self, reason)
   logger.error("raft: the rebuild failed, and the old data stay in use: %s", reason)
-  self.state, self.driver.state.rebuilding, self.driver.snapshots.incoming = reason, false, nil
-  self.driver.state.holds_writes = false
-  self.driver:go_on()
+  self.state, self.snapshots.is_rebuilding, self.snapshots.incoming = reason, false, nil
+  self.resume()
 end
 
 function methods:tick()
-  local driver, now = self.driver, loop.now()
-  if self.state ~= "running" or driver.core.installing then
+  if self.state ~= "running" or self.core.installing then
     return
   end
-  local leader, incoming = driver.core.leader, driver.snapshots.incoming
+  local leader, incoming, now = self.core.leader, self.snapshots.incoming, loop.now()
   if incoming and incoming.n ~= self.received then
     self.received, self.deadline = incoming.n, now + TIMEOUT
   end
@@ -76,32 +73,15 @@ function methods:tick()
   elseif now > self.deadline then
     give_up(self, ("the snapshot of %s made no progress for %d s"):format(self.source, TIMEOUT))
   elseif now >= self.ask_at then
-    self.ask_at, driver.state.rebuilding = now + ASK_AGAIN, true
-    self.request(self.source, math.max(driver.applied, self.least, 1)) -- no snapshot exists of entry 0
+    self.ask_at, self.snapshots.is_rebuilding = now + ASK_AGAIN, true
+    self.request(self.source)
   end
 end
 
----A snapshot has replaced the store.
+---A snapshot has replaced the state.
 function methods:was_replaced()
   if self.state == "running" then
-    self.state, self.driver.state.rebuilding, self.driver.state.holds_writes = "done", false, false
-  end
-end
-
----Sends a snapshot to a member that is being rebuilt. The member asks again if that is not possible yet.
----@param driver lunode.raft.driver  of the leader
----@param to string
----@param index integer  the last entry that the member has applied
-function M.send(driver, to, index)
-  local core = assert(driver.core)
-  local peer = core.role == "leader" and core.peers[to]
-  if driver.applies_on then -- a busy leader is within an entry at nearly every request
-    driver.after_entry = function()
-      M.send(driver, to, index)
-    end
-  elseif peer and driver.applied >= index and not driver.snapshots.transfers[to] then
-    driver.state.copies:require_index(index)
-    driver.snapshots:send { type = "snapshot", from = driver.id, to = to, term = core.term, session = peer.session }
+    self.state, self.snapshots.is_rebuilding = "done", false
   end
 end
 

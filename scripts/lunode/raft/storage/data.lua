@@ -9,7 +9,6 @@
 local copies = require "lunode.raft.storage.store_snapshots"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local scrub = require "lunode.raft.repair.scrub"
 local store_repair = require "lunode.raft.store_repair" --[[@as lunode.raft.store_repair]]
 local stores = require "lunode.store"
 
@@ -29,14 +28,10 @@ local OVERHEAD = 64 -- bytes of an entry beside its payload, about
 ---@field driver lunode.raft.driver
 ---@field store lunode.store_handle
 ---@field durable integer  up to here the store is on disk
----@field observer lunode.raft.integrity?
----@field holds_writes boolean?  a rebuild runs, whose snapshot would hide the outcome of a forwarded write
----@field rebuilding boolean  no entry is applied until a snapshot has replaced the store: see rebuild.lua
 ---@field flushing number|false  when the flush began that is to make room
 ---@field private marks table[]  snapshot_meta with `bytes`: places at which the log may be cut, first to last
 ---@field private bytes integer  of the entries applied, since any beginning
 ---@field private cutting boolean
----@field private scrub lunode.raft.scrub?
 ---@field private checkpoint lunode.raft.snapshot_meta?  to be recorded when the store has its entry durably
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.data" }
@@ -49,7 +44,7 @@ local function keep_checkpoint(self)
   local latest = driver:describe ""
   latest.current_term = driver.storage.log:state()
   local due = latest.index <= self.durable and latest or self.checkpoint
-  if self.scrub and due and due.index <= self.durable then
+  if due and due.index <= self.durable then
     driver.storage:put_checkpoint(due)
   end
   self.checkpoint = latest
@@ -113,7 +108,7 @@ local function set_aside(self)
     logger.warn("raft: the old store is kept in %s until another one replaces it; read it with `lunode dump %s`, "
       .. "and delete it when it is no longer needed", kept, kept)
   end
-  self.driver.storage:keep_note("set aside", nil, self.driver:when_durable())
+  self.driver.storage:keep_note("set aside", nil)
   return true
 end
 
@@ -179,7 +174,7 @@ end
 -- nobody is served from. The directory stays until a snapshot has taken its place.
 local function stand_in(self, err, code)
   local driver = self.driver
-  if driver.options.self_repair == nil or not driver.storage:knows_peers() then
+  if not driver.storage:knows_peers() then
     return nil, err, code, "files"
   elseif UNRECOGNIZED[code] then
     return nil, ("%s; if that is due to damage, delete %s/%s, and this member is rebuilt from the others"):format(err,
@@ -191,7 +186,6 @@ local function stand_in(self, err, code)
     self.store:close()
   end
   self.store, self.marks = assert(stores.open(nil, { engine = "memory" })), {}
-  driver.health.member = driver.id
   driver.health:set("blank", err)
   driver:stand_at(driver.storage.snapshot)
   return self
@@ -206,8 +200,7 @@ function M.open(driver)
   local self = setmetatable({
     driver = driver, dir = driver.options.dir, store = nil, name = meta.data or NAMES[1], durable = 0,
     marks = {}, bytes = 0, first_bytes = 0, keep = keep, step = math.max(1, keep // STEPS), cutting = false,
-    copies = nil, installing = false, flushing = false, observer = nil, rebuilding = false, scrub = nil,
-    checkpoint = nil,
+    copies = nil, installing = false, flushing = false, checkpoint = nil,
   }, metatable)
   self.copies = copies.new(self)
   local path = self.dir .. "/" .. self.name
@@ -217,15 +210,8 @@ function M.open(driver)
     return nil, "the memory engine is not durable, and a member must retain what it has acknowledged; "
       .. "use leveldb or rocksdb", "EINVAL"
   end
-  if driver.storage.heals then
-    self.scrub = scrub.new(self)
-    function driver.storage.on_damage(from, err)
-      driver.health:set("log", err)
-      return driver.core ~= nil and from <= driver.core.applied -- a peer gets a snapshot instead
-    end
-    for _, name in ipairs(NAMES) do
-      store_repair.mend(self.dir .. "/" .. name) -- opening reports what this cannot repair
-    end
+  for _, name in ipairs(NAMES) do
+    store_repair.mend(self.dir .. "/" .. name) -- opening reports what this cannot repair
   end
   local ok, err, code = self:remove_other()
   if ok then
@@ -236,10 +222,11 @@ function M.open(driver)
     return stand_in(self, err, code)
   end
   ok, err, code = check_place(self, path)
-  if not ok and self.store:applied() > meta.index and self.scrub and driver.storage:knows_peers() then
+  if not ok and self.store:applied() > meta.index and driver.storage:knows_peers() then
     -- Only the lost entries could tell the term and the configuration of such a store.
     local reason = ("the store in %s is ahead of the log, which has lost entries"):format(path)
     if driver.storage:causes().outdated or driver.storage:set_outdated(reason) then
+      driver.health:set("outdated", driver.storage:causes().outdated)
       return stand_in(self, reason, code)
     end
   end
@@ -285,28 +272,28 @@ function methods:attach_first()
   return nil, err, code, "files"
 end
 
----@param _ number
-function methods:tick()
-  self.copies:tick(self:covered())
-  if self.observer then
-    self.observer:tick()
-  end
-  if self.scrub and not self.driver.closed then
-    self.scrub:tick()
-  end
+---@param covered integer  the index up to which a snapshot is of no use
+function methods:tick(covered)
+  self.copies:tick(covered)
 end
 
----The index up to which a snapshot is of no use. A rebuild also takes one at the very index that the store has.
----@return integer
-function methods:covered()
-  return self.driver.applied - (self.rebuilding and 1 or 0)
+---Verifies and repairs the metadata and the store's FORMAT file.
+function methods:scrub()
+  local metadata = self.driver.storage.metadata
+  local damage = metadata:scrub()
+  if damage then
+    local ok, err = metadata:reset(damage)
+    return not ok and self.driver:fail(err) or nil
+  elseif stores.inspect(self.dir) then
+    store_repair.mend(self.dir .. "/" .. self.name)
+  end
 end
 
 -- What was applied goes to the disk, so that the next start has less to do, and a copy of the directory is whole. Where
 -- that fails, the log has it.
 function methods:close()
   self.copies:close()
-  if not (self.driver.failed or self.driver.health.is_halted) and self.store:commit(true) and self.scrub then
+  if not (self.driver.failed or self.driver.health.is_halted) and self.store:commit(true) then
     self.durable = self.store:applied()
     keep_checkpoint(self)
     self.driver.storage.metadata.store:commit(true)
@@ -333,9 +320,6 @@ end
 ---is there has its bounds.
 ---@return boolean
 function methods:has_room()
-  if self.rebuilding then
-    return false
-  end
   local ok, _, code = self:room()
   return ok or code ~= "EAGAIN"
 end
@@ -346,9 +330,6 @@ function methods:was_applied(entry)
   local ok, err, code = self.store:advance(entry.index)
   if not ok then
     return self:store_failed(self.store, err, code)
-  end
-  if self.observer then
-    self.observer:was_applied(entry)
   end
   local marks = #self.marks
   count(self, entry.payload)
@@ -447,19 +428,21 @@ end
 ---@return lunode.raft.source?
 ---@return string? err
 function methods:source()
-  if self.driver.health.is_wrong then
-    return nil, ("this member is %s"):format(self.driver.health.state)
-  end
   return self.copies:source()
+end
+
+---Makes sure that the next source includes an applied entry.
+---@param index integer
+---@return boolean is_ready
+function methods:prepare_source(index)
+  self.copies:require_index(index)
+  return true
 end
 
 ---@param meta lunode.raft.snapshot_meta
 ---@return { n: integer, done: boolean, key: string? }? have
 ---@return string? err
 function methods:begin_receiving(meta)
-  if meta.index <= self:covered() then
-    return { n = 0, done = true } -- core will say that it is here
-  end
   return self.copies:begin(meta)
 end
 
@@ -488,9 +471,6 @@ function methods:begin_install(meta)
     row[key] = row[key] or value
   end
   self.cutting, self.installing = true, true
-  if self.observer then
-    self.observer:will_be_replaced(self.name, row.data) -- its notes are written before that row
-  end
   return row
 end
 
@@ -506,11 +486,7 @@ function methods:installed(meta)
   self.marks, self.bytes, self.first_bytes, self.cutting, self.installing = {}, 0, 0, false, false
   old:close()
   local ok, err = self:attach()
-  if ok and self.observer then
-    self.observer:was_replaced()
-  end
   if ok then
-    self.driver.health:was_replaced()
     ok, err = self:remove_other()
   end
   if not ok then

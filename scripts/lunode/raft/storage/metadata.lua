@@ -20,6 +20,7 @@ local M = {}
 local VERSION = 1
 local CACHE = 4 << 20 -- bytes: chunks are read once, in order
 local MAX_BYTES = 16 << 20
+local SCRUB_BYTES = 1 << 20 -- at a time
 local DAMAGE = { ECORRUPT = true, EIO = true }
 
 ---bindings/store/store.c. See ln_store_mend in core/store/store_dir.h.
@@ -30,7 +31,6 @@ local DAMAGE = { ECORRUPT = true, EIO = true }
 ---@field store lunode.store_handle  also has the chunks of snapshots, which are not copied
 ---@field rows table<string, string>  read-only
 ---@field private dir string
----@field private has_copy boolean
 ---@field private text string?  of the newest copy
 ---@field private syncing integer
 local methods = {}
@@ -111,16 +111,12 @@ local function open(self, copy)
 end
 
 ---@param dir string
----@param wants_copy boolean?  a copy that exists is maintained in any case
 ---@param owner { cluster: string, id: string }
 ---@return lunode.raft.metadata?
 ---@return string? err, lunode.code? code
-function M.open(dir, wants_copy, owner)
-  local copy = read_copy(dir, owner)
-  local self = setmetatable({
-    dir = dir, store = nil, rows = nil, has_copy = wants_copy or copy ~= nil, text = nil, syncing = 0,
-  }, metatable)
-  local ok, err, code = open(self, copy)
+function M.open(dir, owner)
+  local self = setmetatable({ dir = dir, store = nil, rows = nil, text = nil, syncing = 0 }, metatable)
+  local ok, err, code = open(self, read_copy(dir, owner))
   if not ok and self.store then
     self.store:close()
   end
@@ -156,9 +152,9 @@ end
 ---Calls `fn(err)`, later, when all writes so far are durable in both places.
 ---@param fn fun(err: string?)
 function methods:sync(fn)
-  local text = self.has_copy and encode(self)
+  local text = encode(self)
   local function flushed(err)
-    if text and not err then
+    if not err then
       return write_copy(self, text, fn)
     end
     self.syncing = self.syncing - 1
@@ -173,27 +169,33 @@ function methods:sync(fn)
   end
 end
 
----Verifies both places, and repairs either from the other.
----@return boolean? ok  nil: the store is closed now
----@return string? err
+---Verifies both places, and repairs the file from the store.
+---@return string? damage  of the store, which needs a `reset`
 function methods:scrub()
   if self.syncing > 0 or not self.text then
-    return true
+    return nil
   elseif file_io.read_now(self.dir .. "/METADATA", MAX_BYTES) ~= self.text then
     if stores.inspect(self.dir) then -- else the directory is being deleted
       self.syncing = 1
       write_copy(self, self.text, function() end)
     end
-    return true
+    return nil
   end
-  local _, err, code = self.store:scrub(MAX_BYTES)
-  local info = stores.inspect(self.dir)
-  if not DAMAGE[code] and info and info.locked or not store_repair.mend(self.dir) then
-    return true
+  self.store:scrub(SCRUB_BYTES)
+  local info, _, err, code = stores.inspect(self.dir), self.store:failures()
+  if (DAMAGE[code] or not (info and info.locked)) and store_repair.mend(self.dir) then
+    return DAMAGE[code] and err or "FORMAT or LOCK is lost"
   end
+end
+
+---Replaces the store by one with the same rows, and without any chunks. The old one is kept as db.damaged.
+---@param reason string
+---@return boolean? ok  nil: the store is closed now
+---@return string? err
+function methods:reset(reason)
   local copy = { applied = self.store:applied(), rows = self.rows }
   self.store:close()
-  return restore(self, copy, DAMAGE[code] and err or "FORMAT or LOCK is lost")
+  return restore(self, copy, reason)
 end
 
 return M

@@ -21,6 +21,8 @@ local WRONG_TYPE = "the state machine's snapshot is neither a string nor a funct
 ---@field driver lunode.raft.driver
 ---@field making table?  the snapshot that is being made or collected
 ---@field grown integer  bytes applied since the last one
+---@field private durable integer  the index of the last snapshot that is on disk
+---@field private is_stale boolean  the stored snapshot must be replaced, even by one of the same entry
 ---@field private received integer  pieces of the one that is being received
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.pieces" }
@@ -28,15 +30,22 @@ local metatable = { __index = methods, __name = "lunode.raft.pieces" }
 ---Brings the driver to the snapshot that is stored, and the machine, too.
 ---@param driver lunode.raft.driver
 ---@return lunode.raft.pieces?
----@return string? err, lunode.code? code
+---@return string? err, lunode.code? code, string? reason  as storage.open
 function M.open(driver)
   local meta = driver.storage.snapshot
   if meta.data then
     return nil, ("%s contains the data of a state machine that is a store"):format(driver.options.dir), "EFOREIGN"
   end
-  local self = setmetatable({ driver = driver, making = nil, grown = 0, received = 0 }, metatable)
+  local self = setmetatable({
+    driver = driver, making = nil, grown = 0, received = 0, durable = meta.index, is_stale = false,
+  }, metatable)
   driver:stand_at(meta)
-  if not self:restore(meta) then
+  local damage = driver.storage:check_chunks() -- first, so that the machine never gets a part of a snapshot
+  if damage and not driver.storage:knows_peers() then
+    return nil, damage, "ECORRUPT", "files"
+  elseif damage then
+    driver.health:set("blank", damage)
+  elseif not self:restore(meta) then
     return nil, driver.failed, "ECALLBACK"
   end
   return self
@@ -70,7 +79,38 @@ end
 
 function methods.make_room() end
 
-function methods.tick() end
+function methods:tick()
+  if self.is_stale then
+    self:request()
+  end
+end
+
+---Verifies and repairs the metadata and the stored snapshot. The machine has the state, so that needs no peer.
+function methods:scrub()
+  local driver = self.driver
+  local damage = driver.storage.metadata:scrub()
+  if damage then
+    self:read_ahead()
+    driver.snapshots:tick(0)
+    if driver.closed then
+      return
+    end
+    driver.snapshots.incoming, self.received, self.is_stale = nil, 0, true
+    self.making = self.making and not self.making.meta and self.making or nil -- a backup stores no chunks
+    local ok, err = driver.storage.metadata:reset(damage)
+    return not ok and driver:fail(err) or nil
+  end
+end
+
+---Cuts the log, or makes the snapshot that a later call needs for that.
+---@param index integer  an applied entry that is to go too
+function methods:drop_log(index)
+  if self.driver.storage.snapshot.index < index then
+    self:request()
+  elseif self.durable >= index and not self.driver.core.installing then
+    self.driver:compact(index)
+  end
+end
 
 function methods:close()
   self.making = nil
@@ -106,11 +146,13 @@ local function finish(self, making)
   local driver = self.driver
   local disk, cut = driver.storage, driver.storage.snapshot.index
   self.making = nil
-  if disk.snapshot.index >= making.meta.index then -- one was installed meanwhile
+  if disk.snapshot ~= making.previous then -- one was installed meanwhile
     local ok, err = disk:drop(making.meta.name)
     return not ok and driver:fail(err) or nil
   end
+  self.is_stale = false
   disk:put_snapshot(making.meta, driver:when_durable(function()
+    self.durable = making.meta.index
     logger.info("raft: created a snapshot up to entry %d, in %d chunks", making.meta.index, making.meta.chunks)
     if cut >= disk.log:first() then
       driver:compact(cut)
@@ -148,7 +190,9 @@ end
 ---@return boolean begun
 function methods:make()
   local driver = self.driver
-  if self.making or driver.applied <= driver.storage.snapshot.index then
+  local previous = driver.storage.snapshot
+  if self.making or driver.health.is_halted or driver:is_installing() or driver.applied == 0
+    or driver.applied == previous.index and not self.is_stale then
     return false
   end
   local given = driver:ask_machine(driver.machine.snapshot)
@@ -158,7 +202,7 @@ function methods:make()
     driver:fail(WRONG_TYPE)
     return false
   end
-  self.making = { next = M.split(given), meta = driver:describe(storage.new_name(driver)) }
+  self.making = { next = M.split(given), meta = driver:describe(storage.new_name(driver)), previous = previous }
   make_more(self, self.making)
   return true
 end
@@ -224,6 +268,16 @@ function methods:read_ahead()
 end
 
 -- ---------------------------------------------------------------- sent
+
+---Makes sure that a later source includes an applied entry, and is not the snapshot that its receiver has already.
+---@param index integer
+---@param name any
+---@return boolean is_ready
+function methods:prepare_source(index, name)
+  local meta = self.driver.storage.snapshot
+  self.is_stale = self.is_stale or meta.index < index or meta.name == name
+  return not self.is_stale
+end
 
 ---What is sent to who lags: `meta`, and the pieces behind the first n.
 ---@return lunode.raft.source?
@@ -325,6 +379,7 @@ end
 ---@param meta lunode.raft.snapshot_meta
 ---@return boolean ok
 function methods:installed(meta)
+  self.durable, self.is_stale = meta.index, false
   self:read_ahead() -- the iterator may refer to the state that is replaced
   return self:restore(meta)
 end

@@ -23,6 +23,7 @@ local AT_ONCE = 2 -- pieces sent in one turn
 ---@field driver lunode.raft.driver
 ---@field transfers table<string, table>  by peer
 ---@field incoming table?  { from, number, n, meta, since }: the transfer to here
+---@field is_rebuilding boolean  no entry is applied until a snapshot has replaced the state: see repair/rebuild.lua
 ---@field private last_number integer
 ---@field private refusal string?  why the last snapshot could not be made
 local methods = {}
@@ -33,6 +34,7 @@ local metatable = { __index = methods, __name = "lunode.raft.snapshots" }
 function M.new(driver)
   return setmetatable({
     driver = driver, transfers = {}, incoming = nil, refusal = nil, last_number = loop.random(0, 1 << 40),
+    is_rebuilding = false,
   }, metatable)
 end
 
@@ -55,7 +57,9 @@ function methods:send(message)
     self.transfers[to] = nil
   end
   local source, err
-  if driver.transport:is_ready(to) then
+  if driver.health.is_wrong then
+    err = "this member is " .. driver.health.state
+  elseif driver.transport:is_ready(to) then
     source, err = driver.state:source()
   end
   if not source then
@@ -75,6 +79,22 @@ function methods:send(message)
     sent = 0, acknowledged = 0, -- pieces
   }
   driver.transport:send(to, { "snapshot", self.last_number, meta })
+end
+
+---Sends a snapshot to a member that is being rebuilt. The member asks again if that is not possible yet.
+---@param to string
+---@param index integer  the last entry that the member has applied
+---@param name any  of the snapshot that it has stored
+function methods:send_for_rebuild(to, index, name)
+  local driver = self.driver
+  local peer = driver.core.peers[to]
+  if driver.applies_on then -- a busy leader is within an entry at nearly every request
+    driver.after_entry = function()
+      self:send_for_rebuild(to, index, name)
+    end
+  elseif peer and driver.applied >= index and not self.transfers[to] and driver.state:prepare_source(index, name) then
+    self:send { type = "snapshot", from = driver.id, to = to, term = driver.core.term, session = peer.session }
+  end
 end
 
 -- Sends as many pieces as may be under way, few a turn: others have their say in between.
@@ -160,6 +180,12 @@ end
 
 -- ---------------------------------------------------------------- received
 
+---The index up to which a snapshot is of no use. A rebuild also takes one at the very index that the state has.
+---@return integer
+function methods:covered()
+  return self.driver.applied - (self.is_rebuilding and 1 or 0)
+end
+
 local function answer(incoming, have, reply)
   reply { "have", incoming.number, have.n, have.done, have.key and msgpack.bin(have.key) or nil }
 end
@@ -176,7 +202,10 @@ function methods:on_offer(from, frame, reply)
   elseif (meta.data ~= nil) ~= (driver.machine.attach ~= nil) then
     return logger.warn("raft: %s offered a snapshot of another kind of state machine", from)
   end
-  local have, err = driver.state:begin_receiving(meta)
+  local have, err = { n = 0, done = true }, nil ---@type table?, string?
+  if meta.index > self:covered() then -- otherwise core will say that it is here
+    have, err = driver.state:begin_receiving(meta)
+  end
   if have then
     self.incoming = { from = from, number = number, n = have.n, meta = meta, since = loop.now() }
     answer(self.incoming, have, reply)
@@ -220,7 +249,7 @@ function methods:is_complete(message, name)
   local meta = state:complete()
   local is_here = meta ~= nil and meta.name == name and meta.index == message.index and meta.term == message.log_term
     and meta.config == message.config
-  message.rebuild = is_here and state.rebuilding and meta.index > state:covered() or nil
+  message.rebuild = is_here and self.is_rebuilding and meta.index > self:covered() or nil
   return is_here or self.driver.storage.snapshot.name == name and name ~= ""
     or message.index <= self.driver.applied -- core will say that it has all of it
 end
