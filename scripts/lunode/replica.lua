@@ -21,7 +21,9 @@
 -- An entry that cannot be written or synced ends the node before a reply leaves: nobody knows what the disk has. A full
 -- disk does not. `room` says so before anything has changed, and writes are taken again when there is space.
 local buggify = require "lunode.buggify"
-local log = require "lunode.log"
+local guarded_log = require "lunode.raft.guarded_log" --[[@as lunode.raft.guarded_log]]
+local healths = require "lunode.raft.health"
+local log_scrub = require "lunode.raft.repair.log_scrub"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local store = require "lunode.store"
@@ -45,6 +47,11 @@ local FULL = { ENOSPC = true, EDQUOT = true }
 
 -- Seconds that a sync may take with "everysec" before writes wait for it: what is lost in a power cut stays bounded.
 local SLOW_SYNC = 2
+
+local STALL = 5 -- seconds of one sync, after which the disk counts as hung
+
+-- Bytes of log after which the store is flushed, even if the entries have changed too few rows to cause a flush.
+local UNFLUSHED = 64 << 20
 
 local RETRY = 0.002 -- seconds
 
@@ -82,7 +89,8 @@ local IN_FLIGHT = buggify.value("replica bytes in flight", 64 << 20, 500)
 ---@field failed string?  the error that prevents further writes
 ---@field applied integer    index of the last entry applied
 ---@field waiting integer    entries proposed and not yet applied
----@field private refusal string?  why nothing may be written, although that would succeed
+---@field closed boolean
+---@field refusal string?  why nothing may be written, although that would succeed
 ---@field private on_flush_error fun(err: string)?  called instead of failing
 ---@field private flushed_to integer  the store has made entries up to there durable
 ---@field private retained { index: integer, ends: number }?
@@ -113,10 +121,11 @@ local function is_members(rows)
   return ok and type(identity) == "table" and identity.disk ~= nil and identity.cluster ~= nil
 end
 
--- The backup of a custom node is a store too, but no log has led to its rows (node/custom/store.lua).
+-- A custom node and its backups have a store too (node/custom/store_format.lua).
 local function is_custom_nodes(rows)
-  local identity = rows:applied() == 0 and msgpack.decode(rows:get "identity" or "")
+  local identity = msgpack.decode(rows:get "identity" or "")
   return type(identity) == "table" and #identity == 3 and math.type(identity[1]) ~= nil
+    and (rows:applied() == 0 or identity[1] == 3 and type(identity[3]) == "string")
 end
 
 local OPTIONS = {
@@ -129,6 +138,22 @@ local OPTIONS = {
 ---@return string? err, lunode.code? code
 function M.open(options)
   suggest.check("replica.open", options, OPTIONS, 2)
+  return M.open_accepted(options, function(rows)
+    if is_members(rows) then
+      return nil, ("%s belongs to a member of a cluster"):format(options.dir), "EFOREIGN", "member"
+    elseif is_custom_nodes(rows) then
+      return nil, ("%s is the store of a custom node"):format(options.dir), "EFOREIGN"
+    end
+    return "guarded"
+  end)
+end
+
+---As `open`, with the caller's own test of whose store it is.
+---@param options lunode.replica_options
+---@param accept fun(rows: lunode.store_handle): string?, ...  returns the guard of the log, or nil and the error
+---@return lunode.replica? replica
+---@return string? err, lunode.code? code, string? reason
+function M.open_accepted(options, accept)
   local self = setmetatable({
     dir = options.dir,
     sync = options.sync,
@@ -150,6 +175,7 @@ function M.open(options)
     too_slow = false, -- so `room` has said EAGAIN
     making_room = false, -- the store flushes, so that the log can let go of entries
     flushed_to = 0,
+    flushed_at = 0, -- bytes that the log had written then
     retained = nil,
     failed = nil,
     closed = false,
@@ -169,17 +195,15 @@ function M.open(options)
   })
   if not self.store then
     return nil, err, code
-  elseif is_members(self.store) then
-    self.store:close()
-    return nil, ("%s belongs to a member of a cluster"):format(options.dir), "EFOREIGN", "member"
-  elseif is_custom_nodes(self.store) then
-    self.store:close()
-    return nil, ("%s is the store of a custom node"):format(options.dir), "EFOREIGN"
   end
-  self.log, err, code = log.open(options.dir .. "/log", { segment_size = options.segment })
+  local guard, reason
+  guard, err, code, reason = accept(self.store)
+  if guard then
+    self.log, err, code = guarded_log.open(options.dir .. "/log", { segment_size = options.segment }, guard)
+  end
   if not self.log then
     self.store:close()
-    return nil, err, code
+    return nil, err, code, reason
   end
   self.applied = self.store:applied()
   local ok
@@ -220,6 +244,9 @@ function methods:recover()
   self.timer = loop.timer(1, function()
     if self.sync ~= "no" then -- "always": what was appended before that was set
       self:sync_log()
+    end
+    if self.log:stats().written_bytes - self.flushed_at > UNFLUSHED then
+      self:flush_store()
     end
   end, 1)
   return count
@@ -427,11 +454,30 @@ function methods:make_room()
     self.retained = nil
     self:cut()
   end
-  if not self.making_room and self.log:stats().segments > 1 then
-    self.making_room = self.store:flush(function()
-      self.making_room = false
-    end) ~= nil
+  if self.log:stats().segments > 1 then
+    self:flush_store()
   end
+end
+
+function methods:flush_store()
+  self.making_room = self.making_room or self.store:flush(function()
+    self.making_room = false
+  end) ~= nil
+end
+
+---Makes the store durable, blocking until that is done.
+---@param has_writes boolean  the store has writes that no entry has. They take the next index, and bypass the log
+---@return boolean? ok  nil if it failed and on_failure was called
+function methods:checkpoint(has_writes)
+  if has_writes then
+    self.applied = self.applied + 1
+    self.store:advance(self.applied)
+  end
+  local ok, err = self.store:commit(true)
+  if ok then
+    ok, err = align(self)
+  end
+  return ok or self:fail(err)
 end
 
 -- The store has made entries durable: the log keeps but the last of them.
@@ -443,7 +489,7 @@ function methods:flushed(err, index)
   elseif err then
     self:fail(err)
   else
-    self.flushed_to = index
+    self.flushed_to, self.flushed_at = index, self.log:stats().written_bytes
     self:cut()
   end
 end
@@ -469,6 +515,41 @@ end
 ---@param seconds number
 function methods:retain(index, seconds)
   self.retained = { index = index, ends = loop.now() + seconds }
+end
+
+---Creates the health of a node without a second copy.
+---@param full? string  the reason to give while the disk is full
+---@return lunode.raft.health health
+---@return fun() tick  scrubs the rows and the log; to be called several times a second, between entries
+function methods:watch(full)
+  local health = healths.new(self.dir, function()
+    return not self.closed and self.store or nil
+  end)
+  health:watch("full", function()
+    return not self.closed and (self.log:stats().full or self.store:stats().full) and (full or healths.FULL)
+  end)
+  health:watch("stalled", function()
+    return loop.now() > self.sync_due - SLOW_SYNC + STALL
+      and ("a sync of the log has taken more than %g s"):format(STALL)
+  end)
+  function health.on_change()
+    self.refusal = health.causes.deleted
+  end
+  function self.on_flush_error(err)
+    health:flush_failed(function()
+      self:fail(err)
+    end)
+  end
+  local scrub_log = log_scrub.new(self.log, health, function(index)
+    if self.store:stats().durable < index then
+      return self:flush_store()
+    end
+    self.log:truncate_prefix(index)
+  end)
+  return health, function()
+    health:tick()
+    return self.closed or scrub_log()
+  end
 end
 
 -- A failed write or sync is never tried again: what is on disk is unknown then.

@@ -86,6 +86,8 @@ describe("lunode check", function()
       ends = math.tointeger(tonumber(offset))
     end
     data.sh("truncate -s " .. ends + 60 .. " %s", path)
+    has("the log is cut short", check(1, dir))
+    assert(os.remove(dir .. "/log/SYNCED")) -- the evidence that the entry was on disk
     local report = check(0, dir)
     has("\nnote: log: a torn tail in segment 0000000000000001 at offset " .. ends .. " .*the next start truncates it\n",
       report)

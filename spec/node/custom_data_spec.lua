@@ -51,7 +51,8 @@ describe("the data of a custom node", function()
       says(0, "backed up .*: 2 rows, 27 bytes", "backup", "data", name)
       for _, path in ipairs { "data", name } do
         says(0, "1 key.*" .. path .. ": no damage\n", "check", path)
-        says(0, 'identity { 1, "test", "n1" }\nkey "a\\n" { 1, "two" }\n', "dump", path)
+        local format = path == "data" and name == "offline" and 3 or 1 -- the others are backups
+        says(0, "identity { " .. format .. ', "test", "n1" }\nkey "a\\n" { 1, "two" }\n', "dump", path)
       end
       says(1, "already contains data", "restore", name, "data")
       says(1, "lunode restore " .. name, "run", "test.lua", "--data", name)
@@ -62,7 +63,9 @@ describe("the data of a custom node", function()
       stop(restored)
       if member:is_alive() then
         says(1, "no log that can be followed", "backup", "--continuous", "data", "history")
-        stop(member)
+        member:kill "KILL" -- the row is only in the log
+        member:wait(60)
+        says(0, 'entry 2 .*Z: key "a\\n" { 1, "two" }', "dump", "--log", "data")
       end
     end
   end)
@@ -72,6 +75,7 @@ describe("the data of a custom node", function()
     local handle = assert(store.open(dir .. "/data/store"))
     handle:put("rk", "\x92\x01")
     handle:put("\xFFformat", "unfinished")
+    handle:advance(handle:applied() + 1)
     assert(handle:commit(true))
     handle:close()
     says(1, 'row "rk" is malformed.*never finished', "check", "data")
@@ -182,6 +186,6 @@ describe("the data of a custom node", function()
     stop(member)
     says(1, "self:replicate", "backup", "data", "out")
     says(0, "data/store: no damage.*data/raft: no damage", "check", "data")
-    says(0, 'identity { 1, "test".*row "snapshot"', "dump", "data")
+    says(0, 'identity { 3, "test".*row "snapshot"', "dump", "data")
   end)
 end)

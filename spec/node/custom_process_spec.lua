@@ -143,7 +143,10 @@ describe("lunode run, of a custom node,", function()
     member:kill "KILL"
     member:wait(60)
     local rows = assert(store.open(dir .. "/data/store"))
-    assert.same({ "identity", msgpack.encode { 1, "test", "n1" }, "ra", "\x91\x01" }, rows:collect "")
+    assert.same({ "identity", msgpack.encode { 3, "test", "n1" } }, rows:collect "")
+    local log = assert(require("lunode.log").open(dir .. "/data/store/log"))
+    assert.equal(msgpack.encode { "ra", "\x91\x01" }, log:read(2)[1].payload:sub(17))
+    log:close()
     rows:close()
 
     tmp.write(dir .. "/other.lua", (SCRIPT:gsub('"test"', '"other"')))

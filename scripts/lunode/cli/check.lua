@@ -68,7 +68,7 @@ end
 -- What the entries of a cluster's log mean depends on the state machine: `foreign` of them were no commands of keys.
 local function check_log(report)
   local damages, count, commands, foreign = report.damages, 0, 0, 0
-  local is_opaque = custom_data.is_replicated(report.dir)
+  local is_opaque = custom_data.is_part(report.dir)
   local function damage(format, ...)
     count = count + 1
     if count <= MOST then
@@ -131,7 +131,7 @@ local function open_data(report)
   local opened, err, code = view.open(report.dir)
   if not opened then
     return nil, err, code
-  elseif select(2, pcall(custom_data.is_due, opened.store)) == true then
+  elseif custom_data.is_due(opened.store) then
     return opened, nil, nil, custom_data
   end
   local ok, found, why, cause = pcall(member.of, opened.store, report.dir)
@@ -181,7 +181,6 @@ local function check_store(report, on_interrupt, config)
     result.damages = nil
     report.store = result
     report.not_checked[#report.not_checked + 1] = skipped and "the service's own check, because " .. skipped
-    check_both(report)
   end
 end
 
@@ -213,7 +212,7 @@ local function print_text(report)
     or only_indexes and report.dir .. ": an index differs from its records; to rebuild it, remove it in one reload "
       .. "and add it in the next. If records are missing, restore a backup"
     or ("%s: damaged; restore a backup (lunode restore BACKUP NEW_DATA)"):format(report.dir)
-      .. ((report.member or not report.store) and AS_MEMBER or ""))
+      .. ((report.member or not report.store or custom_data.is_replicated(report.dir)) and AS_MEMBER or ""))
 end
 
 local function print_json(report)
@@ -267,22 +266,21 @@ local function run_history(dir, format, run, config)
   return code
 end
 
-local function run(dir, format, span, config, name)
+local function run(dir, format, span, config, name, copy)
   local report = {
     dir = dir, ok = true, damages = {}, notes = {}, log = nil, store = nil, member = nil, foreign = nil,
     not_checked = {}, span = span,
   }
-  local info, err, err_code = store.inspect(dir)
-  if not info and err_code ~= "EVERSION" and err_code ~= "ECORRUPT" then
+  local info, err, err_code = store.inspect(copy or dir)
+  if not (info or name) and err_code ~= "EVERSION" and err_code ~= "ECORRUPT" then
     return files.complain(files.without_option(err))
   end
   local code = 0
   if not info then
     report.damages[1] = err
   else
-    if not name then -- a custom node's store has no log
-      check_log(report)
-    end
+    check_log(report)
+    report.dir = copy or dir
     if info.locked and custom_data.is_replicated(dir) then -- there is no backup
       report.not_checked[1] = ("the store, because process %s has it open"):format(info.pid or "?")
     elseif info.locked then
@@ -300,8 +298,10 @@ local function run(dir, format, span, config, name)
   elseif report.unreadable then
     return files.complain(report.unreadable)
   end
-  if name and report.store and dir ~= name .. "/store" and dir ~= name then
+  if copy and report.store then
     report.store.saved = nil -- that of the temporary backup
+  elseif report.store then
+    check_both(report)
   end
   report.dir = name or dir
   describe_store(report)
@@ -317,8 +317,8 @@ function M.main(words)
   local names, given = arguments.read(words, { format = arguments.choice { "text", "json" }, config = arguments.TEXT })
   arguments.expect(words, #names, "DATA is", 1)
   return history.is_one(names[1]) and run_history(names[1], given.format, run, given.config)
-    or custom_data.each_store(names[1], function(path, name)
-      return run(path, given.format, nil, given.config, name)
+    or custom_data.each_store(names[1], function(path, name, copy)
+      return run(path, given.format, nil, given.config, name, copy)
     end)
 end
 

@@ -34,7 +34,7 @@ end
 ---@return string
 function M.summary(what, result, seconds)
   local tail = (result.entries or 0) > 0 and (" and %s of the log"):format(files.count(result.entries, "entry")) or ""
-  local entry = result.index > 0 and (", up to entry %d"):format(result.index) or "" -- a custom node's store has no log
+  local entry = result.index > 0 and (", up to entry %d"):format(result.index) or "" -- a custom node's backup has none
   return ("%s: %s%s, %s%s, in %.1f s"):format(what, files.count(result.rows, "row"), tail,
     files.size(result.bytes), entry, seconds)
 end
@@ -79,7 +79,7 @@ local function perform(from, handle, tail, to, on_interrupt)
     return nil, ("%s contains no data in its store; if it is a cluster member that was killed, its writes are only in "
       .. "its log: back up a running member"):format(from)
   end
-  local snapshot, err = handle:snapshot()
+  local snapshot, err = (custom_data.is_due(handle) and custom_data.snapshot or handle.snapshot)(handle)
   if not snapshot then
     return nil, err
   end

@@ -4,11 +4,12 @@
 local core = require "lunode.raft.core"
 local effects = require "lunode.raft.driver.effects"
 local files = require "lunode.cli.files"
+local format = require "lunode.node.custom.store_format"
 local inspect = require "lunode.repl.inspect"
 local interruptible = require "lunode.cli.interruptible"
 local readable = require "lunode.cli.readable"
+local replica = require "lunode.replica"
 local store = require "lunode.store"
-local stores = require "lunode.node.custom.store"
 
 local M = {}
 
@@ -16,13 +17,14 @@ local WHOLE = { width = 1 << 30, depth = 40, items = 1 << 30, bytes = 1 << 30, s
 
 M.REPLICATED = "this custom node calls self:replicate, so only a running member can be backed up"
 
-M.is_due = stores.is_custom
+M.is_due, M.snapshot = format.identity, format.snapshot
 
 ---@param dir string
 ---@return string? store  nil if it is not the data directory of a custom node
 ---@return string? raft  the directory of `self:replicate`
 function M.parts(dir)
-  if files.exists(dir .. "/store/FORMAT") and not files.exists(dir .. "/FORMAT") then
+  if (files.exists(dir .. "/store/FORMAT") or files.exists(dir .. "/store/log/LOCK"))
+    and not files.exists(dir .. "/FORMAT") then
     return dir .. "/store", files.exists(dir .. "/raft/FORMAT") and dir .. "/raft" or nil
   end
 end
@@ -32,6 +34,13 @@ end
 ---@return boolean
 function M.is_replicated(path)
   return select(2, M.parts(path .. "/..")) ~= nil
+end
+
+---Whether a store is in the directory of a custom node.
+---@param path string
+---@return boolean
+function M.is_part(path)
+  return path:find "store/*$" ~= nil and M.parts(path .. "/..") ~= nil or M.is_replicated(path)
 end
 
 ---The store that a backup of a directory copies.
@@ -46,10 +55,10 @@ function M.source(dir)
   return path or dir
 end
 
----Calls `fn` for each store of a node. The store of a running custom node is read through a temporary backup, because
----it has no log that could be read instead.
+---Calls `fn` for each store of a node. The store of a running custom node is read through a temporary backup.
 ---@param dir string
----@param fn fun(path: string, name: string?): integer  `name` is given for a custom node's own store
+---@param fn fun(path: string, name: string?, copy: string?): integer  `name` is given for a custom node's own store,
+---  and `copy` is that backup
 ---@return integer code  the highest of its exit codes
 function M.each_store(dir, fn)
   local path, raft = M.parts(dir)
@@ -68,7 +77,7 @@ function M.each_store(dir, fn)
     local result, why = require("lunode.cli.backup").of_running(dir .. "/console.sock", place, on_interrupt)
     return result and 0 or files.complain(("cannot read the store of the running node: %s"):format(why))
   end)
-  return code == 0 and fn(place, dir) or code
+  return code == 0 and fn(path, dir, place) or code
 end
 
 ---Creates the data directory for a restored store.
@@ -85,11 +94,28 @@ function M.create(dir)
   return names and dir .. "/store", err
 end
 
----One line about an entry of `self:replicate`.
+-- Raises an error if the value is malformed. The kind is nil for a row that custom nodes do not write.
+local function parse(row, bytes)
+  if row:sub(1, #format.ROW) == format.ROW then
+    return "key", format.decode(bytes), row:sub(#format.ROW + 1)
+  elseif row == format.IDENTITY or row == format.MEMBERS then
+    return row, format.decode(bytes)
+  end
+end
+
+---One line about an entry of `self:replicate` or, in term 0, of `self.store`.
 ---@param entry lunode.log_finding
 ---@return string
 function M.entry(entry)
-  if entry.type ~= core.COMMAND or #entry.payload < effects.HEAD:packsize() then
+  if entry.term == 0 then
+    local clock, _, at = replica.HEAD:unpack(entry.payload)
+    local writes, parts = format.decode(entry.payload:sub(at)), {}
+    for i = 1, #writes, 2 do
+      parts[#parts + 1] = writes[i + 1] and M.row(writes[i], writes[i + 1])
+        or "delete " .. readable.quote(writes[i]:sub(#format.ROW + 1))
+    end
+    return ("entry %d %s: %s"):format(entry.index, readable.time(clock), table.concat(parts, "; "))
+  elseif entry.type ~= core.COMMAND or #entry.payload < effects.HEAD:packsize() then
     return readable.entry(entry)
   end
   local clock, _, _, at = effects.HEAD:unpack(entry.payload)
@@ -102,7 +128,7 @@ end
 ---@param bytes string
 ---@return string
 function M.row(row, bytes)
-  local ok, kind, value, key = pcall(stores.parse, row, bytes)
+  local ok, kind, value, key = pcall(parse, row, bytes)
   if not (ok and kind) then
     return row:byte() == 0xFF and readable.row(row, bytes)
       or ("row %s %s"):format(readable.quote(row), readable.quote(bytes))
@@ -112,7 +138,7 @@ function M.row(row, bytes)
 end
 
 local function check_row(report, _, row, bytes)
-  local ok, kind = pcall(stores.parse, row, bytes)
+  local ok, kind = pcall(parse, row, bytes)
   report.keys = report.keys + (kind == "key" and 1 or 0)
   report.unknown = report.unknown + (not kind and row:byte() ~= 0xFF and not row:find "^machine" and 1 or 0)
   return not ok and ("the row %s is malformed"):format(readable.quote(row)) or nil

@@ -64,7 +64,7 @@ local function record(found, entry)
 end
 
 local function dump_log(dir)
-  local entry = custom_data.is_replicated(dir) and custom_data.entry or readable.entry
+  local entry = custom_data.is_part(dir) and custom_data.entry or readable.entry
   local report, err, code = log.check(dir .. "/log", function(found)
     say(record(found, entry))
   end)
@@ -117,8 +117,8 @@ local function dump_store(dir, info, state)
 end
 
 -- The log is read without a stop, so a signal ends the process there; the view of the store has to be taken away.
-local function run(dir, given)
-  local info, err = store.inspect(dir)
+local function run(dir, given, copy)
+  local info, err = store.inspect(copy or dir)
   if not info then
     return files.complain(files.without_option(err))
   end
@@ -132,7 +132,7 @@ local function run(dir, given)
       on_interrupt(function()
         state.interrupted = true
       end)
-      return dump_store(dir, info, state)
+      return dump_store(copy or dir, info, state)
     end))
   end
   return code
@@ -143,8 +143,8 @@ end
 function M.main(words)
   local names, given = arguments.read(words, { log = arguments.FLAG, store = arguments.FLAG })
   arguments.expect(words, #names, "DATA is", 1)
-  local ok, result = pcall(custom_data.each_store, names[1], function(path)
-    return run(path, given)
+  local ok, result = pcall(custom_data.each_store, names[1], function(path, _, copy)
+    return run(path, given, copy)
   end)
   if ok then
     return result

@@ -13,7 +13,6 @@ local custom = require "lunode.kv.custom"
 local database = require "lunode.kv.data.db"
 local dispatch = require "lunode.kv.path.dispatch"
 local gate = require "lunode.kv.node.gate"
-local health = require "lunode.raft.health"
 local key_use = require "lunode.kv.node.key_use"
 local limits = require "lunode.kv.node.limits"
 local logger = require "lunode.logger"
@@ -144,6 +143,7 @@ local function new_node(options)
     replica = nil,
     cluster = nil,
     health = nil,
+    check_health = nil, -- of a standalone node
     groups = nil, -- lunode.kv.groups, where it shares the slots with others
     topology = nil, -- lunode.groups.topology, where etcd has their map
     db = nil,
@@ -205,31 +205,16 @@ function methods:open_keys(store, is_replicated)
   return self.db and true, err, code
 end
 
-local function standalone_health(node)
-  local replica = node.replica
-  local own = health.new(node.dir, function()
-    return not node.closed and replica.store or nil
-  end)
-  own:watch("full", function()
-    return not node.closed and (replica.log:stats().full or replica.store:stats().full) and health.FULL
-  end)
-  function own.on_change()
-    replica.refusal = own.causes.deleted
-  end
-  function replica.on_flush_error(err)
-    own:flush_failed(function()
-      replica:fail(err)
-    end)
-  end
-  return own
-end
-
 ---Creates what needs the open data.
 ---@private
 ---@param new_log fun(node: lunode.kv.node, ...: any): lunode.kv.log
 ---@param ... any
 function methods:use_log(new_log, ...)
-  self.health = self.cluster and self.cluster:get_health() or standalone_health(self)
+  if self.cluster then
+    self.health = self.cluster:get_health()
+  else
+    self.health, self.check_health = self.replica:watch()
+  end
   self.ctx = context.new(self, self.db)
   self.started = self:read_clock()
   self.writes = new_log(self, ...)
@@ -355,7 +340,7 @@ local function start_timers(node)
     retry = math.min(2 * retry, LONGEST_RETRY)
     stats_module.tick(node)
     if not node.cluster then
-      node.health:tick()
+      node.check_health()
     end
     if node.eviction then
       node.eviction:tick()

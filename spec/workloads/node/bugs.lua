@@ -3,16 +3,11 @@
 return {
   {
     name = "output that precedes its sync, when a before_sleep hook syncs the store",
-    module = "lunode.node.custom.store",
-    from = "  self.bytes = self.bytes + bytes + ROW_OVERHEAD\n",
+    module = "lunode.node.custom.storage",
+    from = "    barrier.after_iteration(self.end_iteration)\n",
     to = [[
-  self.is_dirty = true
-  self.hook = self.hook or loop.before_sleep(function()
-    local was_dirty = self.is_dirty
-    self.is_dirty = false
-    return was_dirty and not self.handle:commit(true) and fail(self, "it has failed")
-  end)
-  do return end
+    barrier.release(self.mark)
+    self.hook = self.hook or loop.before_sleep(function() self:sync() end)
 ]],
     violation = "^a write is lost",
   },

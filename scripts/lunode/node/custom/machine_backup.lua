@@ -20,9 +20,7 @@ local HEADER, ROW, ROWS_END = "machine", "machine/", "machine0"
 function M.combine(own, state, pieces, index)
   local function scan()
     for row, value in own:scan "" do
-      if row == "identity" then
-        coroutine.yield(own_stores.identity(own, true))
-      elseif row ~= "members" then
+      if row ~= "members" then
         coroutine.yield(row, value)
       end
     end
@@ -77,7 +75,8 @@ end
 ---@param options { dir: string, cluster: string, id: string, init: table<string, string>?, is_store: boolean }
 ---@return string? err
 function M.adopt(store, options)
-  local own = own_stores.handle(store)
+  local storage = own_stores.storage(store)
+  local own = storage.handle
   local header, err = own:get(HEADER)
   local rows
   if header then
@@ -92,9 +91,9 @@ function M.adopt(store, options)
   if err then
     return err
   end
-  own:delete_range(HEADER, ROWS_END)
-  own:put(own_stores.identity(own, false))
-  return (select(2, own:commit(true)))
+  storage:write(HEADER, false)
+  own:delete_range(HEADER, ROWS_END) -- no log entry has to express this, because `sync` bypasses the log
+  storage:sync()
 end
 
 return M

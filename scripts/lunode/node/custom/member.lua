@@ -11,6 +11,7 @@ local ports = require "lunode.node.custom.ports"
 local resources = require "lunode.node.resources"
 local settings = require "lunode.node.settings"
 local sorted = require "lunode.sorted"
+local storages = require "lunode.node.custom.storage"
 local stores = require "lunode.node.custom.store"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
@@ -44,6 +45,8 @@ local POLL = 0.01 -- seconds
 ---@field code lunode.node.custom.code?  once its `start` has succeeded
 ---@field values table<string, any>?  of the settings
 ---@field store lunode.node.store
+---@field storage lunode.node.custom.storage
+---@field health lunode.raft.health
 ---@field links lunode.node.custom.links
 ---@field ports table<string, lunode.node.custom.port>  of `code`, by their method, name and number
 ---@field addresses table<string, string>  of the named ports
@@ -55,7 +58,6 @@ local POLL = 0.01 -- seconds
 ---@field draining table<lunode.node.resources, true>  of replaced code, whose handlers are still running
 ---@field cluster lunode.raft.driver?  of `self:replicate`
 ---@field replicated lunode.node.custom.replicated?
----@field alive lunode.timer?  keeps the process running even if the script has opened nothing
 ---@field is_stopping boolean
 ---@field closed boolean
 local methods = {}
@@ -166,6 +168,8 @@ local function replicate(self, machine)
     local replicated, err = require("lunode.node.custom.replicated").open(self, machine)
     self.replicated = replicated or error(err, 0)
     self.cluster, self.links.is_replicated = self.replicated.driver, true
+    self.health = self.cluster:get_health()
+    self.storage:join(self.health)
   end
   return self.cluster
 end
@@ -350,30 +354,30 @@ end
 ---@return lunode.node.custom.member? member
 ---@return string? err, integer? exit_code
 function M.start(options, code)
-  local store, err, exit_code
+  local storage, err, exit_code
   if not code then
     code, err = codes.load(options.file, options.read)
   end
   if code then
-    store, err = stores.open(options, code.name)
+    storage, err = storages.open(options, code.name)
   end
-  if not (code and store) then
+  if not (code and storage) then
     return nil, err
   end
   local is_member
-  is_member, err = membership.initial(options, store)
+  is_member, err = membership.initial(options, storage)
   if not is_member then
     code.resources:discard()
-    stores.close(store)
+    storage:close()
     return nil, err, EXIT_USAGE
   end
   local self = setmetatable({
     options = options, name = code.name, id = options.id, ids = sorted.keys(is_member), is_member = is_member,
     links = links.new(options.id), draining = {}, ports = {}, shape = {}, is_stopping = false, closed = false,
-    store = store, addresses = {}, shown_addresses = {},
+    store = stores.new(storage), storage = storage, health = storage.health, addresses = {}, shown_addresses = {},
   }, metatable)
   self.self = setmetatable({
-    id = options.id, members = sorted.keys(is_member), address = options.listen, state = {}, store = store,
+    id = options.id, members = sorted.keys(is_member), address = options.listen, state = {}, store = self.store,
     addresses = self.shown_addresses, peers = peers.new(self),
     settings = settings.view(function() return self.values end),
   }, { __index = api, __name = "lunode.node.self" })
@@ -384,7 +388,6 @@ function M.start(options, code)
     self:close()
     return nil, err, exit_code
   end
-  self.alive = loop.timer(3600, function() end, 3600)
   return self
 end
 
@@ -464,9 +467,6 @@ function methods:close()
     return
   end
   self.closed, self.is_stopping = true, true
-  if self.alive then
-    self.alive:close()
-  end
   if self.code and not self.code.resources.is_retired then
     self.code.resources:discard()
   end
@@ -477,7 +477,7 @@ function methods:close()
   for _, key in ipairs(sorted.keys(self.ports)) do
     self.ports[key]:close()
   end
-  stores.close(self.store)
+  self.storage:close()
 end
 
 return M

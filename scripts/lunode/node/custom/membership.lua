@@ -2,9 +2,10 @@
 -- It is stored, so that a member that is restarted without its options cannot take itself for a majority.
 
 local collections = require "lunode.collections"
+local format = require "lunode.node.custom.store_format"
 local logger = require "lunode.logger"
+local msgpack = require "lunode.msgpack"
 local sorted = require "lunode.sorted"
-local stores = require "lunode.node.custom.store"
 
 local M = {}
 
@@ -26,8 +27,9 @@ end
 
 ---@return lunode.node.custom.list? list
 ---@return boolean? is_replicated
-local function stored(store)
-  local row = stores.members(store)
+local function stored(storage)
+  local bytes, err = storage.handle:get(format.MEMBERS)
+  local row = bytes and format.decode(bytes) or err and error(err, 0)
   if row and row[1] == FORMAT then
     return row[2], row[3]
   end
@@ -35,12 +37,12 @@ end
 
 ---The list with which a member starts. It is empty while the member waits to be added to a Raft cluster.
 ---@param options lunode.node.custom.options
----@param store lunode.node.store
+---@param storage lunode.node.custom.storage
 ---@return lunode.node.custom.list? list
 ---@return string? err
-function M.initial(options, store)
+function M.initial(options, storage)
   local cluster, id = options.cluster, options.id
-  local list, is_replicated = stored(store)
+  local list, is_replicated = stored(storage)
   if cluster then
     return is_replicated and list or cluster.init or list or {}
   elseif list and #sorted.keys(list) > 1 then
@@ -79,12 +81,12 @@ end
 ---@param member lunode.node.custom.member
 function M.commit(member)
   local list, is_replicated = member.is_member, member.cluster ~= nil
-  local previous, was_replicated = stored(member.store)
+  local previous, was_replicated = stored(member.storage)
   if not (member.options.cluster and member.ids[1])
     or was_replicated == is_replicated and collections.equal(previous, list) then
     return
   end
-  stores.keep_members(member.store, { FORMAT, list, is_replicated })
+  member.storage:write(format.MEMBERS, msgpack.encode { FORMAT, list, is_replicated })
   member.links:set_members(list)
   if previous and not collections.equal(previous, list) then
     logger.info("the member list has changed from %s to %s", M.text_of(previous), M.text_of(list))

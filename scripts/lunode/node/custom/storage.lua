@@ -1,0 +1,277 @@
+-- Commits the writes of a custom node's store: those of one loop iteration are one entry of a lunode.replica. From a
+-- write until its sync, the barrier holds the process's TCP output, so nothing is acknowledged before it is durable.
+--
+-- Raft restores the member list of a `self:replicate` member, so its store can be replaced while the script has no rows
+-- in it. A damaged store cannot tell whether that is so; the file USAGE beside it does.
+
+local barrier = require "lunode.barrier"
+local file_io = require "lunode.file_io"
+local format = require "lunode.node.custom.store_format"
+local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+local marks = require "lunode.node.marks"
+local msgpack = require "lunode.msgpack"
+local replicas = require "lunode.replica"
+local store_repair = require "lunode.raft.store_repair" --[[@as lunode.raft.store_repair]]
+local stores = require "lunode.store"
+
+local M = {}
+
+local MAX_ENTRY = 16 << 20 -- bytes; the loop waits while a larger batch is written to the engine
+local TICK = 0.1 -- seconds
+local DAMAGE = { ECORRUPT = true, EIO = true }
+local FULL = "the disk is full: the node exits when a write cannot be stored"
+
+M.REMEDY = "self.store has no second copy: to continue with an empty one, move %s away and restart the member"
+
+---@class lunode.node.custom.storage
+---@field handle lunode.store_handle
+---@field replica lunode.replica
+---@field health lunode.raft.health
+---@field package options lunode.node.custom.options
+---@field package name string  the node's
+---@field package path string
+---@field package writes (string|false)[]  the open batch: see store_format.apply
+---@field package bytes integer  its size
+---@field package is_open boolean  there is an open batch
+---@field package mark integer  of the barrier, for the latest batch
+---@field package synced integer  the mark of the latest durable batch
+---@field package offset integer  a batch's mark minus the index of its entry
+---@field package usage "empty"|"changing"|"used"  what the file USAGE says
+---@field package is_volatile boolean  the engine is "memory", so nothing is logged
+---@field package end_iteration fun()
+---@field package check_health fun()
+---@field package timer lunode.timer  also keeps the process running if the script has opened nothing
+---@field package copies lunode.node.copies?
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.node.custom.storage" }
+
+-- ---------------------------------------------------------------- committing
+
+local function release(self, mark)
+  self.synced = math.max(self.synced, mark)
+  if self.usage ~= "changing" then
+    barrier.release(self.synced)
+  end
+end
+
+local function usage_text(self, usage)
+  return ("1 %s %s %s\n"):format(usage, self.name, self.options.id)
+end
+
+local function write_usage(self, usage, fn)
+  file_io.write(self.options.dir .. "/USAGE", usage_text(self, usage), tonumber("600", 8), fn)
+end
+
+local function note_used(self)
+  self.usage = "changing"
+  write_usage(self, "used", function(ok, err)
+    if not ok then
+      return self.replica:fail(err)
+    end
+    self.usage = "used"
+    release(self, 0)
+  end)
+end
+
+---Adds a write to the batch of this iteration.
+---@param row string
+---@param bytes string|false  false deletes the row
+function methods:write(row, bytes)
+  if not self.is_open and self.replica.refusal and row ~= format.MEMBERS then -- never in the middle of a batch
+    error(self.replica.refusal, 3)
+  elseif bytes then
+    self.handle:put(row, bytes)
+  else
+    self.handle:delete(row)
+  end
+  if not self.is_open then
+    self.is_open, self.mark = true, barrier.hold()
+    self.offset = self.mark - (self.replica.applied + 1)
+    barrier.after_iteration(self.end_iteration)
+  end
+  if self.usage == "empty" and row ~= format.MEMBERS and row ~= format.IDENTITY then
+    note_used(self)
+  end
+  local writes, n = self.writes, #self.writes
+  writes[n + 1], writes[n + 2], self.bytes = row, bytes, self.bytes + #row + (bytes and #bytes or 0)
+end
+
+local function close_batch(self)
+  local writes = self.writes
+  self.writes, self.bytes, self.is_open = {}, 0, false
+  return writes
+end
+
+---As lunode.batch's, for the replica.
+---@param head string
+---@return string entry
+function methods:take(head)
+  return head .. msgpack.encode(close_batch(self))
+end
+
+---Makes all writes durable, blocking the loop.
+function methods:sync()
+  if self.synced < self.mark and self.replica:checkpoint(self.is_open) then
+    close_batch(self)
+    release(self, self.mark)
+  end
+end
+
+local function end_iteration(self)
+  local replica = self.replica
+  if not self.is_open then
+    return
+  elseif self.bytes > MAX_ENTRY or self.is_volatile or select(3, self.handle:room()) == "EAGAIN" then
+    return self:sync() -- a script cannot be told to wait, so this is the backpressure
+  end
+  replica:record(self --[[@as lunode.batch]], math.floor(loop.time() * 1000), 0)
+  local ok, err = replica.log:flush() -- now, so that the entry survives the death of the process
+  return ok or replica:fail(err)
+end
+
+---Makes backups. They contain whole iterations, and so every write that was acknowledged.
+---@param replicated? lunode.node.custom.replicated  whose state machine they include
+---@return lunode.node.copies
+function methods:backups(replicated)
+  local function capture(fn)
+    end_iteration(self)
+    if self.replica.closed then
+      return fn(nil, "the node is shutting down", "ECANCELED")
+    elseif replicated then
+      return replicated:capture({ sealed_snapshot = function() return format.snapshot(self.handle, true) end }, fn)
+    end
+    fn(format.snapshot(self.handle))
+  end
+  self.copies = self.copies or require("lunode.node.copies").new(function() return self.handle end,
+    function() return 0 end, replicated and replicated.driver:get_health() or self.health,
+    function(fn) barrier.after_iteration(function() capture(fn) end) end)
+  return self.copies
+end
+
+---Syncs and closes. Output that was held is sent when the loop continues.
+function methods:close()
+  self:sync()
+  self.timer:close()
+  if self.copies then
+    self.copies:close()
+  end
+  self.replica:close() -- if that fails, the log has the writes
+end
+
+-- ---------------------------------------------------------------- opening
+
+local function has_rows(self)
+  local ok, rows = pcall(self.handle.collect, self.handle, "machine", format.ROWS_END, "keys", 2)
+  return not ok or #rows > (rows[1] == format.MEMBERS and 1 or 0)
+end
+
+local function accept(self, rows)
+  local owner, dir, id = format.identity(rows), self.options.dir, self.options.id
+  rows:get(format.MEMBERS)
+  if rows:get(marks.FORMAT_ROW) == marks.UNFINISHED then
+    return nil, ("%s was not restored completely; delete it and restore the backup again"):format(dir)
+  elseif rows:failures() > 0 then
+    return nil, select(2, rows:failures())
+  elseif owner and owner[1] > format.WITH_LOG or not owner and rows:get(format.IDENTITY) then
+    return nil, ("%s was written by a newer release of lunode; upgrade this one"):format(dir)
+  elseif owner and (owner[2] ~= self.name or owner[3] ~= id) then
+    return nil, ("%s belongs to member %s of %s, not to %s of %s; choose another --data"):format(dir, owner[3],
+      owner[2], id, self.name)
+  end
+  return owner and owner[1] == format.WITH_LOG and "expected" or "guarded"
+end
+
+local function open(self, engine)
+  local replica, err, code = replicas.open_accepted({
+    dir = self.path, sync = "always", engine = engine,
+    apply = function(entry) format.apply(self.handle, entry.payload) end,
+    release = function(index) release(self, index + self.offset) end,
+    on_failure = function(failure) self.options.on_failure("the store cannot be written: " .. failure) end,
+  }, function(rows) return accept(self, rows) end)
+  if not replica then
+    return err, code
+  end
+  self.replica, self.handle, self.is_volatile = replica, replica.store, engine == "memory"
+  local ok, failure = pcall(replica.recover, replica)
+  if not ok then
+    replica:abandon()
+    return failure, "ECORRUPT"
+  elseif (format.identity(self.handle) or {})[1] ~= format.WITH_LOG then
+    -- Earlier releases ignore the log, so the engine must have the new format before the log has an entry.
+    self:write(format.IDENTITY, msgpack.encode { format.WITH_LOG, self.name, self.options.id })
+    self:sync()
+  end
+  self.health, self.check_health = replica:watch(FULL)
+end
+
+local function replace(self, reason)
+  logger.warn("replacing self.store, which has no rows: %s", reason:match "^[^;]*")
+  store_repair.mend(self.path)
+  stores.remove(self.path, true) -- opening reports what this cannot remove
+  return open(self, self.options.engine)
+end
+
+local function tick(self)
+  self.check_health()
+  local reason = self.usage == "empty" and (self.health.causes.damaged or self.health.causes.deleted)
+  if reason and not self.is_open and stores.inspect(self.options.dir .. "/raft") then
+    local remedy = self.health.remedy
+    self.replica:abandon()
+    local err = replace(self, reason)
+    self.health.remedy = remedy
+    return err and self.options.on_failure(err)
+  end
+end
+
+---Declares that Raft has the member list, and reports the store's problems through the member's health.
+---@param health lunode.raft.health
+function methods:join(health)
+  self.health.remedy = M.REMEDY:format(self.path)
+  health:watch("own stalled", function() return self.health.causes.stalled and self.health:problem() end)
+  health:watch("own damaged", function()
+    return (self.health.state == "damaged" or self.health.state == "deleted") and self.health:problem()
+  end)
+  if self.usage == "used" and not has_rows(self) then
+    self.usage = "empty"
+    write_usage(self, "empty", function() end) -- without the file, damage is only reported
+  end
+end
+
+---@param options lunode.node.custom.options
+---@param name string  the node's
+---@return lunode.node.custom.storage? storage
+---@return string? err
+function M.open(options, name)
+  local dir, path = options.dir, options.dir .. "/store"
+  if stores.inspect(dir) then
+    return nil, ("%s belongs to `lunode kv` or a service, or is a backup; choose another --data, or restore the backup "
+      .. "with `lunode restore %s DATA`"):format(dir, dir)
+  end
+  local self = setmetatable({
+    options = options, name = name, path = path, writes = {}, bytes = 0, is_open = false, mark = 0, synced = 0,
+  }, metatable)
+  self.usage = file_io.read_now(dir .. "/USAGE", 4096) == usage_text(self, "empty") and "empty" or "used"
+  function self.end_iteration() end_iteration(self) end
+  store_repair.mend(path) -- opening reports what this cannot repair
+  local found = (stores.inspect(path) or {}).engine
+  if found == "memory" and (options.engine or found) == found then -- its log counts entries that are gone
+    stores.remove(path, true)
+  end
+  local err, code = open(self, options.engine or found)
+  if DAMAGE[code] and self.usage == "empty" then
+    err, code = replace(self, err)
+  end
+  if DAMAGE[code] then
+    return nil, ("%s; %s"):format(tostring(err):match "^[^;]*", stores.inspect(dir .. "/raft") and M.REMEDY:format(path)
+      or ("run `lunode check %s`, and restore a backup (`lunode restore BACKUP NEW_DATA`)"):format(dir))
+  elseif err then
+    return nil, err
+  elseif self.usage == "empty" and has_rows(self) then -- the process died between its first write and the file's
+    note_used(self)
+  end
+  self.timer = loop.timer(TICK, function() tick(self) end, TICK)
+  return self
+end
+
+return M
