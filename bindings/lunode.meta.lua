@@ -427,6 +427,9 @@ function server:set_callback(name, callback) end
 ---@return boolean ok  false: one of them is closed, or `from` has no socket
 function server:take(from) end
 
+---Exempts the connections that it accepts from now on from `barrier.hold`.
+function server:ignore_barrier() end
+
 ---Holds back output, for replies that must wait until a write is durable. Output that the server's connections queue in
 ---this loop iteration or later is sent only after `release` is called with this mark or a higher one. Output from
 ---earlier iterations is unaffected, and a closing connection still sends its held output first. Call it before the
@@ -2989,6 +2992,9 @@ function barrier.hold() end
 
 ---@param mark integer
 function barrier.release(mark) end
+
+---@return boolean
+function barrier.is_holding() end
 
 ---Calls `fn` once, after all other callbacks of this iteration, including `on_close`.
 ---@param fn fun()

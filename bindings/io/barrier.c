@@ -57,9 +57,15 @@ static int barrier_release(lua_State *L) {
     return 0;
 }
 
+static int barrier_is_holding(lua_State *L) {
+    lua_pushboolean(L, ln_gate_is_closed(&ln_process_of(L)->barrier));
+    return 1;
+}
+
 int luaopen_lunode_barrier(lua_State *L) {
     static const luaL_Reg functions[] = {{"after_iteration", barrier_after_iteration},
                                          {"hold", barrier_hold},
+                                         {"is_holding", barrier_is_holding},
                                          {"release", barrier_release},
                                          {NULL, NULL}};
     static const luaL_Reg no_methods[] = {{NULL, NULL}};

@@ -13,6 +13,7 @@ struct server_box {
     struct ln_process *process;
     int ref; /* pins the box while the server lives */
     struct ln_conn_options options;
+    bool ignores_barrier;
 };
 
 /* User value of a box. */
@@ -33,6 +34,8 @@ static int call_accept(lua_State *L) {
     if (rc != LN_OK)
         return luaL_error(L, "cannot accept: %s", ln_status_text(rc));
     a->taken = true;
+    if (a->box->ignores_barrier)
+        ln_stream_set_barrier(a->stream, NULL);
     ln_conn_call(L, c, LN_ON_CONNECT, 0);
     return 0;
 }
@@ -201,11 +204,17 @@ static int server_release(lua_State *L) {
     return 0;
 }
 
+static int server_ignore_barrier(lua_State *L) {
+    check_server(L)->ignores_barrier = true;
+    return 0;
+}
+
 static const luaL_Reg server_methods[] = {{"close", server_close},
                                           {"sock", server_sock},
                                           {"connections", server_connections},
                                           {"queued", server_queued},
                                           {"hold", server_hold},
+                                          {"ignore_barrier", server_ignore_barrier},
                                           {"set_tls", server_set_tls},
                                           {"set_callback", server_set_callback},
                                           {"release", server_release},

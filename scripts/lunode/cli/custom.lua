@@ -13,7 +13,6 @@ local process = require "lunode.node.process"
 local reconfigure = require "lunode.node.process.reconfigure"
 local settings = require "lunode.node.settings"
 local shell = require "lunode.node.process.shell"
-local stores = require "lunode.node.custom.store"
 local task = require "lunode.task"
 
 local M = {}
@@ -66,7 +65,7 @@ local function console(member)
     return require("lunode.node.member").administer(member.replicated.admin, ...)
   end
   local function backup(ctx, request)
-    local copies = stores.copies(member.store, member.replicated) -- before the wait, so that a shutdown closes it
+    local copies = member.storage:backups(member.replicated) -- before the wait, so that a shutdown closes it
     local complete_to, is_stale = following.catch_up { driver = member.cluster }
     local result = copies:serve(ctx, request)
     result.complete_to, result.is_stale = complete_to, is_stale
@@ -96,9 +95,11 @@ local function collect(member, writer)
   for _, port in ipairs(member:clients()) do
     clients = clients + port.object:connections()
   end
-  parts.store(writer, stores.stats(member.store))
+  parts.store(writer, member.storage.handle:stats())
   if member.cluster then
     parts.raft(writer, member.cluster)
+  else
+    parts.log(writer, member.storage.replica.log:stats())
   end
   writer:put("lunode_node_clients", "gauge", "Open client connections", clients)
   peer_status.collect(member.links, writer)
@@ -107,7 +108,10 @@ end
 local function view(member)
   return {
     about = function()
-      return { name = member.id, kind = member.name, service = member.name, address = member.self.address }
+      return {
+        name = member.id, kind = member.name, service = member.name, address = member.self.address,
+        problem = member.health:problem(),
+      }
     end,
     tables = function()
       return peer_status.tables(member.links)

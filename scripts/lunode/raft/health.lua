@@ -25,7 +25,7 @@ local DAMAGE = { ECORRUPT = true, EIO = true }
 local GONE = { ENOENT = true, ENOTDIR = true, EFOREIGN = true }
 
 local function restore(self)
-  return "restore a backup (`lunode restore BACKUP NEW_DATA`)"
+  return self.remedy or "restore a backup (`lunode restore BACKUP NEW_DATA`)"
     .. (self.group and (", and run `lunode cluster replace-group %s`"):format(self.group) or "")
 end
 
@@ -79,8 +79,9 @@ local function fix_code(self)
   return "correct that and restart " .. (self.member and "this member" or "the node") .. ", or reload other code"
 end
 
-local function replace_log()
-  return "its segments are replaced once their entries are applied, which needs a leader and free disk space"
+local function replace_log(self)
+  return ("its segments are replaced once their entries are applied, which needs %sfree disk space"):format(
+    self.member and "a leader and " or "")
 end
 
 local function free_space()
@@ -114,12 +115,15 @@ local CAUSES = {
   { name = "code", state = "no code", handicap = 2, remedy = fix_code },
   -- It applies only entries that are durable here, so clients would wait in vain.
   { name = "stalled", state = "stalled", handicap = 2, yields = true, remedy = check_disk },
+  -- The same for `self.store`, which holds the member's output. The reason includes the remedy, as for "own damaged".
+  { name = "own stalled", state = "stalled", handicap = 2, yields = true },
   -- It stores no more entries, so a read would wait for them in vain.
   { name = "deleted", state = "deleted", handicap = 1, yields = true, remedy = rescue },
   -- Some rows cannot be read; the others are right.
   { name = "damaged", state = "damaged", handicap = 1, yields = true, repairs = true, remedy = rebuild },
-  -- The rows are right, and the entries that are not applied yet are in memory: see scrub.lua.
+  -- The rows are right, and the entries that are not applied yet are in memory: see log_scrub.lua.
   { name = "log", state = "damaged", handicap = 1, remedy = replace_log, ended = "the damaged log is replaced" },
+  { name = "own damaged", state = "damaged", handicap = 1 },
   -- The members differ, and nobody knows which is right.
   { name = "disputed", state = "diverged", handicap = 1, remedy = choose },
   { name = "full", state = "disk full", handicap = 1, remedy = free_space, level = "warn",
@@ -140,6 +144,7 @@ local CAUSES = {
 ---@field member string?  this member's id, if there are others
 ---@field group string?  in a sharded deployment
 ---@field has_sound_leader boolean  other than this member
+---@field remedy string?  replaces the advice to restore a backup
 ---@field obstacle string?  why self-repair does nothing
 ---@field on_change fun()?  one of `is_halted`, `refusal` and `causes` has changed
 ---@field repairs integer  completed automatically

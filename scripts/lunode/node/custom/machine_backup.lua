@@ -4,7 +4,6 @@
 local adopt = require "lunode.raft.admin.adopt"
 local logs = require "lunode.log"
 local msgpack = require "lunode.msgpack"
-local own_stores = require "lunode.node.custom.store"
 local stores = require "lunode.store"
 
 local M = {}
@@ -71,11 +70,10 @@ local function bootstrap(own, rows, header, options)
 end
 
 ---Bootstraps a cluster if the store is a restored backup. The rows are deleted last, so a crash loses nothing.
----@param store lunode.node.store
+---@param storage lunode.node.custom.storage
 ---@param options { dir: string, cluster: string, id: string, init: table<string, string>?, is_store: boolean }
 ---@return string? err
-function M.adopt(store, options)
-  local storage = own_stores.storage(store)
+function M.adopt(storage, options)
   local own = storage.handle
   local header, err = own:get(HEADER)
   local rows

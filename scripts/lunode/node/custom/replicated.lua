@@ -9,6 +9,7 @@ local machine_backup = require "lunode.node.custom.machine_backup"
 local membership = require "lunode.node.custom.membership"
 local places = require "lunode.node.member"
 local ports = require "lunode.node.custom.ports"
+local store_format = require "lunode.node.custom.store_format"
 
 local M = {}
 
@@ -52,7 +53,7 @@ function M.open(member, machine)
     return nil, "forward must be true or false"
   end
   local given = collections.merge({ election_timeout = ELECTION_TIMEOUT }, options.cluster)
-  local fault = machine_backup.adopt(member.store, {
+  local fault = machine_backup.adopt(member.storage, {
     dir = options.dir .. "/raft", cluster = member.name, id = options.id, init = given.init,
     is_store = machine.attach ~= nil,
   })
@@ -124,7 +125,7 @@ function methods:capture(own, fn)
   if driver:is_within_entry() then
     return fn(nil, "the state machine is in the middle of an entry; try again", "EINVAL")
   end
-  local rows, err, code = own:sealed_snapshot()
+  local rows, err, code = store_format.snapshot(own, true)
   if not rows then
     return fn(nil, err, code)
   end

@@ -21,8 +21,7 @@ local MAX_ENTRY = 16 << 20 -- bytes; the loop waits while a larger batch is writ
 local TICK = 0.1 -- seconds
 local DAMAGE = { ECORRUPT = true, EIO = true }
 local FULL = "the disk is full: the node exits when a write cannot be stored"
-
-M.REMEDY = "self.store has no second copy: to continue with an empty one, move %s away and restart the member"
+local REMEDY = "self.store has no second copy: to continue with an empty one, move %s away and restart the member"
 
 ---@class lunode.node.custom.storage
 ---@field handle lunode.store_handle
@@ -139,7 +138,7 @@ function methods:backups(replicated)
     if self.replica.closed then
       return fn(nil, "the node is shutting down", "ECANCELED")
     elseif replicated then
-      return replicated:capture({ sealed_snapshot = function() return format.snapshot(self.handle, true) end }, fn)
+      return replicated:capture(self.handle, fn)
     end
     fn(format.snapshot(self.handle))
   end
@@ -227,7 +226,7 @@ end
 ---Declares that Raft has the member list, and reports the store's problems through the member's health.
 ---@param health lunode.raft.health
 function methods:join(health)
-  self.health.remedy = M.REMEDY:format(self.path)
+  self.health.remedy = REMEDY:format(self.path)
   health:watch("own stalled", function() return self.health.causes.stalled and self.health:problem() end)
   health:watch("own damaged", function()
     return (self.health.state == "damaged" or self.health.state == "deleted") and self.health:problem()
@@ -263,7 +262,7 @@ function M.open(options, name)
     err, code = replace(self, err)
   end
   if DAMAGE[code] then
-    return nil, ("%s; %s"):format(tostring(err):match "^[^;]*", stores.inspect(dir .. "/raft") and M.REMEDY:format(path)
+    return nil, ("%s; %s"):format(tostring(err):match "^[^;]*", stores.inspect(dir .. "/raft") and REMEDY:format(path)
       or ("run `lunode check %s`, and restore a backup (`lunode restore BACKUP NEW_DATA`)"):format(dir))
   elseif err then
     return nil, err

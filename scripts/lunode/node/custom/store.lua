@@ -107,18 +107,4 @@ function M.new(storage)
   return setmetatable({ [STORAGE] = storage }, metatable)
 end
 
----@param self lunode.node.store
----@return lunode.node.custom.storage
-function M.storage(self)
-  return self[STORAGE]
-end
-
-function M.copies(self, replicated)
-  return self[STORAGE]:backups(replicated)
-end
-
-function M.stats(self)
-  return self[STORAGE].handle:stats()
-end
-
 return M

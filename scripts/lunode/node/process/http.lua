@@ -25,6 +25,7 @@ function M.open(address, tls, node, ending, ready, collect, view)
     return nil, ("%s (--http HOST:PORT)"):format(ok and err or server:gsub("^%S+%.lua:%d+: ", ""))
   end
   node.page_server = server
+  node.page_server.listener:ignore_barrier() -- it acknowledges no write, and must be able to report a hung disk
   local driver = node.cluster or node.driver
   if driver then
     local host = address.host

@@ -1,6 +1,7 @@
 -- What goes to the other members of a cluster and comes from them, and who is believed to be one. Part of driver.lua:
 -- methods of a driver.
 
+local barrier = require "lunode.barrier"
 local configs = require "lunode.raft.core.config"
 local events = require "lunode.raft.links.events"
 local founding = require "lunode.raft.admin.founding"
@@ -49,16 +50,19 @@ function M:send_message(message, name)
     message.committed, message.handicap, message.match = self.core.commit, handicap, progress and progress.match
     message.match_term = progress and self.core.log:term(progress.match)
   end
-  if message.ahead and self.transport:send_ahead(to, events.frame(message)) then -- the answer to one that was
+  -- Heartbeats depend on no write of `self.store`. But a stalled leader must fall silent: it cannot hand over.
+  local passes = (type == "heartbeat_response" or type == "heartbeat" and not self.health.causes["own stalled"])
+    and barrier.is_holding()
+  if message.ahead and self.transport:send_ahead(to, events.frame(message), passes) then -- the answer to one that was
     return
   end
   local entries = message.entries
   self.transport:send(to, events.frame(message, name), entries and #entries == 1 and #entries[1].payload or 0)
   if ELECTION[type] then
     self.transport:send_ahead(to, events.frame(message))
-  elseif type == "heartbeat" and is_busy(self, to) then
+  elseif passes or type == "heartbeat" and is_busy(self, to) then
     message.ahead = true
-    self.transport:send_ahead(to, events.frame(message))
+    self.transport:send_ahead(to, events.frame(message), passes)
   end
 end
 

@@ -366,10 +366,16 @@ end
 ---Sends it past all that was sent before: on the peer's connection, where nothing large goes this way.
 ---@param id string
 ---@param frame any[]
+---@param passes_barrier? boolean  it also overtakes what lunode.barrier holds, except for the welcome
 ---@return boolean sent  false: there is none, or the peer is of a version that does not listen there
-function methods:send_ahead(id, frame)
+function methods:send_ahead(id, frame, passes_barrier)
   local conn = self.incoming[id]
-  return conn ~= nil and conn.data.version >= AHEAD and msgpack.write(conn, frame) ~= nil
+  if not conn or conn.data.version < AHEAD then
+    return false
+  elseif passes_barrier and conn.data.has_welcome then
+    return conn:write_ahead(msgpack.encode(frame)) ~= nil
+  end
+  return msgpack.write(conn, frame) ~= nil
 end
 
 -- ---------------------------------------------------------------- theirs: from a peer
@@ -483,6 +489,7 @@ end
 local function on_message(conn, frame, count)
   local state = conn.data
   local self = state.transport
+  state.has_welcome = state.id ~= nil -- a peer sends nothing between its proof and the welcome
   if not state.id then
     if state.handshake then
       greet(route(self, conn, frame), conn, frame)
