@@ -30,7 +30,8 @@ function M:run(scenario)
   end
   local report = self.fault and "\nafter: " .. self.fault or ""
   for _, member in ipairs(self) do
-    report = ("%s\n-- %s\n%s"):format(report, member.id, self:log(member):sub(-2500))
+    local log = self:log(member):sub(-2500)
+    report = log == "" and report or ("%s\n-- %s\n%s"):format(report, member.id, log)
   end
   if type(err) == "table" and err.message then
     err.message = err.message .. report
@@ -79,7 +80,7 @@ function M:others(member)
   return table.unpack(others)
 end
 
-local function leads(self, member)
+function M:leads(member)
   if self.kind.family == "kv" then
     return (self:call(member, "INFO", "replication") or ""):find "role:master"
   end
@@ -91,7 +92,7 @@ end
 function M:roles()
   local leader = #self == 1 and self[1] or self:till("a leader", function()
     for _, member in ipairs(self) do
-      if self:is_running(member) and leads(self, member) then
+      if self:is_running(member) and self:leads(member) then
         return member
       end
     end
@@ -168,6 +169,7 @@ end
 -- ---------------------------------------------------------------- writes, and their check
 
 ---Writes new keys, whose values have about so many random bytes (default 16).
+---@return string key, string value  the last
 function M:fill(count, bytes)
   local known, last, value = self.history, #self.history.keys + count, nil
   self:insist("new keys", function(call)
@@ -189,6 +191,7 @@ function M:fill(count, bytes)
     end
     return true
   end)
+  return known.keys[last], known.rows[known.keys[last]].base
 end
 
 ---Tries to append to a key (default "first") through one member.
@@ -252,7 +255,8 @@ function M:load(rest)
       while not load.is_over do
         local began = self:now()
         local ok, err = fn(call)
-        tally[counter], tally.errors[#tally.errors + 1] = tally[counter] + (ok and 1 or 0), err
+        tally[counter] = tally[counter] + (ok and 1 or 0)
+        tally.errors[#tally.errors + 1] = err and counter .. ": " .. err
         tally.slowest = math.max(tally.slowest, self:now() - began)
         self:require("lunode.task").sleep(ok and rest or 0.05)
       end
@@ -276,7 +280,7 @@ function M:load(rest)
       local reads, writes = tally.reads + 5, tally.writes + 5
       self:till("calls through " .. member.id, function()
         return not self:is_running(member) or tally.reads > reads
-          and (tally.writes > writes or self.kind.family == "driver" and not leads(self, member)),
+          and (tally.writes > writes or self.kind.family == "driver" and not self:leads(member)),
           tally.errors[#tally.errors]
       end, 20)
     end

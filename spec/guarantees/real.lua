@@ -4,6 +4,7 @@
 
 local body = require "lunode.test.body"
 local clusters = require "spec.guarantees.cluster"
+local data = require "spec.support.data"
 local http = require "lunode.http"
 local lunode = require "spec.support.lunode"
 local patience = require "lunode.test.patience"
@@ -68,7 +69,18 @@ function M:start(member)
     table.move(part, 1, #part, #words + 1, words)
   end
   member.earlier = self:log(member)
+  if member.process then
+    member.process:close()
+  end
   member.process = lunode.start(words)
+end
+
+---Frees the ports and the disk space before the test ends.
+function M:destroy()
+  for _, member in ipairs(self) do
+    member.process:close()
+    data.sh("rm -r %s", member.dir)
+  end
 end
 
 function M:signal(member, name)

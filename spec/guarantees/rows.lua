@@ -17,6 +17,8 @@ local M = {}
 ---The rows of the spec files that this process has loaded: { name, cells }, with the cells in the order of the kinds.
 M.defined = {}
 
+M.NO_MEMBERS = "A standalone node has no other members."
+
 local function define(name, given, test)
   local cells, known = {}, { all = true, standalone = true, clustered = true }
   for i, kind in ipairs(kinds) do

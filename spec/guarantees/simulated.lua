@@ -88,6 +88,16 @@ function M:inject(member, kind, duration)
   return self.world:fault { kind = kind, nodes = { member.id }, duration = duration }
 end
 
+---Cuts the power of all members, and starts them again.
+function M:cut_power()
+  for _, member in ipairs(self) do
+    self.world:crash(member.id)
+  end
+  for _, member in ipairs(self) do
+    self:start(member)
+  end
+end
+
 function M:require(name)
   return self.client:require(name)
 end

@@ -1,0 +1,84 @@
+-- Replacing members, backups and `lunode check`, as the guides describe them.
+
+local data = require "spec.support.data"
+local files = require "spec.guarantees.files"
+local operator = require "spec.guarantees.operator"
+local rows = require "spec.guarantees.rows"
+
+rows.real(it, "a lost member is replaced, and a lost majority recovered", {
+  standalone = rows.NO_MEMBERS,
+  clustered = function(cluster)
+    cluster:launch()
+    cluster:fill(10)
+    local lost = cluster:roles()
+    cluster:stop(lost, "KILL")
+    cluster:write(3)
+    operator.remove(cluster, lost)
+    local new = operator.join(cluster)
+    assert.equal(0, cluster:stop(cluster[1])) -- so that the majority needs the new member
+    cluster:write(3)
+    cluster:check(new)
+
+    operator.keep_only(cluster, new)
+    operator.succeed(cluster, "cluster", "recover", new.dir, "--yes")
+    cluster:start(new)
+    cluster:write(3)
+    cluster:check()
+  end,
+})
+
+rows.real(it, "an online backup restores every acknowledged write", {
+  ["bare driver"] = "`lunode backup` needs a node's console. The program around a driver saves its machine itself.",
+  all = function(cluster)
+    cluster:launch()
+    cluster:fill(20, 3200)
+    cluster:write(5)
+    local member = select(-1, cluster:roles())
+    cluster:till("a backup without a warning", function() -- it has one if it meets an election
+      data.sh("rm -rf %s", cluster.dir .. "/backup")
+      local out = operator.succeed(cluster, "backup", member.dir, "backup")
+      return not out:find "could not confirm", out
+    end)
+    cluster:insist("a write that the history and the backup lack", function(call)
+      return call("append", "first", "<late>")
+    end)
+    assert.matches("no damage\n$", operator.succeed(cluster, "check", "backup"))
+    operator.restore(cluster, member)
+    cluster:check()
+    if cluster.kind.size > 1 then
+      operator.join(cluster)
+    end
+    cluster:write(3)
+    cluster:check()
+
+    files.flip(files.largest(cluster.dir .. "/backup", "/db/"))
+    for _, words in ipairs { { "check", "backup" }, { "restore", "backup", "again" } } do
+      local code, out = cluster:lunode(table.unpack(words))
+      assert.equal(1, code, "a damaged backup passes: " .. out)
+    end
+  end,
+})
+
+rows.real(it, "`lunode check` finds damage in the log and the store, and changes nothing", {
+  all = function(cluster)
+    local member, copy = cluster[1], cluster.dir .. "/copy"
+    cluster:launch()
+    cluster:fill(20, 3200)
+    files.age(cluster, member)
+    cluster:fill(20, 3200)
+    cluster:check(member)
+    operator.keep_only(cluster, member)
+    assert.matches("no damage\n$", operator.succeed(cluster, "check", member.dir))
+    for _, pattern in ipairs { files.SEGMENT, files.TABLE } do
+      for _, how in ipairs { "flip", "cut", "delete" } do
+        files.copy(member.dir, copy)
+        files[how](files.largest(copy, pattern))
+        local before = data.contents(copy)
+        local code, out = cluster:lunode("check", copy)
+        assert.equal(1, code, ("%s %s: %s"):format(how, pattern, out))
+        assert.matches("damage: ", out)
+        assert.equal(before, data.contents(copy))
+      end
+    end
+  end,
+})
