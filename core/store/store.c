@@ -859,7 +859,9 @@ int ln_store_commit(struct ln_store *s, bool sync, struct ln_detail *detail) {
         rc = ln_store_recover(s, NULL);
     if (rc == LN_OK)
         rc = ln_store_wait(s, NULL);
-    if (rc == LN_OK && (!ln_layer_empty(s->active) || (sync && s->unsynced)))
+    /* Entries that change no row still move the applied index. */
+    bool has_advanced = s->ops->durable && s->index > s->durable_index;
+    if (rc == LN_OK && (!ln_layer_empty(s->active) || has_advanced || (sync && s->unsynced)))
         rc = commit_active(s, sync);
     if (rc != LN_OK)
         return ln_detail_set(detail, rc, "%s",
