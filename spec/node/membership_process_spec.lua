@@ -188,6 +188,7 @@ describe("self:replicate", function()
     succeeds("wait", "--data", "d4")
     assert.equal(3, json.decode(succeeds("status", "--data", "d4", "--format", "json")).voters)
     assert.matches("cannot compare", (select(3, cluster.command("cluster", "verify", "--data", "d1"))))
+    assert.matches("n4 has installed a snapshot of n", succeeds("rebuild", "n4", "--data", "d1"))
 
     body.extend()
     succeeds("transfer", "n1", "--data", "d2", "--timeout", "60")

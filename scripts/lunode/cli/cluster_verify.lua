@@ -1,5 +1,5 @@
 -- `lunode cluster verify` and `rebuild`: has the leader compare the members or repair one, waits, and prints the
--- result. The work is done by raft/repair/integrity.lua.
+-- result. The work is done by raft/repair.lua.
 
 local codes = require "lunode.codes"
 local dial_options = require "lunode.cli.dial_options"
@@ -124,11 +124,12 @@ local function find(members, id)
   end
 end
 
--- A voter that a quorum agrees with; the leader if it is one, because then no election is needed.
+-- A voter that a quorum agrees with; the leader if it is one, because then no election is needed. For members that
+-- cannot be compared, the report is their status, and a quorum has to be healthy.
 local function choose_source(report, id, leader)
   local source, agreeing = nil, 0
   for _, member in ipairs(report.members) do
-    if member.result == "ok" and member.voter == "yes" then
+    if (member.result or member.state) == "ok" and member.voter == "yes" then
       agreeing = agreeing + 1
       source = member.id ~= id and (not source or member.id == leader) and member.id or source
     end
@@ -151,7 +152,10 @@ local function find_source(access, given, id, deadline)
   end
   local report
   report, err = verify(access, given.node, deadline)
-  if not report then
+  if codes.cause(err, "incomparable") then
+    return choose_source(status, id, status.leader), ("no majority of the voters is healthy; see `lunode cluster "
+      .. "status`, and run `lunode cluster rebuild %s --from HEALTHY_ID`"):format(id)
+  elseif not report then
     return nil, "the members could not be compared: " .. err
   end
   return choose_source(report, id, status.leader), ("no majority of the voters is known to have the same data; see "
@@ -212,6 +216,10 @@ function M.rebuild(access, given, id)
     return files.complain(("%s was not rebuilt: %s"):format(id, err))
   end
   report, err = verify(access, given.node, deadline)
+  if codes.cause(err, "incomparable") then
+    print(("%s has installed a snapshot of %s"):format(id, source))
+    return 0
+  end
   local rebuilt, original = report and find(report.members, id), report and find(report.members, source)
   if not report or not (rebuilt and original) or rebuilt.reason ~= "" or original.reason ~= "" then
     return files.complain(("%s was rebuilt, but could not be compared with %s: %s"):format(id, source,
