@@ -323,3 +323,21 @@ describe("raft's scripts", function()
     assert.is_string(config.new({}):encode())
   end)
 end)
+
+describe("a follower that is being rebuilt", function()
+  it("installs no snapshot that is ahead of its durable log", function()
+    local follower = core.new(options())
+    local function receive(m)
+      m.from, m.to, m.term, m.session = "n2", "n1", 1, 1
+      return follower:step { type = "message", message = m }
+    end
+    local appended = receive {
+      type = "append", prev_index = 0, prev_term = 0, commit = 1,
+      entries = { { index = 1, term = 1, type = core.COMMAND, payload = "a" } },
+    }
+    local snapshot = { type = "snapshot", index = 1, log_term = 1, config = follower.config:encode(), rebuild = true }
+    assert.is_nil(receive(snapshot).install)
+    follower:step(appended.persisted)
+    assert.is_true(receive(snapshot).install.keeps_log)
+  end)
+end)

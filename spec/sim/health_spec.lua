@@ -17,7 +17,7 @@ local CAUSES = {
   { "halted", state = "damaged", remedy = REBUILD, refuses = true, is_wrong = true },
   { "blank", state = "damaged", remedy = REBUILD, refuses = true, is_wrong = true },
   { "diverged", state = "diverged", remedy = REBUILD, refuses = true, is_wrong = true },
-  { "outdated", state = "outdated", remedy = REBUILD, refuses = true, is_wrong = true },
+  { "outdated", state = "outdated", remedy = "once the other voters have answered", refuses = true, is_wrong = true },
   { "deleted", state = "deleted", remedy = "`lunode cluster remove n%d`, and join it again", refuses = true },
   { "full", state = "disk full", remedy = "free some space" },
   { "code", state = "no code", remedy = "KEY is not set; correct that", refuses = true, only = "service" },
@@ -94,7 +94,10 @@ for _, kind in ipairs { "kv", "service" } do
         sim_it(("that is %s says so everywhere, and neither leads nor serves what is wrong"):format(cause[1]), ONCE,
           function(world)
             local cluster = kit.start(world, kind, MANUAL)
-            local _, odd = cluster:roles()
+            local first, odd, third = cluster:roles()
+            if cause.state == "outdated" then -- it would catch up at once
+              world:partition { { odd }, { third }, bridge = first }
+            end
             kit.causes[cause[1]](cluster, odd)
             cluster:await(odd, cause.state)
             world:run(1)
@@ -151,7 +154,21 @@ for _, kind in ipairs { "kv", "service" } do
       assert.equal(0, cluster:node(odd).health.repairs)
     end)
 
-    for _, cause in ipairs { "damaged", "halted", "blank", "diverged", "outdated" } do
+    sim_it("that is outdated gets the lost entries from the same leader, without a rebuild", ONCE, function(world)
+      local cluster = kit.start(world, kind, MANUAL)
+      local leader, odd = cluster:roles()
+      local term = cluster:node(leader).cluster:term()
+      kit.causes.outdated(cluster, odd)
+      cluster:await(odd, "outdated")
+      assert_healed(cluster, odd)
+      assert.equal("v+", (cluster:get(odd, "other", true)))
+      assert.equal(term, cluster:node(odd).cluster:term())
+      assert.not_matches("snapshot", world:get(odd):output())
+      assert.is_nil(cluster:change(odd, { kind = "transfer", id = odd }))
+      assert(cluster:append(odd, "k", "!"))
+    end)
+
+    for _, cause in ipairs { "damaged", "halted", "blank", "diverged" } do
       sim_it(("that is %s repairs itself without a restart, and keeps a report"):format(cause), ONCE, function(world)
         local cluster = kit.start(world, kind)
         local _, odd = cluster:roles()

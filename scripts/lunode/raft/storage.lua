@@ -542,12 +542,7 @@ end
 ---Whether this server has ever met another member.
 ---@return boolean
 function methods:knows_peers()
-  for row in pairs(self.metadata.rows) do -- in any order
-    if row:find "^disk/" then
-      return true
-    end
-  end
-  return false
+  return metadata.knows_peers(self.metadata.rows)
 end
 
 -- ---------------------------------------------------------------- peers' disks
@@ -662,6 +657,7 @@ function methods:put_checkpoint(meta)
   write(self, function() -- an older one is still true
     self.metadata:set("checkpoint", msgpack.encode(meta))
   end)
+  self.metadata.store:flush() -- without it, the loss of the log would cost the state too
 end
 
 ---The pieces of `meta` are there: it takes the place of the snapshot before. `fn(err)` is called when that is durable.

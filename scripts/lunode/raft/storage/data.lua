@@ -303,15 +303,23 @@ end
 
 -- ---------------------------------------------------------------- entries
 
+-- One at a time. `keep` is that of cut_log.
+local function flush(self, keep)
+  self.flushing = self.flushing or self.store:flush(function()
+    self.flushing = false
+    if keep and not self.driver.closed then
+      self:cut_log(keep)
+    end
+  end) ~= nil and loop.now()
+end
+
 ---Whether the store takes more, which has bounds of its own; where it does not, it has to flush.
 ---@return boolean? room
 ---@return string? err, lunode.code? code
 function methods:room()
   local ok, err, code = self.store:room()
-  if code == "EAGAIN" and not self.flushing then
-    self.flushing = self.store:flush(function()
-      self.flushing = false
-    end) ~= nil and loop.now()
+  if code == "EAGAIN" then
+    flush(self)
   end
   return ok, err, code
 end
@@ -334,6 +342,9 @@ function methods:was_applied(entry)
   local marks = #self.marks
   count(self, entry.payload)
   if #self.marks > marks then
+    if self.store:pending() == 0 then -- the store sees no reason to flush, but the log is cut only after a flush
+      flush(self)
+    end
     self:cut_log()
   end
 end
@@ -413,14 +424,7 @@ function methods:drop_log(index)
     add_mark(self)
   end
   self:cut_log(0)
-  if not self.flushing then
-    self.flushing = self.store:flush(function()
-      self.flushing = false
-      if not self.driver.closed then
-        self:cut_log(0)
-      end
-    end) ~= nil and loop.now()
-  end
+  flush(self, 0)
 end
 
 -- ---------------------------------------------------------------- copies

@@ -33,6 +33,7 @@ local DAMAGE = { ECORRUPT = true, EIO = true }
 ---@field private dir string
 ---@field private text string?  of the newest copy
 ---@field private syncing integer
+---@field private failures integer  of the store, at the last scrub
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.metadata" }
 
@@ -55,6 +56,18 @@ function M.has_copy(dir)
   return file_io.read_now(dir .. "/METADATA", MAX_BYTES) ~= nil
 end
 
+---Whether these are the rows of a server that has ever met another member.
+---@param rows table<string, string>
+---@return boolean
+function M.knows_peers(rows)
+  for row in pairs(rows) do -- in any order
+    if row:find "^disk/" then
+      return true
+    end
+  end
+  return false
+end
+
 local function read_rows(store)
   local rows = {}
   for _, range in ipairs { { "", "chunk/" }, { "chunk0" } } do
@@ -74,7 +87,7 @@ local function restore(self, copy, reason)
   if not ok then
     return nil, err, code
   end
-  self.store, self.rows = ok, copy.rows
+  self.store, self.rows, self.failures = ok, copy.rows, 0
   for key, value in pairs(copy.rows) do -- the store orders them
     self.store:put(key, value)
   end
@@ -104,7 +117,9 @@ local function open(self, copy)
     end
     store:close()
   end
-  if copy and DAMAGE[code] then
+  -- The copy has no chunks. They are given up only if the damage is certain, and other members have the state.
+  local has_chunks = copy and msgpack.decode(copy.rows.snapshot).chunks > 0
+  if copy and DAMAGE[code] and (not has_chunks or code == "ECORRUPT" and M.knows_peers(copy.rows)) then
     return restore(self, copy, err)
   end
   return nil, err, code
@@ -115,7 +130,7 @@ end
 ---@return lunode.raft.metadata?
 ---@return string? err, lunode.code? code
 function M.open(dir, owner)
-  local self = setmetatable({ dir = dir, store = nil, rows = nil, text = nil, syncing = 0 }, metatable)
+  local self = setmetatable({ dir = dir, store = nil, rows = nil, text = nil, syncing = 0, failures = 0 }, metatable)
   local ok, err, code = open(self, read_copy(dir, owner))
   if not ok and self.store then
     self.store:close()
@@ -170,7 +185,8 @@ function methods:sync(fn)
 end
 
 ---Verifies both places, and repairs the file from the store.
----@return string? damage  of the store, which needs a `reset`
+---@return string? damage  of the store, since the last call
+---@return lunode.code? code
 function methods:scrub()
   if self.syncing > 0 or not self.text then
     return nil
@@ -182,16 +198,17 @@ function methods:scrub()
     return nil
   end
   self.store:scrub(SCRUB_BYTES)
-  local info, _, err, code = stores.inspect(self.dir), self.store:failures()
+  local info, failures, err, code = stores.inspect(self.dir), self.store:failures()
+  code, self.failures = failures > self.failures and code or nil, failures
   if (DAMAGE[code] or not (info and info.locked)) and store_repair.mend(self.dir) then
-    return DAMAGE[code] and err or "FORMAT or LOCK is lost"
+    return DAMAGE[code] and err or "FORMAT or LOCK is lost", code
   end
 end
 
 ---Replaces the store by one with the same rows, and without any chunks. The old one is kept as db.damaged.
 ---@param reason string
 ---@return boolean? ok  nil: the store is closed now
----@return string? err
+---@return string? err, lunode.code? code
 function methods:reset(reason)
   local copy = { applied = self.store:applied(), rows = self.rows }
   self.store:close()

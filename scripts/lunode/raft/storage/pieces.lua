@@ -5,6 +5,7 @@
 -- behind it has the rest. So all who lag share one, and a transfer that was cut off goes on where it was left.
 
 local buggify = require "lunode.buggify"
+local collections = require "lunode.collections"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local storage = require "lunode.raft.storage"
@@ -45,6 +46,10 @@ function M.open(driver)
     return nil, damage, "ECORRUPT", "files"
   elseif damage then
     driver.health:set("blank", damage)
+    if select(3, driver.storage.metadata.store:failures()) == "ECORRUPT" then -- a compaction would fail on it
+      local ok, err, code = driver.storage.metadata:reset(damage)
+      return ok and self or nil, err, code
+    end
   elseif not self:restore(meta) then
     return nil, driver.failed, "ECALLBACK"
   end
@@ -88,8 +93,10 @@ end
 ---Verifies and repairs the metadata and the stored snapshot. The machine has the state, so that needs no peer.
 function methods:scrub()
   local driver = self.driver
-  local damage = driver.storage.metadata:scrub()
-  if damage then
+  local damage, code = driver.storage.metadata:scrub()
+  if code == "EIO" then -- it may be transient, so the old chunks stay until new ones are durable
+    self.is_stale = true
+  elseif damage then
     self:read_ahead()
     driver.snapshots:tick(0)
     if driver.closed then
@@ -153,6 +160,7 @@ local function finish(self, making)
   self.is_stale = false
   disk:put_snapshot(making.meta, driver:when_durable(function()
     self.durable = making.meta.index
+    disk:put_checkpoint(collections.merge({ current_term = (disk.log:state()) }, making.meta))
     logger.info("raft: created a snapshot up to entry %d, in %d chunks", making.meta.index, making.meta.chunks)
     if cut >= disk.log:first() then
       driver:compact(cut)

@@ -276,6 +276,9 @@ function methods:put(bytes, last, fn)
   local receiving = self.receiving
   if not receiving then
     return nil, "the log has already caught up with the snapshot"
+  elseif receiving.complete and last and bytes == "" then -- the transfer was resumed during the final flush
+    fn { n = receiving.n, done = true }
+    return true
   elseif receiving.complete or #bytes > PIECE then
     return nil, "a snapshot chunk is too large or unexpected"
   end
