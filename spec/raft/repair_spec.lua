@@ -72,6 +72,12 @@ for _, store in ipairs { false, true } do
       end)
     end
 
+    sim_it("is rebuilt from the only other voter", SEEDS, function(world)
+      local cluster, odd = start(world, { store = store }, 2)
+      restart_with(world, odd, "flipped_state")
+      assert_sound(cluster, odd)
+    end)
+
     sim_it("does not start without its state if it is alone", SEEDS, function(world)
       local cluster = start(world, { store = store }, 1)
       restart_with(world, "n1", "flipped_state")
@@ -96,7 +102,7 @@ for _, store in ipairs { false, true } do
       for _ = 1, 2 do
         restart_with(world, odd, "flipped_state")
         world:run(10)
-        assert.matches("lunode cluster rebuild " .. odd, cluster:is_up(odd):get_health():problem())
+        assert.matches("self%-repair is off", cluster:is_up(odd):get_health():problem())
         inside(cluster, odd, function(node) node:get_admin():change({ kind = "rebuild", id = odd }, function() end) end)
         world:run(3)
         assert.is_nil(cluster:is_up(odd):get_health():problem())

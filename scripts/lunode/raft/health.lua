@@ -16,6 +16,7 @@ M.scrub = { bytes = 64 << 10, interval = 0.1, rest = 10, min_rest = 10, max_rest
 M.FULL = "the disk is full: writes are refused until there is space again"
 M.OFF = "self-repair is off (--self-repair)"
 M.OLD_LEADER = "the leader runs a release that cannot rebuild this member; upgrade it"
+M.NO_SOURCE = "self-repair waits for a sound leader"
 M.NO_MAJORITY = "self-repair waits for a sound majority with a leader"
 M.UNCONFIRMED = "self-repair waits until a majority confirms the leader's data (see `lunode cluster verify`)"
 
@@ -25,7 +26,8 @@ local DAMAGE = { ECORRUPT = true, EIO = true }
 local GONE = { ENOENT = true, ENOTDIR = true, EFOREIGN = true }
 
 local function restore(self)
-  return self.remedy or "restore a backup (`lunode restore BACKUP NEW_DATA`)"
+  return self.remedy or self.is_bare and "restore a copy of the directory"
+    or "restore a backup (`lunode restore BACKUP NEW_DATA`)"
     .. (self.group and (", and run `lunode cluster replace-group %s`"):format(self.group) or "")
 end
 
@@ -34,7 +36,8 @@ local function command(self, verb)
 end
 
 local function replace(self, id)
-  return ("run %s, and join it again with an empty directory and another id"):format(command(self, "remove " .. id))
+  return (self.is_bare and ('call `change { kind = "remove", id = "%s" }` on the leader'):format(id)
+    or "run " .. command(self, "remove " .. id)) .. ", and join it again with an empty directory and another id"
 end
 
 local function rebuild(self)
@@ -44,6 +47,10 @@ local function rebuild(self)
     return "the disk is full, and a rebuild needs space for a second copy of the data; free some space"
   elseif not self.obstacle or self.obstacle == M.OLD_LEADER then
     return self.obstacle or "self-repair will rebuild it from the leader"
+  elseif self.obstacle == M.NO_SOURCE then
+    return ("%s; if no member is sound, %s"):format(self.obstacle, restore(self))
+  elseif self.is_bare then
+    return "self-repair is off or has paused; " .. replace(self, self.member)
   elseif self.obstacle == M.NO_MAJORITY or self.obstacle == M.UNCONFIRMED then -- only --from needs no majority
     return ("%s; if that lasts, run %s, or restore a backup if no member is sound"):format(self.obstacle,
       command(self, ("rebuild %s --from SOUND_ID"):format(self.member)))
@@ -63,12 +70,14 @@ end
 
 local function rescue(self)
   return self.member and replace(self, self.member) or "the data are lost when the node stops, so copy them first: "
-    .. "with a client, or with `lunode backup unix:SOCKET OUT` if --console is outside of that directory"
+    .. (self.is_bare and "read them from the state machine"
+      or "with a client, or with `lunode backup unix:SOCKET OUT` if --console is outside of that directory")
 end
 
 local function salvage(self)
-  return ("its data are kept, and may be the only copy of those writes: save them with `lunode backup`, then %s")
-    :format(replace(self, self.member or "ID"))
+  return ("its data are kept, and may be the only copy of those writes: %s, then %s")
+    :format(self.is_bare and "keep its directory" or "save them with `lunode backup`",
+      replace(self, self.member or "ID"))
 end
 
 local function check_disk()
@@ -142,6 +151,7 @@ local CAUSES = {
 ---@field floor { term: integer, index: integer }?  of an outdated member: its log cannot have gone further
 ---@field lacks_voters boolean  there is no leader, and too many voters are outdated for this one to get a floor
 ---@field member string?  this member's id, if there are others
+---@field is_bare boolean?  a driver outside of a node, which the commands of `lunode` cannot reach
 ---@field group string?  in a sharded deployment
 ---@field has_sound_leader boolean  other than this member
 ---@field remedy string?  replaces the advice to restore a backup

@@ -90,7 +90,7 @@ end
 ---@param storage lunode.raft.storage
 ---@param options lunode.raft.driver_options
 function M.recall_health(health, storage, options)
-  health.member = storage:knows_peers() and options.id or nil
+  health.member, health.is_bare = storage:knows_peers() and options.id or nil, not options.tells_admin
   health.obstacle = options.self_repair == false and healths.OFF or nil
   local kept = storage:causes()
   for _, name in ipairs { "forked", "outdated", "outvoted", "disputed" } do
@@ -229,6 +229,8 @@ local function obstacle(self, answers, config)
     return healths.OFF
   elseif #self.attempts >= M.limits.attempts then
     return ("self-repair has paused after %d attempts, so check the disk"):format(#self.attempts)
+  elseif not self.integrity then -- other voters could not confirm anything
+    return not source and healths.NO_SOURCE or nil
   elseif sound < config.quorum or not source then
     return healths.NO_MAJORITY
   end
