@@ -183,7 +183,7 @@ local bugs = {
     name = "the log is reset before the copy is in force", module = "lunode.raft.driver.effects",
     scenario = cut_during_install, violation = CORRUPT,
     from = "self.storage:put_snapshot(meta, self:when_durable(function()",
-    to = "local function put(fn) reset_log(self, asked, function() self.storage:put_snapshot(meta, fn) end) end\n"
+    to = "local function put(fn) self.journal:reset(asked, function() self.storage:put_snapshot(meta, fn) end) end\n"
       .. "put(self:when_durable(function()",
   },
   {
@@ -194,7 +194,8 @@ local bugs = {
   {
     name = "the log is cut behind what the store has on the disk", module = "lunode.raft.storage.data",
     scenario = cuts, violation = CORRUPT,
-    from = "math.min(self.durable, self.driver.told_applied,", to = "math.min(self.driver.told_applied,",
+    from = "math.min(self.durable, self.driver.applier.told_applied,",
+    to = "math.min(self.driver.applier.told_applied,",
   },
   {
     name = "a restart takes what was applied for new", module = "lunode.raft.storage.data",

@@ -62,7 +62,8 @@ local function run(world, count, kinds, options)
     local requests = cluster.state[name].node.requests
     assert.same({}, requests.batches)
     assert.same({}, requests.placed)
-    assert.equal(0, requests.in_flight)
+    assert.equal(0, requests.space.in_flight)
+    assert.same({}, cluster.state[name].node.reads.asked)
   end
   local done = 0
   for _, op in ipairs(h.operations) do

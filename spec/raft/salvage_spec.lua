@@ -2,7 +2,6 @@
 
 local configs = require "lunode.raft.core.config"
 local core = require "lunode.raft.core"
-local effects = require "lunode.raft.driver.effects"
 local guarded_log = require "lunode.raft.guarded_log"
 local recover = require "lunode.raft.admin.recover"
 local salvage = require "lunode.raft.storage.salvage"
@@ -32,7 +31,7 @@ end
 -- Five entries, with a checkpoint at the third.
 local function fill(disk)
   for i = 1, 5 do
-    assert(disk.log:append(core.COMMAND, ("\0"):rep(effects.HEAD:packsize()) .. "entry " .. i, 1))
+    assert(disk.log:append(core.COMMAND, ("\0"):rep(core.HEAD:packsize()) .. "entry " .. i, 1))
   end
   disk:put_checkpoint {
     name = "", index = 3, term = 1, current_term = 1, config = disk.snapshot.config, time = 0, chunks = 0,

@@ -45,12 +45,12 @@ end
 
 adjust["lunode.node.member"] = function(self, node, module)
   local open = module.open
-  function module.open(given, talk, options)
+  function module.open(given, options)
     options.format = self.is_released[node.name] and 1 or options.format
     if self.options.is_log_short then
       given.log_keep, options.store.overlay = 0, 1000
     end
-    return open(given, talk, options)
+    return open(given, options)
   end
 end
 
@@ -133,7 +133,7 @@ function methods:roles(names)
     for _, name in ipairs(names) do
       local member = self:member(name)
       local core = member and member.gate.is_open and member.driver.core
-      if core and core.role == "leader" and member.driver.applied_term == core.term then
+      if core and core.role == "leader" and member.driver.applier.term == core.term then
         return name
       end
     end

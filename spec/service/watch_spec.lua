@@ -303,9 +303,9 @@ describe("a watch in a cluster", function()
     world:on_load(function(_, name, module)
       local open = name == "lunode.node.member" and module.open
       if open then
-        function module.open(given, talk, options)
+        function module.open(given, options)
           given.log_keep, options.segment_size = 1, 4096
-          return open(given, talk, options)
+          return open(given, options)
         end
       end
     end)

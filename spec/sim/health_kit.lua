@@ -51,7 +51,7 @@ function methods:roles()
     for _, name in ipairs(self.names) do
       local node = self:node(name)
       local core = node and node.cluster.core
-      if core and core.role == "leader" and node.cluster.applied_term == core.term and self:state(name) == "ok" then
+      if core and core.role == "leader" and node.cluster.applier.term == core.term and self:state(name) == "ok" then
         return name
       end
     end

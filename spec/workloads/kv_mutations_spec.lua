@@ -23,7 +23,7 @@ common.mutations("the kv workload finds the injected bug:", {
   {
     name = "a member takes a read error for a command's outcome, and skips the write",
     module = "lunode.kv.cluster.applier", from = "return self.driver:has_store_failed()",
-    to = "self.driver.failures_before = self.driver.store:failures() return false",
+    to = "self.driver.applier.failures_before = self.driver.store:failures() return false",
     violation = "members have diverged",
   },
 }, require "spec.workloads.kv", "spec/workloads/kv/pins.lua")

@@ -2,7 +2,6 @@
 -- a store itself, like that of any node.
 
 local core = require "lunode.raft.core"
-local effects = require "lunode.raft.driver.effects"
 local files = require "lunode.cli.files"
 local format = require "lunode.node.custom.store_format"
 local inspect = require "lunode.repl.inspect"
@@ -115,10 +114,10 @@ function M.entry(entry)
         or "delete " .. readable.quote(writes[i]:sub(#format.ROW + 1))
     end
     return ("entry %d %s: %s"):format(entry.index, readable.time(clock), table.concat(parts, "; "))
-  elseif entry.type ~= core.COMMAND or #entry.payload < effects.HEAD:packsize() then
+  elseif entry.type ~= core.COMMAND or #entry.payload < core.HEAD:packsize() then
     return readable.entry(entry)
   end
-  local clock, _, _, at = effects.HEAD:unpack(entry.payload)
+  local clock, _, _, at = core.HEAD:unpack(entry.payload)
   return ("entry %d term %d %s: %s"):format(entry.index, entry.term, readable.time(clock),
     readable.quote(entry.payload:sub(at)))
 end

@@ -98,9 +98,8 @@ end
 ---@param place lunode.groups.place
 ---@param driver lunode.raft.driver
 ---@param topology lunode.groups.topology
----@param talk lunode.node.parts
 ---@return lunode.groups.leaders
-function M.new(place, driver, topology, talk)
+function M.new(place, driver, topology)
   local self = setmetatable({
     place = place, topology = topology, facts = nil, told = nil, tell_at = 0, poll_at = 0, polled = 0, polls = {},
   }, metatable)
@@ -112,7 +111,7 @@ function M.new(place, driver, topology, talk)
     end
     return ids, health -- release 0.1.0 ignores the second value
   end)
-  talk:add(self, KIND)
+  driver:listen(self, KIND)
   return self
 end
 

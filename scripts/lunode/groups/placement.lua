@@ -77,9 +77,8 @@ end
 ---@param groups lunode.groups.place
 ---@param driver lunode.raft.driver  of this member
 ---@param given lunode.groups.topology_options
----@param talk lunode.node.parts  of this member
 ---@return lunode.groups.topology
-function M.start(groups, driver, given, talk)
+function M.start(groups, driver, given)
   local topology = topologies.start({
     id = driver.id, group = groups.name,
     leads = function()
@@ -108,7 +107,7 @@ function M.start(groups, driver, given, talk)
     end,
   }, given)
   topology.admission = admissions.new(groups, driver, topology)
-  topology.sharing = leaders_of_groups.new(groups, driver, topology, talk)
+  topology.sharing = leaders_of_groups.new(groups, driver, topology)
   return topology
 end
 

@@ -140,7 +140,7 @@ local function watermarks(source)
       end
       due = math.huge
       if source.driver then
-        source.driver:read(on_read)
+        source.driver:read_index(on_read)
       else
         on_read(true)
       end

@@ -92,7 +92,7 @@ function methods:request_read_index(fn)
     return
   end
   self.is_reading = true
-  self:driver():read(function(ok)
+  self:driver():read_index(function(ok)
     self.is_reading = false
     if ok then
       self.has_caught_up = true

@@ -1,8 +1,5 @@
--- A node's place in a cluster: a member as the options of every node describe it (`--cluster-listen`, …), and what
--- members tell each other beside the entries of their log. Knows neither commands nor clients.
---
--- What members tell each other is a table that begins with a word. Each part of a node takes some words, and hears of
--- connections.
+-- A node's place in a cluster: a member as the options of every node describe it (`--cluster-listen`, …). Knows neither
+-- commands nor clients.
 
 local admin = require "lunode.raft.admin"
 local collections = require "lunode.collections"
@@ -31,12 +28,6 @@ local UNREADABLE = { ECORRUPT = true, EFOREIGN = true, EVERSION = true, EENGINE 
 ---@field self_repair? boolean     a member rebuilds its damaged or diverged data from a sound majority (default true)
 ---@field log_keep? integer         bytes of the log that are kept for members that lag
 
----A part of a node that talks with its like on other members.
----@class lunode.node.part
----@field was_told? fun(self, from: string, what: any[], answer: fun(what: any[]))
----@field was_answered? fun(self, from: string, what: any[])
----@field link_changed? fun(self, id: string, up: boolean)
-
 ---@param given lunode.node.cluster_options
 ---@return number seconds  how long what clients ask for waits for a leader
 function M.patience(given)
@@ -55,70 +46,17 @@ function M.alone()
   }, ALONE
 end
 
--- ---------------------------------------------------------------- what members tell each other
-
----@class lunode.node.parts
----@field private list lunode.node.part[]
----@field private by_word table<string, lunode.node.part>
-local parts = {}
-local parts_metatable = { __index = parts, __name = "lunode.node.parts" }
-
----@return lunode.node.parts
-function M.parts()
-  return setmetatable({ list = {}, by_word = {} }, parts_metatable)
-end
-
----@param part lunode.node.part  hears of connections behind those that were added before
----@param ... string  words that it takes
-function parts:add(part, ...)
-  self.list[#self.list + 1] = part
-  for _, word in ipairs { ... } do
-    self.by_word[word] = part
-  end
-end
-
-local function part_for(self, what, method)
-  local part = type(what) == "table" and self.by_word[what[1]]
-  return part and part[method] and part -- another version's words may be others
-end
-
-local function connect(self, options)
-  function options.on_told(from, what, answer)
-    local part = part_for(self, what, "was_told")
-    if part then
-      part:was_told(from, what, answer)
-    end
-  end
-  function options.on_answer(from, what)
-    local part = part_for(self, what, "was_answered")
-    if part then
-      part:was_answered(from, what)
-    end
-  end
-  function options.on_link(id, up)
-    for _, part in ipairs(self.list) do
-      if part.link_changed then
-        part:link_changed(id, up)
-      end
-    end
-  end
-end
-
--- ---------------------------------------------------------------- the member
-
 ---Opens a member.
 ---@param given lunode.node.cluster_options
----@param talk lunode.node.parts  to be added before the next turn of the loop
 ---@param options lunode.raft.driver_options  what is the node's own
 ---@return lunode.raft.driver? driver
 ---@return string? err, lunode.code? code
 ---@return string? reason  as driver.open
-function M.open(given, talk, options)
+function M.open(given, options)
   options.secret, options.tls, options.listen, options.address = given.secret, given.tls, given.listen, given.address
   options.members, options.join, options.log_keep = given.init, given.join, given.log_keep
   options.election_timeout, options.heartbeat = given.election_timeout or ELECTION_TIMEOUT, given.heartbeat
   options.self_repair, options.tells_admin = given.self_repair, true
-  connect(talk, options)
   local group, on_failure = given.groups and given.groups.name, assert(options.on_failure)
   -- The log, and the rows that say who this member is, hold its promises: no snapshot can bring those back.
   local function advise(err, code)

@@ -16,7 +16,7 @@ local TIMEOUT = 0.9 -- seconds; Kubernetes waits one second for a probe by defau
 ---@return string? reason
 function M.confirm(driver, seconds, on_end)
   local done = task.event()
-  driver:read(function(ok, err)
+  driver:read_index(function(ok, err)
     done:resolve { ok = ok == true, reason = err and err.message }
     if on_end then
       on_end()

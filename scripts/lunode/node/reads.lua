@@ -12,24 +12,24 @@ local M = {}
 ---@field private next integer  the number of the first read that waits
 ---@field private asked integer  a request covers the reads up to this one
 ---@field private in_flight integer  requests
----@field private has_failed boolean  the last request
+---@field private timeout number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.reads" }
 
----@param on_answer fun(upto: integer, err: lunode.rpc.error?)  without an error, the reads up to that number may run.
----  With one, those that the owner leaves in the queue are covered by the next request
+---@param timeout number  seconds for which a read waits for a leader
+---@param on_answer fun(upto: integer, err: lunode.rpc.error?)  without an error, the reads up to that number may run;
+---  with one, the owner refuses them
 ---@return lunode.node.reads
-function M.new(on_answer)
+function M.new(timeout, on_answer)
   return setmetatable({
-    on_answer = on_answer, items = {}, arrived = 0, next = 1, asked = 0, in_flight = 0, has_failed = false,
+    on_answer = on_answer, items = {}, arrived = 0, next = 1, asked = 0, in_flight = 0, timeout = timeout,
   }, metatable)
 end
 
 ---@param item table  gets the field `expires`
----@param timeout number  seconds
-function methods:add(item, timeout)
+function methods:add(item)
   self.arrived = self.arrived + 1
-  self.items[self.arrived], item.expires = item, loop.now() + timeout
+  self.items[self.arrived], item.expires = item, loop.now() + self.timeout
 end
 
 ---@return table? item  the one that arrived last, while it waits
@@ -64,13 +64,11 @@ function methods:drain(upto, fn, a, b)
   end
 end
 
----Drains the reads that have waited for too long while no answer is to be expected. The driver sets no deadline for
----entries that the member cannot apply, as on a full disk.
+---Drains the reads that have waited for too long. The driver sets no deadline for a sound member that is catching up.
 ---@param now number
----@param is_behind boolean  the member may not be learning what is committed
 ---@param ... any  as for `drain`
-function methods:expire(now, is_behind, ...)
-  while (self.has_failed or is_behind) and self.next <= self.arrived and self.items[self.next].expires <= now do
+function methods:expire(now, ...)
+  while self.next <= self.arrived and self.items[self.next].expires <= now do
     self:drain(self.next, ...)
   end
 end
@@ -82,22 +80,18 @@ end
 
 ---Requests a read index for the reads that no request covers.
 ---@param driver lunode.raft.driver
----@param is_retry? boolean  even if the last request failed; the owner limits how often
-function methods:ask(driver, is_retry)
-  if self.asked >= self.arrived or self.next > self.arrived or self.has_failed and not is_retry then
+function methods:ask(driver)
+  if self.asked >= self.arrived or self.next > self.arrived then
     return
   elseif self.in_flight > 0 and driver:is_leader() then
     return -- a leader confirms one round at a time, so asking now would only cost more
   end
   local upto = self.arrived
   self.asked, self.in_flight = upto, self.in_flight + 1
-  driver:read(function(_, err)
-    self.has_failed, self.in_flight = err ~= nil, self.in_flight - 1
+  driver:read_index(function(_, err)
+    self.in_flight = self.in_flight - 1
     self.on_answer(upto, err)
-    if err then
-      self:rewind()
-    end
-  end)
+  end, self.timeout)
 end
 
 return M

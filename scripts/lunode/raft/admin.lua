@@ -1,7 +1,7 @@
 -- Looks after a cluster, for who asks one of its members: the status of all, and changes, which the leader makes.
 -- Decides nothing about them: the driver does.
 --
--- Members tell each other, over the connections there are (driver's `tell_admin`):
+-- Members tell each other, over the connections there are (links/questions.lua):
 --
 --   {"admin", number, "status", handicap} {"admin", number, own status}
 --   {"admin", number, "change", change}   {"admin", number, true}, or {"admin", number, false, text, definite, passing}
@@ -15,6 +15,7 @@ local departure = require "lunode.raft.admin.departure"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local probe = require "lunode.raft.links.probe"
+local questions = require "lunode.raft.links.questions"
 local sorted = require "lunode.sorted"
 local version = require "lunode.version"
 
@@ -24,7 +25,8 @@ local STATUS_PATIENCE = 1 -- seconds that members have to answer
 local CHANGE_PATIENCE = 10
 
 ---@class lunode.raft.admin
----@field count integer  questions to other members that wait for their answers
+---@field questions lunode.raft.questions
+---@field page string?  "HOST:PORT" of the status page; without a host, the one at which the members reach it
 ---@field departure lunode.raft.departure
 ---@field client_of fun(id: string): string?  where clients reach a member; set by the owner
 ---@field on_propose fun(payload: any, reply: function)?
@@ -55,81 +57,51 @@ function M.client_address(host, port, address)
   return ("%s:%d"):format(host, port)
 end
 
----@param member lunode.raft.driver
+---@param driver lunode.raft.driver
+---@param health lunode.raft.health
+---@param transport lunode.raft.transport
+---@param mail lunode.raft.mail
 ---@return lunode.raft.admin
-function M.new(member)
+function M.new(driver, health, transport, mail)
   local self = setmetatable({
-    member = member, client_of = function() end, departure = nil,
-    asked = {}, -- number → { to, fn, timer }
-    count = 0, -- of these
-    number = 0, -- the last one given
+    driver = driver, health = health, transport = transport, client_of = function() end, core = nil, repair = nil,
   }, metatable)
-  self.departure = departure.new(self, member)
+  self.questions = questions.new(mail, "admin", function(...)
+    self:answer(...)
+  end)
+  mail:listen(self.questions, "admin")
+  self.departure = departure.new(self.questions, driver, health)
   return self
 end
 
--- ---------------------------------------------------------------- asking other members
-
-local function end_question(self, number, ...)
-  local question = self.asked[number]
-  if question then
-    self.asked[number], self.count = nil, self.count - 1
-    question.timer:close()
-    question.fn(...)
-  end
+---Raft has started.
+---@param core lunode.raft
+---@param repair lunode.raft.repair
+function methods:start(core, repair)
+  self.core, self.repair, self.departure.core = core, repair, core
 end
 
--- Calls fn(answer) once, later; with nil and why where there is none.
-local function ask(self, to, seconds, fn, ...)
-  self.number = self.number + 1
-  local number = self.number
-  if not self.member:tell_admin(to, { "admin", number, ... }) then
-    return loop.defer(function()
-      fn(nil, "not connected", true)
-    end)
-  end
-  self.count = self.count + 1
-  self.asked[number] = {
-    to = to, fn = fn,
-    timer = loop.timer(seconds, function()
-      end_question(self, number, nil, "no answer", false)
-    end),
-  }
+---As `ask` of links/questions.lua.
+---@param ... any
+function methods:ask(...)
+  self.questions:ask(...)
 end
 
-methods.ask = ask
-
----Fails the questions to a member whose connection is lost.
----@param id? string  (default: all members)
-function methods:end_questions(id)
-  for _, number in ipairs(sorted.keys(self.asked)) do
-    if self.asked[number] and (not id or self.asked[number].to == id) then
-      end_question(self, number, nil, "the connection was lost", false)
-    end
-  end
-end
-
----A member has answered.
----@param from string
----@param what any[]
-function methods:was_answered(from, what)
-  local question = self.asked[what[2]]
-  if question and question.to == from then
-    end_question(self, what[2], what[3], what[4], what[5], what[6])
-  end
+function methods:close()
+  self.questions:abort()
 end
 
 -- ---------------------------------------------------------------- what members are asked
 
 local function own_status(admin)
-  local member = admin.member
-  local status, health = member:status(), member.health
+  local driver = admin.driver
+  local status, health = driver:status(), admin.health
   local problem = health:problem()
   local own = {
-    id = member.id, role = status.role, term = status.term or 0, leader = status.leader or "",
+    id = driver.id, role = status.role, term = status.term or 0, leader = status.leader or "",
     commit = status.commit or 0, applied = status.applied or 0, first = status.first or 0, last = status.last or 0,
-    version = version, git_commit = GIT_COMMIT, peers = {}, last_term = member.core and member.core.log.last_term,
-    page = member.page, rebuild = member.repair.rebuild.state, unreached = {},
+    version = version, git_commit = GIT_COMMIT, peers = {}, last_term = admin.core and admin.core.log.last_term,
+    page = admin.page, rebuild = admin.repair.rebuild.state, unreached = {},
     state = health.state, problem = problem, full = health.causes.full ~= nil,
     outdated = health.causes.outdated ~= nil, -- `state` shows only the most serious cause
     diverged = health:is_diverged() or health.needs_repair, -- older releases have no other word for data that are bad
@@ -137,8 +109,8 @@ local function own_status(admin)
   for i, peer in ipairs(status.peers or {}) do
     own.peers[i] = { id = peer.id, state = peer.state, match = peer.match, silent_for = peer.silent_for }
   end
-  for _, id in ipairs(member:config().ids) do
-    own.unreached[#own.unreached + 1] = id ~= member.id and not member:is_connected(id) and id or nil
+  for _, id in ipairs(driver:config().ids) do
+    own.unreached[#own.unreached + 1] = id ~= driver.id and not driver:is_connected(id) and id or nil
   end
   return own
 end
@@ -147,7 +119,7 @@ local CHANGES = { add = true, promote = true, demote = true, remove = true, rebu
 
 -- The leader does it; fn(ok, text, definite, passing): a definite refusal that passes may be asked again soon.
 local function change_here(admin, change, fn)
-  local member = admin.member
+  local driver = admin.driver
   local function finish(_, err)
     if err then
       fn(false, err.message, err.definite, err.passing)
@@ -156,9 +128,9 @@ local function change_here(admin, change, fn)
     end
   end
   if change.kind == "transfer" then
-    member:transfer(change.id, finish)
+    driver:transfer(change.id, finish)
   elseif change.kind == "rebuild" then
-    member.repair:begin_rebuild(change.id, change.address, fn)
+    admin.repair:begin_rebuild(change.id, change.address, fn)
   elseif change.kind == "remove" or change.kind == "demote" then
     admin.departure:change(change, fn)
   elseif change.kind == "add" and configs.is_wildcard(change.address) then
@@ -166,15 +138,15 @@ local function change_here(admin, change, fn)
       fn(false, ("%s is a wildcard address; give the address at which the other members reach %s")
         :format(change.address, change.id), true)
     end)
-  elseif change.kind == "add" and change.address and member:is_leader() and member:config():with(change) then
-    probe.check(member, change.id, change.address, function(fault, has_answered)
+  elseif change.kind == "add" and change.address and driver:is_leader() and driver:config():with(change) then
+    probe.check(admin.transport, change.id, change.address, function(fault, has_answered)
       if fault and has_answered then -- silence is accepted: a server may be added before it is started
         return fn(false, ("%s cannot be added at %s: %s"):format(change.id, change.address, fault), true)
       end
-      member:change(change, finish)
+      driver:change(change, finish)
     end, true)
   else
-    member:change(change, finish)
+    driver:change(change, finish)
   end
 end
 
@@ -185,31 +157,29 @@ end
 
 ---Another member asks something of this one.
 ---@param from string
----@param what any[]
----@param answer fun(what: any)
-function methods:was_told(from, what, answer)
-  local number = what[2]
-  local function reply(result, text, definite, passing)
-    answer { "admin", number, result, text, definite, passing }
-  end
-  if what[3] == "status" then
-    local peer = math.type(what[4]) == "integer" and self.member.core and self.member.core.peers[from]
+---@param reply fun(...)
+---@param request any
+---@param argument any
+---@param ... any
+function methods:answer(from, reply, request, argument, ...)
+  if request == "status" then
+    local peer = math.type(argument) == "integer" and self.core and self.core.peers[from]
     if peer then -- an outdated member answers no heartbeats, so this is how its leader learns of its handicap
-      peer.handicap = what[4]
+      peer.handicap = argument
     end
     local own = own_status(self)
-    own.config = what[4] and self.member.core and self.member.core.config:encode() -- for witnesses.lua
-    answer { "admin", number, own }
-  elseif what[3] == "change" and is_change(what[4]) then
-    change_here(self, what[4], reply)
-  elseif what[3] == "propose" and self.on_propose then
-    self.on_propose(what[4], reply)
-  elseif what[3] == "leave" and from == self.member:leader() then
-    self.departure:was_asked(what[4] == true, reply)
-  elseif what[3] == "integrity" then
-    self.member.repair:answer(from, reply, table.unpack(what, 4, 8))
+    own.config = argument and self.core and self.core.config:encode() -- for witnesses.lua
+    reply(own)
+  elseif request == "change" and is_change(argument) then
+    change_here(self, argument, reply)
+  elseif request == "propose" and self.on_propose then
+    self.on_propose(argument, reply)
+  elseif request == "leave" and from == self.driver:leader() then
+    self.departure:was_asked(argument == true, reply)
+  elseif request == "integrity" then
+    self.repair:answer(from, reply, argument, ...)
   else
-    answer { "admin", number, false, "this member does not support the request; it may run an older version", true }
+    reply(false, "this member does not support the request; it may run an older version", true)
   end
 end
 
@@ -227,7 +197,7 @@ function methods:change(wanted, fn)
       fn()
     elseif definite then
       fn((passing and "TRYAGAIN " or "ERR ") .. (text or "it was refused"))
-    elseif wanted.kind == "remove" and not self.member.closed then
+    elseif wanted.kind == "remove" and not self.driver.closed then
       self.departure:confirm(wanted.id, function(was_removed)
         fn(not was_removed and unknown or nil)
       end)
@@ -235,36 +205,36 @@ function methods:change(wanted, fn)
       fn(unknown)
     end
   end
-  if not self.member:leader() then
+  if not self.driver:leader() then
     return loop.defer(function()
       fn "CLUSTERDOWN The cluster is down: there is no leader now, and nothing was changed"
     end)
-  elseif self.member:is_leader() then
+  elseif self.driver:is_leader() then
     return change_here(self, wanted, done)
   end
-  ask(self, self.member:leader(), CHANGE_PATIENCE, done, "change", wanted)
+  self:ask(self.driver:leader(), CHANGE_PATIENCE, done, "change", wanted)
 end
 
 ---Begins a comparison of all members' contents, or reports on one.
 ---@param run any  its name, from an earlier report; nil begins one
 ---@param fn fun(report: any[]?, refusal: string?)  once, later; see verification.lua for the report
 function methods:verify(run, fn)
-  if not self.member.repair then
+  if not self.repair then
     return loop.defer(function() fn(nil, "CLUSTERDOWN there is no leader") end)
   end
-  self.member.repair:verify(type(run) == "string" and run or nil, fn)
+  self.repair:verify(type(run) == "string" and run or nil, fn)
 end
 
 ---Hands the leadership over before this member ends, if it leads and anybody else can: so the others need not find out
 ---first that it is gone. Calls fn() once, perhaps at once.
 ---@param fn fun()
 function methods:hand_over(fn)
-  local member = self.member
-  local best = member.core and member.core:successor(member.health.handicap)
+  local driver = self.driver
+  local best = self.core and self.core:successor(self.health.handicap)
   if not best then
     return fn()
   end
-  member:transfer(best, function(_, err)
+  driver:transfer(best, function(_, err)
     if err then
       logger.warn("leadership could not be transferred to %s: %s", best, err.message)
     end
@@ -317,14 +287,14 @@ local function missing_link(config, id, answers)
 end
 
 local function member_row(admin, id, answers, leader, commit, map)
-  local member, own = admin.member.core.config.members[id], answers[id]
+  local member, own = admin.core.config.members[id], answers[id]
   local peer = peer_of(leader, id)
   local applied = own and integer(own.applied) or peer and integer(peer.match) or 0
   local lag = math.max(0, commit - applied)
   local role = own and tostring(own.role) or "?"
   local leads = leader ~= nil and leader.id == id
   local state = state_of(own, peer, lag, leads)
-  local unlinked = state == "ok" and missing_link(admin.member.core.config, id, answers)
+  local unlinked = state == "ok" and missing_link(admin.core.config, id, answers)
   return map {
     "id", id, "voter", member.voter and "yes" or "no", "role", member.voter and role or "learner",
     "address", member.address or "", "client", admin.client_of(id) or "",
@@ -350,8 +320,8 @@ local function latest_leader(answers, ids)
 end
 
 local function whole_status(admin, answers, map)
-  local member = admin.member
-  local core, own = member.core, answers[member.id]
+  local driver = admin.driver
+  local core, own = admin.core, answers[driver.id]
   local leader = latest_leader(answers, core.config.ids)
   local commit = integer(leader and leader.commit or own.commit)
   local rows, removed = {}, sorted.keys(core.config.removed)
@@ -359,7 +329,7 @@ local function whole_status(admin, answers, map)
     rows[i] = member_row(admin, id, answers, leader, commit, map)
   end
   return map {
-    "group", member.storage.group, "id", member.id, "role", own.role, "term", own.term,
+    "group", admin.transport:credentials().group, "id", driver.id, "role", own.role, "term", own.term,
     "leader", leader and leader.id or own.leader, "commit", commit, "applied", own.applied,
     "log-first", own.first, "log-last", own.last, "quorum", core.config.quorum, "voters", #core.config.voters,
     "members", rows, "removed", removed,
@@ -370,21 +340,21 @@ end
 ---@param fn fun(status: any)  nil: this member is reading its log yet
 ---@param map fun(list: any[]): any  what becomes of names with their values
 function methods:status(fn, map)
-  local member = self.member
-  if not member.core then
+  local driver = self.driver
+  if not self.core then
     return loop.defer(fn)
   end
-  local answers, waits = { [member.id] = own_status(self) }, 1
+  local answers, waits = { [driver.id] = own_status(self) }, 1
   local function one_less()
     waits = waits - 1
     if waits == 0 then
       fn(whole_status(self, answers, map))
     end
   end
-  for _, id in ipairs(member.core.config.ids) do
-    if id ~= member.id then
+  for _, id in ipairs(self.core.config.ids) do
+    if id ~= driver.id then
       waits = waits + 1
-      ask(self, id, STATUS_PATIENCE, function(own)
+      self:ask(id, STATUS_PATIENCE, function(own)
         answers[id] = type(own) == "table" and own or nil
         one_less()
       end, "status")

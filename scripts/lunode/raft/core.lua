@@ -57,6 +57,7 @@ local M = {}
 
 -- Types of entries, as they lie in the log.
 M.COMMAND, M.NOOP, M.CONFIG = 1, 2, 3
+M.HEAD = ">i8i8B" -- of a command: the driver puts clock, seed and format before what was proposed
 
 ---@class lunode.raft
 ---@field id string

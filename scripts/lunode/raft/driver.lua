@@ -29,6 +29,7 @@
 -- entries. Any other failure of the disk ends the member.
 
 local admin = require "lunode.raft.admin"
+local appliers = require "lunode.raft.driver.applier"
 local auth = require "lunode.raft.links.auth"
 local buggify = require "lunode.buggify"
 local codes = require "lunode.codes"
@@ -37,28 +38,30 @@ local clocks = require "lunode.raft.driver.clock"
 local configs = require "lunode.raft.core.config"
 local core = require "lunode.raft.core"
 local data = require "lunode.raft.storage.data"
-local founding = require "lunode.raft.admin.founding"
+local forwarding = require "lunode.raft.driver.forwarding"
 local health = require "lunode.raft.health"
-local join = require "lunode.raft.admin.join"
+local journals = require "lunode.raft.driver.journal"
 local loop = require "lunode.loop"
 local peers = require "lunode.raft.driver.peers"
 local pieces = require "lunode.raft.storage.pieces"
 local queries = require "lunode.raft.driver.queries"
+local reads = require "lunode.raft.driver.reads"
 local repair = require "lunode.raft.repair"
 local requests = require "lunode.raft.driver.requests"
 local scheduler = require "lunode.task.scheduler"
 local snapshots = require "lunode.raft.storage.snapshots"
 local sorted = require "lunode.sorted"
+local spaces = require "lunode.raft.driver.space"
 local storage = require "lunode.raft.storage"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
 
 local M = {}
 
-local SEGMENT = 32 << 20 -- bytes, as lunode.log has it
 local LOOK = 1.0 -- seconds: how often it is seen after a full disk
 local STALL = buggify.value("raft stalled sync", 5, 0.5) -- seconds, at least, after which a sync counts as stalled
 local FLUSH_STALL = 60 -- seconds; a flush may have to wait for a compaction
+local READ_PATIENCE = 5 -- election timeouts: enough to miss a leader, and for a split vote
 local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts as lost
 
 ---@class lunode.raft.machine
@@ -119,33 +122,29 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---@field protocol? integer  newest version of the member protocol to use (default: the latest)
 ---@field segment_size? integer  size of a log segment in bytes
 ---@field self_repair? boolean  rebuild a damaged state from the leader automatically (default true)
----@field tells_admin? boolean  internal: the owner tells no list that begins with "admin"; see driver/peers.lua
+---@field tells_admin? boolean  internal: the owner tells no list that begins with "admin"; see links/mail.lua
 
----Outside raft/, only the fields id, store, applied, time, closed and failed may be read. queries.lua has the rest.
+---Other modules may read only the fields id, store, applied, time, closed and failed. queries.lua has the rest.
 ---@class lunode.raft.driver
 ---@field id string
 ---@field store lunode.store_handle?  the store with the state; it is replaced when a snapshot is installed
----@field page string?  "HOST:PORT" of its page; without a host, that where the members reach it
 ---@field core lunode.raft?  nil before the log is synced at the start, and before the cluster is founded
 ---@field applied integer
 ---@field time integer  the time of the last applied entry
----@field applied_format integer  the newest one of an entry that was applied
 ---@field closed boolean
 ---@field failed string?
 ---@field health lunode.raft.health
+---@field applier lunode.raft.applier
+---@field peers lunode.raft.peers
+---@field space lunode.raft.space
 ---@field admin lunode.raft.admin
 ---@field repair lunode.raft.repair  exists as long as `core`
----@field failures_before integer  of the store, when the last entry began to be applied
----@field scarce_bytes fun(self): integer?
----@field is_full fun(self): boolean  whether its disk soon takes no more entries
----@field lacks integer  an index that the leader has reported as committed; above `applied` while the member catches up
----@field is_behind fun(self): boolean  whether it lags far behind the leader
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.driver" }
 
-M.LATER, methods.LATER = effects.LATER, effects.LATER
+M.LATER, methods.LATER = appliers.LATER, appliers.LATER
 
-for _, part in ipairs { effects, peers, queries } do
+for _, part in ipairs { effects, queries } do
   for name, method in pairs(part) do
     if type(method) == "function" then
       methods[name] = method
@@ -168,7 +167,7 @@ local function inform_health(self)
 end
 
 local function find_stall(self)
-  local limit, oldest = math.max(STALL, 3 * self.options.election_timeout), self.syncing[1]
+  local limit, oldest = math.max(STALL, 3 * self.options.election_timeout), self.journal.syncing[1]
   local flushing = self.store and self.state.flushing
   if oldest and loop.now() > oldest.began + limit then
     return ("a sync of the log has taken more than %g s"):format(limit)
@@ -180,7 +179,7 @@ end
 local function tick(self)
   self.ticks = false
   inform_health(self)
-  self.health:tick(self.applies_on)
+  self.health:tick(self.applier.applies_on)
   self.snapshots:tick(self.patience)
   self.state:tick(self.snapshots:covered())
   if not self.closed then
@@ -198,7 +197,7 @@ local function tick(self)
       return self:fail(err)
     elseif self:is_full() then
       self.state:make_room()
-      self.requests:hand_over()
+      self.space:hand_over()
     end
   end
   self:step { type = "tick" }
@@ -216,19 +215,30 @@ local function end_turn(self)
   if self.ticks then
     tick(self)
   end
-  if self.told_applied < self.applied then
-    self.told_applied = self.applied
+  local applier, asked = self.applier, self.requests
+  if applier.told_applied < self.applied then
+    applier.told_applied = self.applied
     self:step { type = "applied", index = self.applied }
   end
-  local is_held = not self.closed and self.requests:is_waiting() and self.clock:is_checking()
-  if not self.closed then
-    self.requests:submit(is_held)
+  local is_held = not self.closed and (asked.payloads[1] or self.reads.fresh[1]) and self.clock:is_checking()
+  if asked.payloads[1] and not self.closed then
+    asked:submit(is_held)
+  end
+  if self.reads.fresh[1] and not (is_held or self.closed) then
+    self.reads:submit()
   end
   if not self.closed then
-    self:begin_sync()
+    self.journal:begin_sync()
   end
-  if not self.closed and (self.told_applied < self.applied or not is_held and self.requests:is_waiting()) then
+  if applier.told_applied < self.applied or not is_held and (asked.payloads[1] or self.reads.fresh[1]) then
     loop.defer(function() end) -- there is more to do before the loop may sleep
+  end
+end
+
+---Internal: there is work for the end of a loop iteration. If this one's has passed, the loop must not sleep.
+function methods:wake()
+  if loop.now() <= self.turn_ended then
+    loop.defer(function() end)
   end
 end
 
@@ -293,9 +303,10 @@ local function make_repair(self)
 end
 
 local function make_core(self)
+  local term, vote = self.storage.log:state()
   local ok, made = pcall(core.new, {
-    id = self.id, config = configs.decode(self.applied_config), log = self.storage:log_access(), now = loop.now(),
-    hard_state = self.hard_state, applied = self.applied, election_timeout = self.options.election_timeout,
+    id = self.id, config = configs.decode(self.applier.config), log = self.storage:log_access(), now = loop.now(),
+    hard_state = { term = term, vote = vote }, applied = self.applied, election_timeout = self.options.election_timeout,
     heartbeat = self.options.heartbeat, health = self.health,
     max_message_bytes = buggify.value("raft message bytes", nil, 1, 300),
     max_inflight = buggify.value("raft messages in flight", nil, 1, 3),
@@ -307,8 +318,13 @@ local function make_core(self)
   if not ok then
     return self:fail(made)
   end
-  self.core = made
+  self.core, self.space.core, self.peers.core = made, made, made
   self.repair = make_repair(self)
+  self.admin:start(made, self.repair)
+  self.applier:start {
+    state = self.state, snapshots = self.snapshots, requests = self.requests, integrity = self.repair.integrity,
+    on_config = function() self.peers:meet_members() end,
+  }
   inform_health(self)
   -- The end of the turn ticks: a heartbeat that came while this member was busy is heard before a leader is missed.
   self.timer = loop.timer(self.options.heartbeat, function()
@@ -318,8 +334,8 @@ local function make_core(self)
   self.hook = loop.before_sleep(function()
     end_turn(self)
   end)
-  self:meet_members()
-  self.joiner = join.start(self, self.options.join)
+  self.peers:meet_members()
+  self.peers.joiner:start(self.options.join, self.options.address)
   arm(self)
 end
 
@@ -337,19 +353,42 @@ local function open_state(self)
   return true
 end
 
+local function open_parts(self)
+  self.clock = clocks.new(self, function(id, frame)
+    return self.transport:send(id, frame)
+  end)
+  self.space = spaces.new {
+    driver = self, options = self.options, health = self.health, storage = self.storage, journal = self.journal,
+    state = self.state,
+  }
+  self.requests, self.reads = requests.new(self, self.space, self.clock), reads.new(self, self.health)
+  self.snapshots = snapshots.new(self)
+  local err, code, reason
+  self.peers, err, code, reason = peers.open {
+    driver = self, options = self.options, patience = self.patience, health = self.health, storage = self.storage,
+    applier = self.applier, space = self.space, snapshots = self.snapshots, clock = self.clock,
+  }
+  if not self.peers then
+    return nil, err, code, reason or "cluster_listen"
+  end
+  self.transport = self.peers.transport
+  self.admin = admin.new(self, self.health, self.transport, self.peers.admin_mail)
+  return true
+end
+
 -- The log is on the disk: now it may be heard of what it holds.
 local function start(self)
   if not self.storage:is_founding() then
     return make_core(self)
   end
-  self.founding = founding.start(self)
-  self:meet_members()
-  self.founding:conclude() -- there may be nobody to wait for
+  self.peers.founding:start(self.patience)
+  self.peers:meet_members()
+  self.peers.founding:conclude() -- there may be nobody to wait for
 end
 
 ---Internal: starts Raft once the initial members have found each other.
 function methods:begin()
-  self.applied_config = self.storage.snapshot.config
+  self.applier.config = self.storage.snapshot.config
   make_core(self)
 end
 
@@ -379,30 +418,15 @@ function M.open(options)
   local self = setmetatable({
     id = options.id, options = o, machine = options.machine, storage = disk,
     patience = math.max(LEAST_PATIENCE, 3 * o.election_timeout),
-    core = nil, transport = nil, requests = nil, snapshots = nil, hook = nil, timer = nil, joiner = nil,
-    founding = nil, -- until the founders know each other
+    store = nil, applied = 0, time = 0, closed = false, failed = nil,
+    core = nil, health = nil, journal = nil, applier = nil, clock = nil, space = nil, requests = nil, reads = nil,
+    snapshots = nil, peers = nil, transport = nil, admin = nil, repair = nil, forwarding = nil,
     state = nil, -- data or pieces
-    store = nil, -- where the state is an ordered store
-    to_apply = {}, -- committed entries, which wait for room in the store
-    is_in_apply = false,
-    applies_on = false, -- the first of them is half applied: see `LATER`
-    commit_at_apply = 0, -- the commit index when the state machine was last called
-    after_entry = nil, -- called once when that one is complete
-    applied = 0, applied_term = 0, applied_config = "", applied_format = 1, time = 0,
-    told_applied = 0, -- to core
-    queue = {}, stepping = false,
+    queue = {}, stepping = false, hook = nil, timer = nil,
     turn_ended = -math.huge, -- when the last turn's end was
     ticks = false, -- it is time for core's tick
-    reserve = (options.segment_size or SEGMENT) // 2, -- bytes of the log that are left alone while the disk is full
-    plenty_until = 0, -- see scarce_bytes
     look_at = 0, -- when free disk space is checked next
-    lacks = 0, lacks_since = -math.huge, -- the first index that is known to be committed and was not applied here then
-    behind_at = -math.huge, -- when the leader's entries found no room, or a long copy of the state was on its way
     told_fault = nil, -- what was told last of what cannot be understood
-    backlog = {}, -- what the disk had no room for: { update, after }, first to last
-    writing = nil, -- { persisted, after } of this turn
-    syncing = {}, -- those under way, first to last
-    hard_state = nil, closed = false, failed = nil, health = nil, failures_before = 0, admin = nil, repair = nil,
   }, metatable)
   self.health = health.new(options.dir, function()
     return not self.closed and self.store or nil
@@ -421,21 +445,19 @@ function M.open(options)
   self.health:watch("stalled", function()
     return find_stall(self)
   end)
-  self.clock, self.admin = clocks.new(self), admin.new(self)
+  self.applier = appliers.new(self, o, self.health)
+  self.journal = journals.new(self, disk, function(messages)
+    return self.peers:send_all(messages)
+  end)
   local ok
   ok, err, code, reason = open_state(self)
+  if ok then
+    ok, err, code, reason = open_parts(self)
+  end
   if not ok then
     self:close()
     return nil, err, code, reason
   end
-  self.requests, self.snapshots = requests.new(self, peers.MAX_PAYLOAD, effects.HEAD), snapshots.new(self)
-  self.transport, err, code, reason = self:open_transport()
-  if not self.transport then
-    self:close()
-    return nil, err, code, reason or "cluster_listen"
-  end
-  local term, vote = disk.log:state()
-  self.hard_state = { term = term, vote = vote }
   disk.log:sync(self:when_durable(function() -- what a killed process had only written counts from now on
     start(self)
   end))
@@ -467,19 +489,14 @@ function methods:close()
     return
   end
   self.closed = true
-  for _, name in ipairs { "timer", "hook", "joiner", "founding", "repair", "transport", "snapshots" } do
+  for _, name in ipairs {
+    "timer", "hook", "repair", "peers", "snapshots", "state", "storage", "space", "requests", "reads", "admin",
+    "forwarding",
+  } do
     if self[name] then
-      self[name]:close()
+      self[name]:close(self.failed or "this member was closed")
     end
   end
-  if self.state then
-    self.state:close()
-  end
-  self.storage:close()
-  if self.requests then
-    self.requests:close(self.failed)
-  end
-  self.admin:end_questions()
 end
 
 -- ---------------------------------------------------------------- what it is asked
@@ -527,13 +544,15 @@ end
 ---@param bytes integer
 ---@return string? err, integer spare
 function methods:lack_of_space(bytes)
-  return self.requests:lack_of_space(bytes)
+  return self.space:lack_of_space(bytes)
 end
 
----Internal: lets `propose` succeed on followers too.
----@param forwarding lunode.raft.forwarding
-function methods:propose_through(forwarding)
-  self.forwarding = forwarding
+---Internal: accepts the proposals of followers from now on.
+---@param timeout number  seconds that a proposal waits for a leader
+---@param forwards boolean?  `propose` succeeds on this member as a follower, too
+function methods:start_forwarding(timeout, forwards)
+  local through = forwarding.new(self, self.requests, self.admin, timeout)
+  self.forwarding = forwards and through or nil
 end
 
 ---Returns whether this many bytes can be proposed now.
@@ -546,15 +565,22 @@ function methods:room(bytes, frees)
   if self.closed then
     return nil, self.failed or "this member is closed", "ECANCELED"
   end
-  return self.requests:room(bytes, frees)
+  return self.space:room(bytes, frees)
 end
 
 ---Requests a linearizable read: calls `fn` once the state machine contains everything that any member acknowledged
----before this call.
+---before this call. It waits up to five election timeouts for a leader, and fails on a member that is not sound.
 ---@param fn? fun(ok: true?, err: lunode.rpc.error?)
 ---@return true? ok, lunode.rpc.error? err  without `fn`
 function methods:read(fn)
-  return ask(fn, self.requests.read, self.requests)
+  return ask(fn, self.reads.add, self.reads, loop.now() + READ_PATIENCE * self.options.election_timeout)
+end
+
+---Internal: as `read`, with another timeout.
+---@param fn fun(ok: true?, err: lunode.rpc.error?)
+---@param seconds? number  nil: a single attempt, for which the member's data need not be sound
+function methods:read_index(fn, seconds)
+  self.reads:add(seconds and loop.now() + seconds or false, fn)
 end
 
 ---Changes the membership, one server at a time; a server joins as a learner, and is promoted when it has caught up.
@@ -590,17 +616,18 @@ function methods:format()
   for _, id in ipairs(self:config().ids) do
     format = id == self.id and format or math.min(format, self.transport:format_of(id))
   end
-  return math.max(format, self.applied_format, self.options.oldest_format)
+  return math.max(format, self.applier.format, self.options.oldest_format)
 end
 
 ---Returns the member's view of the cluster and of itself; see `status` in raft/core.lua.
 ---@return table
 function methods:status()
-  local status = self.core and self.core:status() or { id = self.id, role = self.founding and "founding" or "starting" }
+  local status = self.core and self.core:status()
+    or { id = self.id, role = self:is_bootstrapping() and "founding" or "starting" }
   status.snapshot = self.storage.snapshot.index
   status.applied, status.is_leader = self.applied, self:is_leader()
   status.digest_mismatches = self.repair and self.repair.integrity and self.repair.integrity.mismatches or 0
-  status.waiting_for = self.founding and self.founding:missing() or nil
+  status.waiting_for = self:is_bootstrapping() and self.peers.founding:missing() or nil
   return status
 end
 

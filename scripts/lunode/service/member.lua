@@ -94,7 +94,7 @@ local SMALL_OUTPUT = buggify.value("service RPC queued bytes", nil, 200)
 ---@field waiters lunode.service.waiters
 ---@field waiting lunode.service.waiting
 ---@field watchers lunode.service.watchers
----@field peer_logs lunode.service.peer_logs
+---@field peer_logs lunode.raft.questions
 ---@field forwarding lunode.service.forwarding
 ---@field writer lunode.service.writer
 ---@field scheduler lunode.service.scheduler
@@ -238,7 +238,6 @@ end
 
 local function retry_now(self)
   self.calls:retry_now()
-  self.reads:retry_now()
   self.pump:wake()
 end
 
@@ -283,7 +282,7 @@ local function attach(self, store)
   return ok, err, code
 end
 
-local function open_driver(self, name, options, talk)
+local function open_driver(self, name, options)
   local given, id = options.cluster, options.id
   if not given then
     given, id = places.alone()
@@ -294,7 +293,7 @@ local function open_driver(self, name, options, talk)
   if not ok then
     return nil, err, code
   end
-  return places.open(given, talk, {
+  return places.open(given, {
     id = id, cluster = name, dir = options.dir, store = { engine = options.engine, cache = options.cache },
     format = write_set.NEWEST, oldest_format = write_set.FORMAT,
     machine = {
@@ -368,7 +367,6 @@ local function new(options, load_code)
   self.scheduler = schedulers.new(self)
   self.serving, self.migrator, self.starts = serving.new(self), migrators.new(self), starts.new()
   self.waiters, self.waiting, self.watchers = waiters.new(self), waiting.new(self, routing.start), watchers.new(self)
-  self.peer_logs = peer_logs.new(self)
   local function ask_again(only_moved)
     self.waiters:release("reads", only_moved)
     self.waiters:release("writes", only_moved)
@@ -496,7 +494,7 @@ function M.start(read_code, options)
     end
     return codes.configure(code, source:for_logged_code())
   end)
-  local talk, given = places.parts(), options.cluster and options.cluster.groups
+  local given = options.cluster and options.cluster.groups
   local code
   if given then
     if not own.definition.spread then
@@ -506,7 +504,7 @@ function M.start(read_code, options)
     self.machine.groups = self.groups
   end
   local reason
-  self.driver, err, code, reason = open_driver(self, own.definition.name, options, talk)
+  self.driver, err, code, reason = open_driver(self, own.definition.name, options)
   if not self.driver then
     return nil, err, code, reason
   end
@@ -535,15 +533,16 @@ function M.start(read_code, options)
   self.upgrades = upgrades.new(self, read_configured, own, function()
     return self:client_address()
   end)
-  talk:add(self.upgrades, "code", "reload")
-  talk:add(self.forwarding, "calls")
-  talk:add(self.waiting, "unwait")
-  talk:add(self.peer_logs, "changes")
+  self.driver:listen(self.upgrades, "code", "reload")
+  self.driver:listen(self.forwarding, "calls")
+  self.driver:listen(self.waiting, "unwait")
+  self.peer_logs = peer_logs.new(self)
+  self.driver:listen(self.peer_logs, "changes")
   -- An older member sends this until it has applied a write set. It retries after the refusal.
-  talk:add({ was_told = function(_, _, what, answer)
+  self.driver:listen({ was_told = function(_, _, what, answer)
     answer { "call", what[2], "ENOTLEADER", "not the leader", true }
   end }, "call")
-  talk:add(self)
+  self.driver:listen(self)
   self.pump:start()
   self.sweeping = sweeper.start(self)
   self.heart = loop.timer(LOOK, function()
@@ -563,7 +562,7 @@ function M.start(read_code, options)
     self:close()
     return nil, ok and err or err:gsub("^%S+%.lua:%d+: ", ""), ok and code or "EINVAL"
   elseif self.groups then
-    self.groups:begin(talk)
+    self.groups:begin()
   end
   return self
 end

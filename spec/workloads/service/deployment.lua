@@ -129,9 +129,9 @@ local function shorten_logs(world)
   world:on_load(function(_, name, module)
     local open = name == "lunode.node.member" and module.open
     if open then
-      function module.open(given, talk, options)
+      function module.open(given, options)
         given.log_keep, options.store.overlay = 0, 1000
-        return open(given, talk, options)
+        return open(given, options)
       end
     end
   end)

@@ -15,7 +15,7 @@ local function later(ctx, fn, wanted)
   local admin = ctx.node.admin
   if not admin then
     return NO_CLUSTER
-  elseif admin.count >= MOST_ASKED then
+  elseif admin.questions.count >= MOST_ASKED then
     return BUSY
   end
   return orders.answer_later(ctx, function(finish)

@@ -2,7 +2,6 @@
 -- a node by itself: each includes the outcomes that the cluster logged after it, so that it can be replayed alone.
 local batch = require "lunode.batch"
 local core = require "lunode.raft.core"
-local effects = require "lunode.raft.driver.effects"
 local handler = require "lunode.kv.custom.handler"
 local keys_format = require "lunode.kv.path.keys_format"
 local log_commands = require "lunode.kv.log_commands"
@@ -92,8 +91,8 @@ local function translate(driver, find_outcomes, switches, entry, time)
   local outcomes = find_outcomes(entry.index)
   local seed, format, commands = 0, 0, ""
   if entry.type == core.COMMAND then
-    local clock, its_seed, its_format = string.unpack(effects.HEAD, entry.payload)
-    local _, _, term, first = string.unpack(proposals.TAG, entry.payload, effects.HEAD:packsize() + 1)
+    local clock, its_seed, its_format = string.unpack(core.HEAD, entry.payload)
+    local _, _, term, first = string.unpack(proposals.TAG, entry.payload, core.HEAD:packsize() + 1)
     time, seed, format = math.max(time, clock), its_seed, its_format
     commands = term == entry.term and entry.payload:sub(first) or ""
   end

@@ -6,12 +6,12 @@
 --
 -- Rows of its own in the state: 0xFF "member/" id → "HOST:PORT", where clients reach a member; each says so itself.
 local canonical = require "lunode.kv.cluster.canonical"
-local idle_times = require "lunode.kv.cluster.idle_times"
 local log_commands = require "lunode.kv.log_commands"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local members = require "lunode.kv.cluster.members"
 local places = require "lunode.node.member"
+local questions = require "lunode.raft.links.questions"
 local replicated = require "lunode.kv.cluster.replicated"
 local survey = require "lunode.kv.cluster.survey"
 
@@ -89,11 +89,11 @@ local function watch_health(node)
   end
 end
 
-local function start(node, given, talk)
+local function start(node, given)
   local heartbeat, standing = node.cluster:heartbeat(), node.writes.standing
   standing:announce_as(given.announce)
   if given.groups and given.groups.topology then
-    node.topology = require("lunode.groups.placement").start(node.groups, node.cluster, given.groups.topology, talk)
+    node.topology = require("lunode.groups.placement").start(node.groups, node.cluster, given.groups.topology)
   end
   node.writes.heart = loop.timer(heartbeat, function() -- beats until the end, as what waits may have to be given up
     standing:announce()
@@ -119,9 +119,9 @@ end
 ---@return string? err, lunode.code? code
 ---@return string? reason  as kv.start
 function M.open(node, options, open_groups)
-  local given, talk = options.cluster, places.parts()
+  local given = options.cluster
   local err, code, reason
-  node.cluster, err, code, reason = places.open(given, talk, {
+  node.cluster, err, code, reason = places.open(given, {
     id = options.id, cluster = given.name or NAME, dir = options.dir, format = FORMAT, oldest_format = OLDEST_FORMAT,
     segment_size = options.segment,
     store = { cache = options.cache, engine = options.engine, overlay = options.overlay, limit = options.limit },
@@ -168,17 +168,18 @@ function M.open(node, options, open_groups)
     return node.writes:count_waiting() > 0
   end
   watch_health(node)
-  talk:add(node.writes.proposals, "forward", "refused")
-  talk:add(node.writes.vocabulary, "commands")
-  talk:add(node.writes, "replies")
-  talk:add(node.writes.applier, "kill")
-  node.idle_times = idle_times.new(node, node.cluster)
-  talk:add(node.idle_times, "idle")
+  node.cluster:listen(node.writes.proposals, "forward", "refused")
+  node.cluster:listen(node.writes.vocabulary, "commands")
+  node.cluster:listen(node.writes, "replies")
+  node.cluster:listen(node.writes.applier, "kill")
+  node.idle_times = questions.new(node.cluster, "idle", function(_, reply, rows)
+    reply(node.eviction and node.eviction:idle_times(rows) or {})
+  end)
+  node.cluster:listen(node.idle_times, "idle")
   node.survey = survey.new(node)
-  talk:add(node.survey, "survey")
   node.writes.standing:set_redirect(given.redirect)
   return function()
-    start(node, given, talk)
+    start(node, given)
   end
 end
 

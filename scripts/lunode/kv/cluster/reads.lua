@@ -2,6 +2,7 @@
 -- connection with a proposal in flight run after that, so that replies keep the order of the commands.
 
 local committed = require "lunode.kv.path.committed"
+local errors = require "lunode.kv.errors"
 local loop = require "lunode.loop"
 local queues = require "lunode.node.reads"
 
@@ -37,12 +38,26 @@ local function run_confirmed(node, queue, upto)
   end
 end
 
+local function refuse(node, request, reason)
+  if not node.health.refusal then
+    committed.refuse(node, request, reason and errors.refusal("CLUSTERDOWN", reason .. "; the command was not executed")
+      or errors.DOWN)
+  elseif not committed.refuse_if_unsound(node, request) then -- it needs no data, and has only waited for its turn
+    M.run(node, request)
+  end
+end
+
 ---@param node lunode.kv.node
+---@param patience number  seconds
 ---@return lunode.node.reads
-function M.new(node)
+function M.new(node, patience)
   local queue
-  queue = queues.new(function(upto, err)
-    return not err and run_confirmed(node, queue, upto)
+  queue = queues.new(patience, function(upto, err)
+    if not err or node.cluster.closed then
+      return run_confirmed(node, queue, upto)
+    end
+    queue:drain(upto, refuse, node, node.cluster:refusal())
+    node.dispatcher.end_turn()
   end)
   return queue
 end

@@ -92,7 +92,7 @@ function M.new(node, driver, patience)
     activity = 0, -- requests that were added to a proposal or answered in this turn
     full = nil, -- false, or what commands that write get in this turn, as the disk takes no more
     is_behind = nil, -- as the driver has said in this turn
-    reads = reads.new(node),
+    reads = reads.new(node, patience),
     own = {}, -- the node's own commands under way, as keys
     standing = standings.new(node, driver),
     watching = nil,
@@ -285,7 +285,7 @@ function methods:submit(request)
     committed.answer(self.node, request)
   else
     request.bound = proposal
-    self.reads:add(request, self.patience)
+    self.reads:add(request)
   end
 end
 
@@ -468,12 +468,14 @@ function methods:tick()
   if self:count_waiting() > 0 then
     self.proposals.pausing = false
     self.proposals:pump()
-    self.reads:ask(self.driver, true)
+    self.reads:ask(self.driver)
     -- Where this member does not learn what is committed, nobody waits for that for long.
     local behind = not self.node.lasting and self.driver:is_behind()
     local now = loop.now() + (behind and 0.9 * self.patience or 0)
     self.proposals:expire(now, behind)
-    self.reads:expire(now, behind, committed.refuse, self.node, DOWN)
+    if behind then
+      self.reads:expire(now, committed.refuse, self.node, DOWN)
+    end
     self.node.dispatcher.end_turn()
   end
 end

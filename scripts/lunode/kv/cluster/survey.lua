@@ -9,6 +9,7 @@
 local blocking = require "lunode.kv.path.blocking"
 local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
+local questions = require "lunode.raft.links.questions"
 local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"
 
@@ -21,17 +22,23 @@ local FIRST_FORMAT = 5 -- of entries, of the releases whose members answer
 
 ---@class lunode.kv.survey
 ---@field private node lunode.kv.node
----@field private driver table  lunode.raft.driver, with the methods of raft.peers
----@field private number integer  of the last question
----@field private open table<integer, fun(from: string, bytes: string?)>  takes the answers to each open question
----@field private silent table<string, true>  nodes that did not answer in time, and are not waited for until they do
+---@field private driver lunode.raft.driver
+---@field private questions lunode.raft.questions
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.survey" }
 
 ---@param node lunode.kv.node
 ---@return lunode.kv.survey
 function M.new(node)
-  return setmetatable({ node = node, driver = node.cluster, number = 0, open = {}, silent = {} }, metatable)
+  local self = setmetatable({ node = node, driver = node.cluster }, metatable)
+  self.questions = questions.new(node.groups and self or self.driver, "survey", function(_, reply, words)
+    local entry = log_commands.find_own(words[1]:sub(2))
+    local args = table.move(words, 2, #words, 1, { is_for_member = true })
+    local result = entry and entry.options.is_question and entry.run(node.ctx, args)
+    reply(result and resp.encode(result) or nil)
+  end)
+  self.driver:listen(self.questions, "survey")
+  return self
 end
 
 ---Whether the running command is to be answered for all nodes. A cluster-aware client asks each node itself, and a
@@ -62,49 +69,33 @@ local function others(self)
   return list
 end
 
-local function send(self, to, number, words)
-  if self.node.groups then -- each command has its own link, so that SCRIPT KILL waits behind no other
-    self.node.router.pool:shared(to, 2, words[1]):send { entry = {}, request = resp.encode(words),
-      on_done = function(bytes)
-        self:was_answered(to, { "survey", number, bytes })
-      end }
-  elseif not self.driver:tell(to, { "survey", number, words }) then
-    self:was_answered(to, { "survey", number })
-  end
+---Sends a question to a node of a sharded deployment. Each command has its own link, so that SCRIPT KILL waits behind
+---no other.
+---@param to string
+---@param what any[]
+---@return true
+function methods:tell(to, what)
+  self.node.router.pool:shared(to, 2, what[3][1]):send { entry = {}, request = resp.encode(what[3]),
+    on_done = function(bytes)
+      loop.defer(function() -- a link can fail within `send`
+        self.questions:was_answered(to, { "survey", what[2], bytes })
+      end)
+    end }
+  return true
 end
 
 ---Asks the other nodes.
 ---@param words string[]
 ---@param fn fun(replies: any[], is_complete: boolean)  called once, never within this call, with the decoded replies
 function methods:ask(words, fn)
-  self.number = self.number + 1
-  local number, targets, awaited, replies = self.number, others(self), {}, {}
-  local timer ---@type lunode.timer
-  local function finish()
-    timer:close()
-    self.open[number] = nil
-    for to in pairs(awaited) do -- in any order
-      self.silent[to] = true
+  local targets = others(self)
+  self.questions:poll(targets, self.node.writes.patience / 2, function(answers)
+    local replies = {}
+    for _, bytes in ipairs(answers) do
+      replies[#replies + 1] = resp.decode(bytes) or nil
     end
     fn(replies, #replies == #targets)
-  end
-  for _, to in ipairs(targets) do
-    awaited[to] = not self.silent[to] or nil
-  end
-  timer = loop.timer(next(awaited) and self.node.writes.patience / 2 or 0, finish)
-  self.open[number] = function(from, bytes)
-    replies[#replies + 1] = bytes and resp.decode(bytes) or nil
-    if awaited[from] then
-      awaited[from] = nil
-      if not next(awaited) then
-        timer:close()
-        timer = loop.timer(0, finish)
-      end
-    end
-  end
-  for _, to in ipairs(targets) do
-    send(self, to, number, words)
-  end
+  end, words)
 end
 
 ---Asks the other nodes, and answers the running command of a session with what `combine` makes of their replies.
@@ -118,35 +109,6 @@ function methods:answer(session, words, combine)
     finish(resp.encode(combine(replies, is_complete), session.protocol))
   end)
   return reply
-end
-
----@param _ string
----@param what any[]
----@param answer fun(what: any[])
-function methods:was_told(_, what, answer)
-  local words = what[3]
-  local entry = log_commands.find_own(words[1]:sub(2))
-  local args = table.move(words, 2, #words, 1, { is_for_member = true })
-  local reply = entry and entry.options.is_question and entry.run(self.node.ctx, args)
-  answer { "survey", what[2], reply and resp.encode(reply) or nil }
-end
-
----@param from string
----@param what any[]
-function methods:was_answered(from, what)
-  self.silent[from] = nil
-  if self.open[what[2]] then
-    self.open[what[2]](from, what[3])
-  end
-end
-
----A lost connection brings no answers, and a new one may.
----@param id string
-function methods:link_changed(id)
-  for _, number in ipairs(sorted.keys(self.open)) do
-    self.open[number](id)
-  end
-  self.silent[id] = nil
 end
 
 return M

@@ -24,7 +24,12 @@ local ROUNDS = 4 -- looks in a turn
 local LATE = 5 -- seconds after which the log is asked once more
 local PAUSE = 1 -- seconds where nothing may go
 local NEVER = 0xFFFFFFFF -- the idle time of a key that was not used since marks began
+local MAX_WAIT = 0.1 -- seconds, for the other members' idle times
 local LATEST = math.maxinteger // MAX_LOOK -- later expiry times rank alike, so that `choose` cannot overflow
+
+---@class (partial) lunode.kv.node
+---@field idle_times lunode.raft.questions?  of a member: {"idle", number, rows} → {"idle", number, times}
+---@field eviction lunode.kv.eviction?
 
 ---@class lunode.kv.eviction
 ---@field private node lunode.kv.node
@@ -52,7 +57,7 @@ function M.update(node)
   node.eviction = setmetatable({
     node = node, limit = limit, samples = samples, may_stay = which == "volatile",
     by = by == "ttl" and "expiry" or by == "random" and "chance" or "use", bytes = key_bytes.new(node, limit),
-    mark = 0, rests_until = 0, tells = false,
+    mark = 0, rests_until = 0, tells = false, asking = nil,
   }, metatable)
   node.eviction:tick()
 end
@@ -130,7 +135,15 @@ local function delete_some(self, total, count)
   end
   self.rests_until = loop.now() + LATE
   if node.idle_times and self.by == "use" then
-    node.idle_times:ask(found.rows, found.ranks, evict)
+    self.asking = found -- each member serves reads itself; one that is slow, down or of release 0.1.0 has no say
+    node.idle_times:poll(node.cluster:others(), MAX_WAIT, function(answers)
+      for _, times in ipairs(answers) do
+        for i, time in ipairs(times) do
+          found.ranks[i] = math.min(found.ranks[i], time)
+        end
+      end
+      return self.asking == found and not node.cluster.closed and evict()
+    end, found.rows)
   else
     evict()
   end

@@ -2,7 +2,6 @@
 -- handover of the other kinds of node (node/member, raft/admin).
 
 local collections = require "lunode.collections"
-local forwarding = require "lunode.raft.driver.forwarding"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local machine_backup = require "lunode.node.custom.machine_backup"
@@ -19,7 +18,6 @@ local ELECTION_TIMEOUT = 1 -- seconds; members of 0.3.0 have no option for it, a
 ---@field driver lunode.raft.driver
 ---@field callbacks lunode.node.machine  of the code that runs
 ---@field admin lunode.raft.admin
----@field private forwarding lunode.raft.forwarding
 ---@field private timer lunode.timer
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.custom.replicated" }
@@ -46,7 +44,7 @@ end
 ---@return lunode.node.custom.replicated? replicated
 ---@return string? err
 function M.open(member, machine)
-  local options, talk, self = member.options, places.parts(), setmetatable({ callbacks = machine }, metatable)
+  local options, self = member.options, setmetatable({ callbacks = machine }, metatable)
   if not options.cluster then
     return nil, "self:replicate needs a cluster; use `lunode up`, or give --id, --cluster-listen and --cluster-init"
   elseif type(machine.forward or false) ~= "boolean" then
@@ -60,7 +58,7 @@ function M.open(member, machine)
   if fault then
     return nil, fault
   end
-  local driver, err = places.open(given, talk, {
+  local driver, err = places.open(given, {
     id = options.id, cluster = member.name, dir = options.dir .. "/raft", listen = given.listen,
     machine = ports.forward(self), on_failure = options.on_failure,
   })
@@ -68,11 +66,8 @@ function M.open(member, machine)
     return nil, err
   end
   self.driver, self.admin = driver, driver:get_admin()
-  self.forwarding = forwarding.new(driver, self.admin, places.patience(given))
+  driver:start_forwarding(places.patience(given), machine.forward)
   self.timer = follow_config(member, driver)
-  if machine.forward then
-    driver:propose_through(self.forwarding)
-  end
   return self
 end
 
@@ -150,7 +145,6 @@ end
 function methods:close()
   self.timer:close()
   self.driver:close()
-  self.forwarding:close()
 end
 
 return M

@@ -17,20 +17,23 @@ local LAST_HEALTHY = "%s is the only healthy voter; repair or add another one fi
 
 ---@class lunode.raft.departure
 ---@field is_busy fun(): boolean  whether this member waits for the outcome of its clients' writes; set by the owner
----@field private admin lunode.raft.admin
+---@field private questions lunode.raft.questions
 ---@field private driver lunode.raft.driver
+---@field core table  once Raft has started
+---@field private health lunode.raft.health
 ---@field private lapses_at number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.departure" }
 
----@param admin lunode.raft.admin
+---@param questions lunode.raft.questions
 ---@param driver lunode.raft.driver
+---@param health lunode.raft.health
 ---@return lunode.raft.departure
-function M.new(admin, driver)
+function M.new(questions, driver, health)
   local self = setmetatable({
-    admin = admin, driver = driver, lapses_at = 0, is_busy = function() return false end,
+    questions = questions, driver = driver, health = health, lapses_at = 0, is_busy = function() return false end,
   }, metatable)
-  driver.health:watch("leaving", function()
+  self.health:watch("leaving", function()
     return loop.now() < self.lapses_at and LEAVING
   end)
   return self
@@ -55,7 +58,7 @@ end
 ---@param reply fun(result: true)
 function methods:was_asked(is_leaving, reply)
   self.lapses_at = is_leaving and loop.now() + LAPSE or 0
-  self.driver.health:set("leaving", is_leaving and LEAVING)
+  self.health:set("leaving", is_leaving and LEAVING)
   poll(self.driver, function() return not (is_leaving and self.is_busy()) end, function() reply(true) end)
 end
 
@@ -65,25 +68,25 @@ end
 ---@param fn fun(was_removed: any)
 function methods:confirm(id, fn)
   local driver = self.driver
-  poll(driver, function() return driver:was_removed(id) or id == driver.id and driver.health.causes.removed end, fn)
+  poll(driver, function() return driver:was_removed(id) or id == driver.id and self.health.causes.removed end, fn)
 end
 
-local function is_healthy(driver, id)
-  local peer = driver.core.peers[id]
+local function is_healthy(self, id)
+  local peer = self.core.peers[id]
   if not peer then
-    return driver.health.handicap == 0 or driver.health.state == "disk full"
+    return self.health.handicap == 0 or self.health.state == "disk full"
   end
-  return driver:is_reachable(id) and (peer.handicap == 0 or peer.handicap == 1 and peer.full)
+  return self.driver:is_reachable(id) and (peer.handicap == 0 or peer.handicap == 1 and peer.full)
 end
 
 -- Damaged voters still acknowledge entries, so they would commit the loss of the only member that can repair them.
-local function is_last_healthy(driver, id)
-  for _, voter in ipairs(driver:config().voters) do
-    if voter ~= id and is_healthy(driver, voter) then
+local function is_last_healthy(self, id)
+  for _, voter in ipairs(self.core.config.voters) do
+    if voter ~= id and is_healthy(self, voter) then
       return false
     end
   end
-  return driver:config():is_voter(id) and is_healthy(driver, id)
+  return self.core.config:is_voter(id) and is_healthy(self, id)
 end
 
 -- The new leader refuses changes until it has committed an entry, which a read waits for. One of an earlier release
@@ -94,9 +97,9 @@ local function hand_over(self, successor, change, fn, change_here)
     if not ok then
       return change_here()
     end
-    driver:read(function()
+    driver:read_index(function()
       self:was_asked(change.kind == "remove", function()
-        self.admin:ask(successor, LAPSE, function(is_done, text, definite, passing)
+        self.questions:ask(successor, LAPSE, function(is_done, text, definite, passing)
           if definite then
             self:was_asked(false, function() end)
           end
@@ -111,20 +114,20 @@ end
 ---@param change { kind: "remove"|"demote", id: string }
 ---@param fn fun(ok: boolean?, text: string?, definite: boolean?, passing: boolean?)
 function methods:change(change, fn)
-  local driver, admin, id = self.driver, self.admin, change.id
+  local driver, questions, id = self.driver, self.questions, change.id
   local is_valid = driver:is_leader() and driver:config():with(change)
-  local successor = is_valid and id == driver.id and driver.core:successor(driver.health.handicap)
+  local successor = is_valid and id == driver.id and self.core:successor(self.health.handicap)
   local drains = is_valid and id ~= driver.id and change.kind == "remove" and driver:is_reachable(id)
   local function finish(_, err)
     if not err then
       return fn(true)
     elseif drains and err.definite and not driver.closed then
-      admin:ask(id, DRAIN, function() end, "leave", false)
+      questions:ask(id, DRAIN, function() end, "leave", false)
     end
     fn(false, err.message, err.definite, err.passing)
   end
   local function change_here()
-    if is_valid and driver:is_leader() and is_last_healthy(driver, id) then
+    if is_valid and driver:is_leader() and is_last_healthy(self, id) then
       return loop.defer(function()
         finish(nil, { message = LAST_HEALTHY:format(id), definite = true, passing = true })
       end)
@@ -134,7 +137,7 @@ function methods:change(change, fn)
   if successor then
     hand_over(self, successor, change, fn, change_here)
   elseif drains then
-    admin:ask(id, DRAIN + 1, change_here, "leave", true) -- whatever it answers: older releases refuse
+    questions:ask(id, DRAIN + 1, change_here, "leave", true) -- whatever it answers: older releases refuse
   else
     change_here()
   end

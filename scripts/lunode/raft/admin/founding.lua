@@ -1,5 +1,5 @@
 -- How a cluster is founded: all its founders have to know of each other's disks, and know that all of them know, before
--- the first of them may vote. Part of driver.lua; a server that waits to be added founds nothing.
+-- the first of them may vote. A server that waits to be added founds nothing.
 --
 --   {"founding", disks, done}     disks: id → disk, of the founders met so far, durably; done: all know all
 --
@@ -21,6 +21,7 @@ local M = {}
 
 ---@class lunode.raft.founding
 ---@field driver lunode.raft.driver
+---@field is_active boolean
 ---@field private founders lunode.raft.config
 ---@field private disks table<string, string>  what is known durably
 ---@field private agreed table<string, true>  those that know the same
@@ -60,21 +61,29 @@ local function config_of(self)
 end
 
 ---@param driver lunode.raft.driver
+---@param disk lunode.raft.storage
+---@param transport lunode.raft.transport
 ---@return lunode.raft.founding
-function M.start(driver)
-  local self = setmetatable({
-    driver = driver, founders = configs.decode(driver.applied_config), disks = {}, agreed = {}, ending = false,
-    timer = nil, told = nil,
+function M.new(driver, disk, transport)
+  return setmetatable({
+    driver = driver, storage = disk, transport = transport, is_active = false, founders = nil, disks = {}, agreed = {},
+    ending = false, timer = nil, told = nil,
   }, metatable)
+end
+
+---@param interval number  seconds between two attempts
+function methods:start(interval)
+  local driver = self.driver
+  self.is_active, self.founders = true, configs.decode(self.storage.snapshot.config)
   for _, id in ipairs(self.founders.ids) do
-    self.disks[id] = id == driver.id and driver.storage.disk or driver.storage:disk_of(id)
+    self.disks[id] = id == driver.id and self.storage.disk or self.storage:disk_of(id)
   end
-  self.timer = loop.timer(driver.patience, function()
+  self.timer = loop.timer(interval, function()
     local missing = self:missing()
     local text = table.concat(missing, ", ")
     for _, id in ipairs(missing) do -- a frame is lost if the other side's connection is not ready
       if id ~= driver.id then
-        M.say_to(driver, id)
+        self:say_to(id)
       end
     end
     if text ~= self.told then
@@ -83,12 +92,12 @@ function M.start(driver)
         .. "all initial members must be running together for the first start",
         text)
     end
-  end, driver.patience)
-  return self
+  end, interval)
 end
 
 function methods:close()
-  self.timer:close()
+  self.is_active = false
+  return self.timer and self.timer:close()
 end
 
 ---Puts the rows of a member into its store that has founded its cluster alone, with a state that is there already. The
@@ -116,27 +125,21 @@ end
 
 -- ---------------------------------------------------------------- what is said
 
--- What a driver knows of its founding, as it is said.
-local function frame_of(driver)
-  local self = driver.founding
-  if self then
-    return { "founding", msgpack.map(self.disks), false }
-  end
-  return { "founding", msgpack.map(driver.storage.founded), true }
+local function frame_of(self)
+  return { "founding", msgpack.map(self.is_active and self.disks or self.storage.founded), not self.is_active }
 end
 
----@param driver lunode.raft.driver
 ---@param id string
-function M.say_to(driver, id)
-  if driver.storage.founded or driver.founding then
-    driver.transport:send(id, frame_of(driver))
+function methods:say_to(id)
+  if self.storage.founded or self.is_active then
+    self.transport:send(id, frame_of(self))
   end
 end
 
-local function say_to_all(driver, founders)
-  for _, id in ipairs(founders.ids) do
-    if driver.transport:is_ready(id) then
-      M.say_to(driver, id)
+local function say_to_all(self)
+  for _, id in ipairs(self.founders.ids) do
+    if self.transport:is_ready(id) then
+      self:say_to(id)
     end
   end
 end
@@ -145,12 +148,11 @@ end
 local function finish(self)
   local driver = self.driver
   self.ending = true
-  driver.storage:keep_founding(self.disks, config_of(self), driver:when_durable(function()
+  self.storage:keep_founding(self.disks, config_of(self), driver:when_durable(function()
     self:close()
-    driver.founding = nil
     driver:begin()
     if not driver.closed then
-      say_to_all(driver, self.founders)
+      say_to_all(self)
     end
   end))
 end
@@ -169,10 +171,10 @@ end
 ---@param id string
 ---@param disk string
 function methods:learn(id, disk)
-  if self.founders.members[id] and not self.disks[id] and not self.ending then
+  if self.is_active and self.founders.members[id] and not self.disks[id] and not self.ending then
     self.disks[id] = disk
     self:conclude()
-    say_to_all(self.driver, self.founders)
+    say_to_all(self)
   end
 end
 
@@ -189,13 +191,13 @@ local function is_known(self, disks)
 end
 
 ---A founder has said what it knows.
----@param driver lunode.raft.driver
+---@param self lunode.raft.founding
 ---@param from string
 ---@param frame any[]
 ---@param reply? fun(frame: any[])  nil: it was an answer itself
-function M.hear(driver, from, frame, reply)
-  local self, disks, done = driver.founding, frame[2], frame[3]
-  if self and not self.ending and self.founders.members[from] then
+function M.hear(self, from, frame, reply)
+  local disks, done = frame[2], frame[3]
+  if self.is_active and not self.ending and self.founders.members[from] then
     if done == true and is_known(self, disks) then
       for _, id in ipairs(self.founders.ids) do
         self.disks[id], self.agreed[id] = disks[id], true
@@ -205,8 +207,8 @@ function M.hear(driver, from, frame, reply)
     end
     self:conclude()
   end
-  if reply and (driver.founding or driver.storage.founded) then
-    reply(frame_of(driver))
+  if reply and (self.is_active or self.storage.founded) then
+    reply(frame_of(self))
   end
 end
 

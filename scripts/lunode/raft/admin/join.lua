@@ -11,20 +11,15 @@
 -- A member whose explicit address is not the one in the configuration asks in the same way, with {"move", address}.
 -- The leader records an address only after it has reached the server there.
 
-local auth = require "lunode.raft.links.auth"
 local configs = require "lunode.raft.core.config"
-local encryption = require "lunode.raft.links.encryption"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local msgpack = require "lunode.msgpack"
-local options_of = require "lunode.rpc.options"
 local probe = require "lunode.raft.links.probe"
 
 local M = {}
 
 local AGAIN = 0.5 -- seconds
 local PATIENCE = 5 -- seconds, for an answer
-local MAX_ANSWER = 4096 -- bytes
 
 local BECAME = { add = "a learner", promote = "a voter" }
 local WILDCARD = "%s is a wildcard address, which other machines cannot connect to; give --cluster-address HOST:PORT"
@@ -36,7 +31,7 @@ local TOO_OLD = "it runs a release before 0.3.0; keep the old address until all 
 
 -- What the leader makes of it.
 local function change_for(driver, id, address, is_move)
-  local config = driver.core.config
+  local config = driver:config()
   local member = config.members[id]
   if (is_move or not member) and configs.is_wildcard(address) then
     return nil, "refused", WILDCARD:format(address)
@@ -59,12 +54,12 @@ local function change_for(driver, id, address, is_move)
 end
 
 ---A server asks to be a member.
----@param driver lunode.raft.driver
+---@param self lunode.raft.joiner
 ---@param id string
 ---@param frame any[]
 ---@param reply fun(frame: any[])
-function M.answer(driver, id, frame, reply)
-  local address = frame[2]
+function M.answer(self, id, frame, reply)
+  local driver, address = self.driver, frame[2]
   if frame[1] ~= "join" and frame[1] ~= "move" or type(address) ~= "string" then
     return reply { "joined", "refused", MALFORMED, "" }
   elseif not driver:is_leader() then
@@ -86,7 +81,7 @@ function M.answer(driver, id, frame, reply)
   if not change.address or #driver:config().ids == 1 and id == driver.id then -- behind NAT it may not reach itself
     return driver:change(change, done)
   end
-  probe.check(driver, id, address, function(fault)
+  probe.check(self.transport, id, address, function(fault)
     if fault then
       return reply { "joined", "refused", UNREACHED:format(driver.id, id, address, fault), "" }
     end
@@ -109,7 +104,7 @@ local function tell(self, format, ...)
 end
 
 local function ask_later(self)
-  if not self.closed then
+  if not self.driver.closed then
     self.timer = loop.timer(AGAIN * (0.75 + loop.random(0, 500) / 1000), function()
       self.timer = nil
       self:ask()
@@ -124,7 +119,7 @@ local function on_joined(self, frame)
   if verdict == "voter" then
     tell(self, "this member is a voter now")
     self.address = nil
-    self.driver.storage:keep_joined(self.driver:when_durable())
+    self.storage:keep_joined(self.driver:when_durable())
   elseif verdict == "refused" then
     local is_move = self.request == "move"
     tell(self, "the cluster at %s refuses this member%s: %s", self.asked, is_move and "'s new address" or "",
@@ -135,121 +130,88 @@ local function on_joined(self, frame)
   end
 end
 
-local function on_frame(self, conn, frame)
-  if conn.data.known then
-    if type(frame) == "table" and frame[1] == "joined" then
-      on_joined(self, frame)
-    end
-    return conn:close()
-  end
-  local verdict, value = conn.data.handshake:step(frame)
-  if verdict == "say" then
-    conn:write(msgpack.encode(value))
-  elseif verdict == "known" then
-    conn.data.known = true
-    conn:write(msgpack.encode { self.request, self.driver.transport.options.address })
-  else
+local function on_visited(self, verdict, value)
+  if verdict == "answered" then
+    return type(value) == "table" and value[1] == "joined" and on_joined(self, value)
+  elseif not verdict then
+    self.at = self.address
+    tell(self, "cannot contact the member at %s: %s", self.asked, value)
+  elseif verdict == "foreign" then
+    tell(self, "the server at %s is not a cluster member: give --join a member's cluster address", self.asked)
+  elseif verdict ~= "known" then
     tell(self, verdict == "refused" and "the member at %s refuses this one: %s" or "the member at %s is refused: %s",
-      self.asked, value:sub(1, 500))
-    conn:close()
+      self.asked, value)
   end
 end
 
-local function has_moved(driver)
-  local member, address = driver.core.config.members[driver.id], driver.options.address
+local function has_moved(self)
+  local member, address = self.driver:config().members[self.driver.id], self.own
   return address ~= nil and member ~= nil and member.address ~= address
 end
 
 ---Asks once, and again later for as long as there may be something to ask for.
 function methods:ask()
   local driver = self.driver
-  self.request = has_moved(driver) and "move" or self.address and "join" or nil
-  if self.request == "move" and driver.core.leader == driver.id then
+  self.request = has_moved(self) and "move" or self.address and "join" or nil
+  if self.request == "move" and driver:leader() == driver.id then
     self.asked = driver.id
-    return M.answer(driver, driver.id, { "move", driver.options.address }, function(frame)
+    return M.answer(self, driver.id, { "move", self.own }, function(frame)
       on_joined(self, frame)
       ask_later(self)
     end)
   elseif self.request == "move" and not self.at then
-    local config = driver.core.config
-    local id = driver.core.leader or config.ids[loop.random(1, #config.ids)]
+    local config = driver:config()
+    local id = driver:leader() or config.ids[loop.random(1, #config.ids)]
     self.at = id ~= driver.id and config.members[id] and config.members[id].address or nil
   elseif not self.request then
-    return driver.options.address and ask_later(self) -- an entry that it lacks so far may name another address
+    return self.own and ask_later(self) -- an entry that it lacks so far may name another address
   end
-  local ok, host, port = pcall(options_of.address, self.at, "raft")
-  if not ok then
+  if not self.at then
     self.at = self.address
     return ask_later(self)
   end
   self.asked = self.at
-  local tls = self.driver.options.tls
-  local fault
-  self.conn, fault = encryption.connect(tls, self.without_tls, host, port, {
-    connect_timeout = PATIENCE, read_timeout = PATIENCE, write_timeout = PATIENCE,
-    decoder = "msgpack", max_message = MAX_ANSWER,
-    on_connect = function(conn, err)
-      if err then
-        self.at = self.address
-        return tell(self, "cannot contact the member at %s: %s", self.asked, err)
-      end
-      local handshake, hello = auth.connect(self.driver.transport:credentials(), "", self.asked)
-      conn.data = { handshake = handshake, known = false }
-      conn:write(msgpack.encode(hello))
-    end,
-    on_message = function(conn, frame)
-      on_frame(self, conn, frame)
-    end,
-    on_bad_message = function()
-      tell(self, "the server at %s is not a cluster member: give --join a member's cluster address", self.asked)
-    end,
-    on_close = function(_, why, code)
-      self.conn, self.without_tls = nil, encryption.falls_back(tls, self.without_tls, why)
-      if code == "ETLS" and not self.without_tls then
-        tell(self, "cannot contact the member at %s: %s", self.asked, why)
-      end
+  probe.visit(self.transport, {
+    address = self.at, timeout = PATIENCE, to = "", peer = self.at, question = { self.request, driver:address() },
+  }, function(verdict, value)
+    if not driver.closed then
+      on_visited(self, verdict, value)
       ask_later(self)
-    end,
-  })
-  if not self.conn then
-    tell(self, "cannot contact the member at %s: %s", self.asked, fault)
-    ask_later(self)
-  end
+    end
+  end)
 end
 
----Begins to ask, where there is anything to ask for.
 ---@param driver lunode.raft.driver
----@param address string?  "HOST:PORT" of any member
----@return lunode.raft.joiner?
-function M.start(driver, address)
-  address = not driver.storage:has_joined() and address or nil
-  if not address and not driver.options.address then
-    return nil
-  end
-  -- A server that is a member already must still restart. Any other stops here, as an older leader would add it.
-  local own = driver.transport.options.address
-  if address and configs.is_wildcard(own) and not driver.core.config.members[driver.id] then
-    loop.defer(function()
-      driver:fail("cannot join the cluster: " .. WILDCARD:format(own))
-    end)
-    return nil
-  end
-  local self = setmetatable({
-    driver = driver, address = address, at = address, asked = nil, conn = nil, timer = nil, told = nil, closed = false,
+---@param storage lunode.raft.storage
+---@param transport lunode.raft.transport
+---@return lunode.raft.joiner
+function M.new(driver, storage, transport)
+  return setmetatable({
+    driver = driver, storage = storage, transport = transport,
+    address = nil, own = nil, at = nil, asked = nil, timer = nil, told = nil,
     request = nil, -- "join" or "move"
-    without_tls = false, -- it was found to have none
   }, metatable)
+end
+
+---Begins to ask, if there is anything to ask for.
+---@param address string?  "HOST:PORT" of any member
+---@param own string?  this member's explicit address
+function methods:start(address, own)
+  local driver = self.driver
+  address = not self.storage:has_joined() and address or nil
+  -- A server that is a member already must still restart. Any other stops here, as an older leader would add it.
+  if address and configs.is_wildcard(driver:address()) and not driver:config().members[driver.id] then
+    return loop.defer(function()
+      driver:fail("cannot join the cluster: " .. WILDCARD:format(driver:address()))
+    end)
+  end
+  self.address, self.at, self.own = address, address, own
   self:ask()
-  return self
 end
 
 function methods:close()
-  self.closed = true
   if self.timer then
     self.timer:close()
-  end
-  if self.conn then
-    self.conn:close()
   end
 end
 

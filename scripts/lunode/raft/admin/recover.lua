@@ -8,7 +8,6 @@
 -- Two survivors of one cluster cannot both be kept: their logs may differ in what was not committed, and nobody is left
 -- to say which is right. Recover the one that is further, and let the other join it with an empty directory.
 
-local effects = require "lunode.raft.driver.effects"
 local configs = require "lunode.raft.core.config"
 local core = require "lunode.raft.core"
 local loop = require "lunode.loop"
@@ -68,7 +67,7 @@ local function read_log(self)
     if kind == core.CONFIG then
       config = assert(configs.decode(payload))
     elseif kind == core.COMMAND then
-      self.time = math.max(self.time or 0, (effects.HEAD:unpack(payload)))
+      self.time = math.max(self.time or 0, (core.HEAD:unpack(payload)))
     end
   end
   self.config = config

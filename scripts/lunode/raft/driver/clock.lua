@@ -19,6 +19,7 @@ local REFRESH = buggify.value("raft clock refresh", 60, 0.3)
 
 ---@class lunode.raft.clock
 ---@field driver lunode.raft.driver
+---@field send fun(id: string, frame: any[]): boolean
 ---@field own number  the offset of this member's clock
 ---@field offsets table<string, number>  upper bounds of the other members' offsets
 ---@field lower table<string, number>  their lower bounds, which are less by the round trip
@@ -33,11 +34,12 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.clock" }
 
 ---@param driver lunode.raft.driver
+---@param send fun(id: string, frame: any[]): boolean
 ---@return lunode.raft.clock
-function M.new(driver)
+function M.new(driver, send)
   local own = loop.time() - loop.clock()
   return setmetatable({
-    driver = driver, own = own, offsets = {}, lower = {}, asked = {}, agreed = own, config = nil,
+    driver = driver, send = send, own = own, offsets = {}, lower = {}, asked = {}, agreed = own, config = nil,
     changed_at = -math.huge, refresh_at = loop.clock() + REFRESH, has_warned = false, has_compared = false,
   }, metatable)
 end
@@ -65,7 +67,7 @@ end
 ---@param has_changed? boolean  this member's own clock has, so the other one asks, too
 function methods:ask(id, has_changed)
   local now = loop.clock()
-  self.asked[id] = self.driver.transport:send(id, { "clock", now, has_changed or false }) and now or nil
+  self.asked[id] = self.send(id, { "clock", now, has_changed or false }) and now or nil
 end
 
 ---@param from string
@@ -112,10 +114,10 @@ end
 ---@return integer milliseconds  since the epoch
 function methods:now()
   local driver, time, now = self.driver, loop.time(), loop.clock()
-  local config, change = driver.core and driver.core.config, time - now - self.own
+  local config, change = driver:config(), time - now - self.own
   if change > CHANGE or change < -CHANGE then
     self.own, self.changed_at, self.config = time - now, now, config
-    for _, id in ipairs(config and not driver.closed and config.ids or {}) do
+    for _, id in ipairs(not driver.closed and config.ids or {}) do
       if id ~= driver.id then
         self:ask(id, true)
       end

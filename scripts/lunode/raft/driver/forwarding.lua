@@ -7,14 +7,13 @@
 local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
-local peers = require "lunode.raft.driver.peers"
 local requests = require "lunode.raft.driver.requests"
 
 local M = {}
 
 local IN_FLIGHT = 8 << 20 -- bytes; more could fill the connection to the leader, which would close it
 local ANSWER = 30 -- seconds; a lost connection or a lost leadership ends the wait much earlier
-local RESULT = { max_values = peers.MAX_PAYLOAD } -- a value takes at least one byte
+local RESULT = { max_values = requests.MAX_PAYLOAD } -- a value takes at least one byte
 local RETRIED = { ENOTLEADER = true, ELOST = true, EREFUSED = true }
 
 ---@class lunode.raft.forwarded
@@ -25,6 +24,7 @@ local RETRIED = { ENOTLEADER = true, ELOST = true, EREFUSED = true }
 
 ---@class lunode.raft.forwarding
 ---@field private driver lunode.raft.driver
+---@field private direct lunode.raft.requests
 ---@field private admin lunode.raft.admin
 ---@field private timeout number
 ---@field private waiting lunode.raft.forwarded[]  for a leader, or for capacity
@@ -33,16 +33,16 @@ local RETRIED = { ENOTLEADER = true, ELOST = true, EREFUSED = true }
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.forwarding" }
 
-local function answer(driver, payload, reply)
+local function answer(driver, direct, payload, reply)
   if type(payload) ~= "string" then
     return reply(false, { "EINVAL", "the payload must be a string" }, true)
   end
-  driver.requests:propose(payload, function(result, err)
+  direct:propose(payload, function(result, err)
     if err then
-      return reply(false, { err.code, err.message }, err.definite)
+      return reply(false, { err.passing and "EREFUSED" or err.code, err.message }, err.definite)
     end
     local ok, bytes = pcall(msgpack.encode, result)
-    if not ok or #bytes > peers.MAX_PAYLOAD then
+    if not ok or #bytes > requests.MAX_PAYLOAD then
       return reply(false, { "EMSGSIZE", "the entry was applied, but its result cannot be sent to another member: "
         .. (ok and "it is larger than 16 MiB" or bytes) }, false)
     end
@@ -52,17 +52,20 @@ end
 
 ---Accepts the proposals of other members from now on.
 ---@param driver lunode.raft.driver
+---@param direct lunode.raft.requests
 ---@param admin lunode.raft.admin
 ---@param timeout number  seconds that a proposal waits for a leader
 ---@return lunode.raft.forwarding
-function M.new(driver, admin, timeout)
+function M.new(driver, direct, admin, timeout)
   function admin.on_propose(payload, reply)
-    answer(driver, payload, reply)
+    answer(driver, direct, payload, reply)
   end
   function admin.departure.is_busy()
-    return admin.count > 0
+    return admin.questions.count > 0
   end
-  return setmetatable({ driver = driver, admin = admin, timeout = timeout, waiting = {}, bytes = 0 }, metatable)
+  return setmetatable({
+    driver = driver, direct = direct, admin = admin, timeout = timeout, waiting = {}, bytes = 0,
+  }, metatable)
 end
 
 ---@private
@@ -80,7 +83,7 @@ end
 ---@param result any
 ---@param err lunode.rpc.error?
 function methods:settle(proposal, result, err)
-  if err and err.definite and RETRIED[err.code] and not self.driver.closed then
+  if err and err.definite and (RETRIED[err.code] or err.passing) and not self.driver.closed then
     return self:postpone(proposal)
   end
   requests.call(proposal.fn, result, err)
@@ -104,6 +107,8 @@ function methods:send(proposal, leader)
       end
       if driver.applied >= reply[1] then
         finish()
+      elseif driver:get_health().causes.leaving then -- it refuses reads, but still applies entries
+        driver:read_index(finish)
       else -- the proposer expects to find its write here. The entry is committed even if this read fails
         driver:read(finish)
       end
@@ -124,16 +129,14 @@ end
 function methods:attempt(proposal)
   local driver = self.driver
   local leader = driver:leader()
-  if leader == driver.id or driver.closed or #proposal.payload > peers.MAX_PAYLOAD then
-    driver.requests:propose(proposal.payload, function(result, err)
+  local refusal = not driver.closed and driver:refusal()
+  if refusal then -- it might never learn the outcome, or compute a wrong one
+    requests.later(proposal.fn, errors.definite("ENOLEADER", refusal))
+  elseif leader == driver.id or driver.closed or #proposal.payload > requests.MAX_PAYLOAD then
+    self.direct:propose(proposal.payload, function(result, err)
       self:settle(proposal, result, err)
     end, proposal.context)
-  elseif driver.health.always_refuses then -- the leader would not report the outcome
-    local err = errors.definite("ENOLEADER", assert(driver.health.refusal))
-    loop.defer(function()
-      requests.call(proposal.fn, nil, err)
-    end)
-  elseif leader and driver:is_connected(leader) and self.bytes < IN_FLIGHT then
+  elseif leader and driver:is_connected(leader) and self.bytes < IN_FLIGHT and not driver:holds_writes() then
     self:send(proposal, leader)
   else
     self:postpone(proposal)

@@ -27,7 +27,7 @@ end
 ---Whether this member leads and has applied an entry of its own term, and with it all that earlier leaders committed.
 ---@return boolean
 function M:is_established()
-  return self:is_leader(self.applied_term)
+  return self:is_leader(self.applier.term)
 end
 
 ---Whether its state is current without a read index: the only voter cannot be deposed.
@@ -74,7 +74,7 @@ end
 
 ---@return boolean
 function M:is_bootstrapping()
-  return self.core == nil and self.founding ~= nil
+  return self.peers.founding.is_active
 end
 
 ---Whether it is installing a snapshot.
@@ -87,7 +87,29 @@ end
 ---slow link loses the leader again and again), and its disk has space.
 ---@return boolean
 function M:is_catching_up()
-  return self.core ~= nil and (self.core.leader ~= nil or self.lacks > self.applied) and not self:is_full()
+  return self.core ~= nil and (self.core.leader ~= nil or self.peers.lacks > self.applied) and not self:is_full()
+end
+
+---@return boolean  whether it does not learn for now what is committed
+function M:is_behind()
+  return self.peers:is_behind()
+end
+
+---Why clients should go to another member: this one is not sound, or lacks entries that its full disk cannot take.
+---@return string?
+function M:refusal()
+  local is_stuck = self.health.causes.full and self.peers.lacks > self.applied and self:is_behind() and self:is_full()
+  return self.health.refusal or is_stuck and "the disk of this member is full; try another one" or nil
+end
+
+---@param index integer  of a later entry, which the one that is being applied has used
+function M:note_progress(index)
+  self.peers:note_progress(index)
+end
+
+---@return boolean  whether its disk soon takes no more entries
+function M:is_full()
+  return self.space:is_full()
 end
 
 ---@return integer
@@ -104,13 +126,13 @@ end
 ---@param term integer
 ---@return boolean
 function M:has_applied_beyond(term)
-  return self.applied_term > term
+  return self.applier.term > term
 end
 
 ---Whether the store has failed since the current entry began to be applied.
 ---@return boolean
 function M:has_store_failed()
-  return self.store:failures() ~= self.failures_before
+  return self.store:failures() ~= self.applier.failures_before
 end
 
 ---@return lunode.log_handle  only for reading
@@ -139,7 +161,7 @@ end
 ---Internal: whether the state machine has applied only a part of an entry.
 ---@return boolean
 function M:is_within_entry()
-  return self.applies_on
+  return self.applier.applies_on
 end
 
 ---@return lunode.raft.health
@@ -164,10 +186,33 @@ function M:config()
   return self.core and self.core.config or NO_MEMBERS
 end
 
+---@return string[]  the ids of the other members
+function M:others()
+  local ids = {}
+  for _, id in ipairs(self:config().ids) do
+    ids[#ids + 1] = id ~= self.id and id or nil
+  end
+  return ids
+end
+
+---Sends another member a message that is not Raft's; see links/mail.lua.
+---@param id string
+---@param what any  that MessagePack can carry
+---@return boolean sent  false: there is no connection to it
+function M:tell(id, what)
+  return self.peers.mail:tell(id, what)
+end
+
+---@param listener table  a lunode.raft.listener
+---@param ... string  the first words of the messages that it takes
+function M:listen(listener, ...)
+  self.peers.mail:listen(listener, ...)
+end
+
 ---@param id string
 ---@return boolean  whether its removal has been applied here
 function M:was_removed(id)
-  return assert(configs.decode(self.applied_config)).removed[id] ~= nil
+  return assert(configs.decode(self.applier.config)).removed[id] ~= nil
 end
 
 ---@param id string
@@ -287,14 +332,14 @@ end
 
 ---@param address string  "HOST:PORT" of its status page; without a host, the one at which the members reach it
 function M:set_page(address)
-  self.page = address
+  self.admin.page = address
 end
 
 ---Keeps `format()` from falling below a format that is being proposed, as it would if a member has not been met since a
 ---restart.
 ---@param format integer
 function M:raise_format(format)
-  self.applied_format = math.max(self.applied_format, format)
+  self.applier.format = math.max(self.applier.format, format)
 end
 
 ---Internal: the next iteration of the event loop copies so many bytes, so a leader asks its followers for patience.

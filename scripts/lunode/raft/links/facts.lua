@@ -33,10 +33,8 @@ end
 
 ---It has changed.
 function methods:tell_all()
-  for _, id in ipairs(self.member:config().ids) do
-    if id ~= self.member.id then
-      tell(self, id)
-    end
+  for _, id in ipairs(self.member:others()) do
+    tell(self, id)
   end
 end
 

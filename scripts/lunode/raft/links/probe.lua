@@ -1,4 +1,4 @@
--- Checks that a server answers at an address, before the leader records that address in the configuration.
+-- Short connections to a cluster address, beside those between members: to see who is there, or to ask one question.
 
 local auth = require "lunode.raft.links.auth"
 local codes = require "lunode.codes"
@@ -11,53 +11,79 @@ local M = {}
 local TIMEOUT = 2 -- seconds for each step
 local MAX_ANSWER = 4096 -- bytes
 
----@param driver lunode.raft.driver
----@param id string
----@param address string
----@param fn fun(fault: string?, has_answered: boolean?)  called once, possibly before this returns
----@param is_new? boolean  it is no member: ask for it by name, so that another waiting server does not adopt this group
+---@class lunode.raft.visit
+---@field address string
+---@field timeout number  seconds for each step
+---@field to string  this and `peer` are as for auth.connect
+---@field peer? string
+---@field question? any[]  sent after the handshake
+
+---@param transport lunode.raft.transport
+---@param visit lunode.raft.visit
+---@param fn fun(verdict: string?, value: any)  called once, possibly before this returns: with the outcome of the
+---  handshake, "answered" and a frame, "foreign" for another protocol, or nil and the reason
 ---@param without_tls? boolean  the server was found to have none
-function M.check(driver, id, address, fn, is_new, without_tls)
-  local ok, host, port = pcall(options_of.address, address, "raft")
+function M.visit(transport, visit, fn, without_tls)
+  local ok, host, port = pcall(options_of.address, visit.address, "raft")
   if not ok then
-    return fn "it is not HOST:PORT"
+    return fn(nil, "it is not HOST:PORT")
   end
-  local tls, handshake, found, fault = driver.options.tls, nil, nil, nil
-  local has_answered = false
+  local tls, handshake, verdict, value = transport.options.tls, nil, nil, nil
   local conn, failure = encryption.connect(tls, without_tls, host, port --[[@as integer]], {
-    connect_timeout = TIMEOUT, read_timeout = TIMEOUT, write_timeout = TIMEOUT,
+    connect_timeout = visit.timeout, read_timeout = visit.timeout, write_timeout = visit.timeout,
     decoder = "msgpack", max_message = MAX_ANSWER,
     on_connect = function(conn, err)
-      fault = err
-      if not err then -- for whoever is there, so that it does not replace the connection between two members
+      value = err
+      if not err then
         local hello
-        handshake, hello = auth.connect(driver.transport:credentials(), is_new and id or "", not is_new and id or nil)
+        handshake, hello = auth.connect(transport:credentials(), visit.to, visit.peer)
         conn:write(msgpack.encode(hello))
       end
     end,
     on_message = function(conn, frame)
-      local verdict, value = assert(handshake):step(frame)
-      if verdict == "say" then
-        return conn:write(msgpack.encode(value))
+      local step, what = "answered", frame
+      if verdict ~= "known" then
+        step, what = assert(handshake):step(frame)
       end
-      has_answered = true
-      found = verdict == "known" and value.id or codes.cause(value, "same_id") -- a leader may have reached itself
-      fault = found and ("%s answers there"):format(found) or value:sub(1, 500)
+      if step == "say" then
+        return conn:write(msgpack.encode(what))
+      end
+      verdict, value = step, type(what) == "string" and what:sub(1, 500) or what
+      if step == "known" and visit.question then
+        return conn:write(msgpack.encode(visit.question))
+      end
       conn:close()
     end,
     on_bad_message = function()
-      fault, has_answered = "the server there is not a cluster member", true
+      verdict, value = "foreign", "the server there is not a cluster member"
     end,
-    on_close = function(_, why)
-      if not (found or without_tls or driver.closed) and encryption.falls_back(tls, false, why) then
-        return M.check(driver, id, address, fn, is_new, true)
+    on_close = function(conn, why)
+      transport.visits[conn] = nil
+      if not transport.closed and encryption.falls_back(tls, without_tls, why) then
+        return M.visit(transport, visit, fn, true)
       end
-      fn(found ~= id and (fault or why or "the connection was closed") or nil, has_answered)
+      fn(verdict, value or why or "the connection was closed")
     end,
   })
   if not conn then
-    fn(failure)
+    return fn(nil, failure)
   end
+  transport.visits[conn] = true
+end
+
+---Checks that a server answers at an address, before the leader records that address in the configuration.
+---@param transport lunode.raft.transport
+---@param id string
+---@param address string
+---@param fn fun(fault: string?, has_answered: boolean)  called once, possibly before this returns
+---@param is_new? boolean  it is no member: ask for it by name, so that another waiting server does not adopt this
+---  group. A member is not asked for by name, because that would replace its connection from this one
+function M.check(transport, id, address, fn, is_new)
+  local visit = { address = address, timeout = TIMEOUT, to = is_new and id or "", peer = id }
+  M.visit(transport, visit, function(verdict, value)
+    local found = verdict == "known" and value.id or codes.cause(value, "same_id") -- a leader may have reached itself
+    fn(found ~= id and (found and ("%s answers there"):format(found) or value) or nil, verdict ~= nil)
+  end)
 end
 
 return M

@@ -87,6 +87,9 @@ local RETRY_FIRST, RETRY_LAST, RETRY_REFUSED = 0.05, 1.0, 2.0 -- seconds
 ---@class lunode.raft.transport
 ---@field peers table<string, lunode.raft.peer>
 ---@field secrets lunode.raft.secrets
+---@field options lunode.raft.transport_options
+---@field visits table<lunode.conn, true>
+---@field closed boolean
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.transport" }
 
@@ -644,6 +647,7 @@ function M.open(options)
     peers = {},
     incoming = {}, -- id → the newest connection from there
     connections = {}, -- all from others, as keys
+    visits = {}, -- the connections of probe.lua, as keys
     hints = {},
     formats = {},
     told = {}, -- what was said last of a peer or an address
@@ -701,6 +705,9 @@ function methods:close()
   end
   for _, id in ipairs(sorted.keys(self.peers)) do
     self:drop(id)
+  end
+  for conn in pairs(self.visits) do -- the order has no effect
+    conn:abort()
   end
   for conn in pairs(self.connections) do -- all at once
     conn.data.id, conn.data.handshake = nil, nil

@@ -41,7 +41,7 @@ local metatable = { __index = methods, __name = "lunode.raft.data" }
 -- Under load the driver is ahead of every flush, so the checkpoint is where it stood at the flush before.
 local function keep_checkpoint(self)
   local driver = self.driver
-  local latest = driver:describe ""
+  local latest = driver.applier:describe ""
   latest.current_term = driver.storage.log:state()
   local due = latest.index <= self.durable and latest or self.checkpoint
   if due and due.index <= self.durable then
@@ -135,7 +135,7 @@ function methods:open_other(on_room)
 end
 
 local function add_mark(self)
-  local mark = self.driver:describe ""
+  local mark = self.driver.applier:describe ""
   mark.data, mark.bytes = self.name, self.bytes
   self.marks[#self.marks + 1] = mark
 end
@@ -152,12 +152,12 @@ end
 -- Brings the driver to where the store is: the log tells what has come to pass since the mark it was cut at.
 local function roll_forward(self)
   local driver, disk = self.driver, self.driver.storage
-  driver:stand_at(disk.snapshot)
+  driver.applier:stand_at(disk.snapshot)
   for index, payload, kind, term in disk.log:entries(disk.snapshot.index + 1, self.store:applied()) do
-    driver:note_applied { index = index, term = term, type = kind, payload = payload }
+    driver.applier:note_applied { index = index, term = term, type = kind, payload = payload }
     count(self, payload)
   end
-  driver.told_applied = driver.applied
+  driver.applier.told_applied = driver.applied
 end
 
 local function check_place(self, path)
@@ -187,7 +187,7 @@ local function stand_in(self, err, code)
   end
   self.store, self.marks = assert(stores.open(nil, { engine = "memory" })), {}
   driver.health:set("blank", err)
-  driver:stand_at(driver.storage.snapshot)
+  driver.applier:stand_at(driver.storage.snapshot)
   return self
 end
 
@@ -371,7 +371,7 @@ end
 -- The last place behind which all that the log is to keep lies. `keep`: bytes.
 local function place_to_cut(self, keep)
   local found
-  local to = math.min(self.durable, self.driver.told_applied, self.copies:holds(HELD * self.keep))
+  local to = math.min(self.durable, self.driver.applier.told_applied, self.copies:holds(HELD * self.keep))
   for i, mark in ipairs(self.marks) do
     if mark.index > to or self.bytes - mark.bytes < keep then
       break

@@ -40,7 +40,7 @@ function M.open(driver)
   local self = setmetatable({
     driver = driver, making = nil, grown = 0, received = 0, durable = meta.index, is_stale = false,
   }, metatable)
-  driver:stand_at(meta)
+  driver.applier:stand_at(meta)
   local damage = driver.storage:check_chunks() -- first, so that the machine never gets a part of a snapshot
   if damage and not driver.storage:knows_peers() then
     return nil, damage, "ECORRUPT", "files"
@@ -210,7 +210,7 @@ function methods:make()
     driver:fail(WRONG_TYPE)
     return false
   end
-  self.making = { next = M.split(given), meta = driver:describe(storage.new_name(driver)), previous = previous }
+  self.making = { next = M.split(given), meta = driver.applier:describe(storage.new_name(driver)), previous = previous }
   make_more(self, self.making)
   return true
 end
@@ -218,7 +218,7 @@ end
 ---As `make`. Within an entry the state belongs to no index, so the snapshot is made once that entry is applied.
 ---@return boolean begun
 function methods:request()
-  if not self.making and (self.driver.is_in_apply or self.driver.applies_on) then
+  if not self.making and (self.driver.applier.is_in_apply or self.driver.applier.applies_on) then
     self.grown = math.max(self.grown, self.driver.options.snapshot_bytes)
     return true
   end

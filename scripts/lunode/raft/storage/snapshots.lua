@@ -88,8 +88,8 @@ end
 function methods:send_for_rebuild(to, index, name)
   local driver = self.driver
   local peer = driver.core.peers[to]
-  if driver.applies_on then -- a busy leader is within an entry at nearly every request
-    driver.after_entry = function()
+  if driver.applier.applies_on then -- a busy leader is within an entry at nearly every request
+    driver.applier.after_entry = function()
       self:send_for_rebuild(to, index, name)
     end
   elseif peer and driver.applied >= index and not self.transfers[to] and driver.state:prepare_source(index, name) then
@@ -137,7 +137,7 @@ function methods:on_have(from, frame)
   end
   transfer.moved = loop.now()
   if done == true then
-    self.driver:send_message(transfer.message, transfer.source.meta.name)
+    self.driver.peers:send_message(transfer.message, transfer.source.meta.name)
     return end_transfer(self, transfer, true)
   elseif not transfer.started then
     transfer.started, transfer.sent, transfer.acknowledged = true, n, n
@@ -226,7 +226,7 @@ function methods:on_chunk(from, frame, reply)
   end
   incoming.n = n
   if loop.now() - incoming.since > driver.patience then -- who asks here need not wait to its end
-    driver.behind_at = loop.now()
+    driver.peers.behind_at = loop.now()
   end
   local ok, err = driver.state:put(bytes, last == true, function(have)
     if self.incoming == incoming then

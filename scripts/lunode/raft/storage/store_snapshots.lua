@@ -61,7 +61,7 @@ local function take_view(self)
   end
   if not view then
     -- A half-applied entry may wait for a commit, and that commit for the very member that needs the snapshot.
-    local store, is_between = self.data.store, not driver.applies_on
+    local store, is_between = self.data.store, not driver.applier.applies_on
     local rows, err = (is_between and store.snapshot or store.sealed_snapshot)(store)
     if not rows then
       return nil, err
@@ -69,7 +69,7 @@ local function take_view(self)
       rows:close()
       return nil, ("the store is as of entry %d, and not %d"):format(rows:applied(), driver.applied)
     end
-    local meta = is_between and driver:describe "" or self.data:describe_at(rows:applied())
+    local meta = is_between and driver.applier:describe "" or self.data:describe_at(rows:applied())
     meta.name, meta.data = storage.new_name(driver), self.data.name
     view = { rows = rows, meta = meta, users = 0, used = loop.now(), bytes = self.data.bytes }
     self.view = view

@@ -1,7 +1,7 @@
 -- Keeps clients out of a member that has just started until it knows the current users (node/gate). Once open, it stays
 -- open.
 
-local effects = require "lunode.raft.driver.effects"
+local core = require "lunode.raft.core"
 local errors = require "lunode.rpc.errors"
 local files = require "lunode.acl.file"
 local gates = require "lunode.node.gate"
@@ -39,7 +39,7 @@ function methods:users()
 end
 
 function methods.changes_users(_, payload)
-  local _, head = write_set.open(payload, effects.HEAD:packsize() + 1)
+  local _, head = write_set.open(payload, core.HEAD:packsize() + 1)
   return head[1] == "writes" and head[5] ~= nil and head[5].users or head[2] == users.CHANGE
     or head[1] == "groups" and head[2] == "common"
 end

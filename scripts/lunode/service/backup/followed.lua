@@ -1,10 +1,9 @@
 -- The log of a service, for who keeps a copy of it (lunode.node.following), and how such a copy becomes a state again.
 --
--- An entry of the copy is what the member's was, without its term: `clock seed format` (raft.effects.HEAD), then what
+-- An entry of the copy is what the member's was, without its term: `clock seed format` (raft.core.HEAD), then what
 -- machine.lua has there. What was no command only marks a place, with a clock and a seed alone.
 
 local core = require "lunode.raft.core"
-local effects = require "lunode.raft.driver.effects"
 local groups = require "lunode.service.sharding.groups"
 local machines = require "lunode.service.state.machine"
 local msgpack = require "lunode.msgpack"
@@ -13,7 +12,7 @@ local replica = require "lunode.replica"
 local M = {}
 
 local AT_ONCE = 4 << 20 -- bytes of the log that are read together
-local COMMAND = effects.HEAD:packsize() + 8 -- bytes before a command: its time is behind the head
+local COMMAND = core.HEAD:packsize() + 8 -- bytes before a command: its time is behind the head
 local FIRST = 100 -- entries, of which one has to be a command
 
 local function translate(entry, time)
@@ -72,8 +71,8 @@ function M.replay(rows, log)
       if entry.term > 0 then
         return nil, "the directory contains a member's log as well as a backup; "
           .. "restore the backup into an empty directory", "EINVAL"
-      elseif #entry.payload > effects.HEAD:packsize() then
-        local _, seed, _, at = string.unpack(effects.HEAD, entry.payload)
+      elseif #entry.payload > core.HEAD:packsize() then
+        local _, seed, _, at = string.unpack(core.HEAD, entry.payload)
         machine:apply { index = entry.index, seed = seed, bytes = entry.payload, at = at }
       end
     end

@@ -14,7 +14,7 @@ local requests = require "lunode.service.state.requests"
 
 local M = {}
 
-M.BACKOFF = 0.05 -- seconds until the next attempt, unless something changes before
+local BACKOFF = 0.05 -- seconds until the next attempt, unless something changes before
 local MAX_PACKED = (16 << 20) - 4096 -- bytes of arguments: they have to fit into a message, and into an entry
 local NO_LEADER = errors.definite("ENOLEADER", "there is no leader: a majority of the members is not reachable")
 
@@ -56,7 +56,7 @@ end
 ---@param err lunode.rpc.error
 ---@param patience number  seconds, from the first refusal
 ---@return boolean
-function M.may_retry(call, err, patience)
+local function may_retry(call, err, patience)
   local wait = call.request.wait
   if wait and wait:was_interrupted() then
     call.deadline = nil
@@ -147,8 +147,8 @@ function methods:settle(call)
   if refusal then
     call.is_uncertain = call.is_uncertain or not refusal.definite
     if not self.ledger.closed and refusal ~= abandonments.REFUSAL
-      and (call.request.id or not call.is_uncertain) and M.may_retry(call, refusal, self.patience) then
-      self.resumes_at = loop.now() + M.BACKOFF
+      and (call.request.id or not call.is_uncertain) and may_retry(call, refusal, self.patience) then
+      self.resumes_at = loop.now() + BACKOFF
       return requeue(self, call)
     end
     call.value, call.bytes, call.err = nil, nil, nil

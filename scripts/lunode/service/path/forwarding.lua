@@ -178,7 +178,8 @@ function methods:flush()
     end
     self.unsent = {}
   end
-  while answered[1] and (answered[1].index <= applied or self.ledger.closed or loop.now() >= answered[1].deadline) do
+  while answered[1] and (answered[1].index <= applied or self.ledger.closed or loop.now() >= answered[1].deadline
+    or self.driver:refusal()) do -- no read here could miss the write
     local list = table.remove(answered, 1).calls
     self.ledger:finish_all(list, #list, self.end_job)
   end

@@ -23,7 +23,6 @@ local BEHIND = errors.definite("ENOLEADER", "this member is behind the leader; t
 ---@field ready lunode.service.call[]
 ---@field head integer  the next one of `ready`; those before it have run
 ---@field stalled { connection: table, [integer]: lunode.service.call }[]  ready, but their connection is full
----@field resumes_at number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.reads" }
 
@@ -54,27 +53,16 @@ local function refuse(self, list, err)
   end
 end
 
-local function retry(self, list, err)
-  self.resumes_at = loop.now() + calls.BACKOFF
-  for _, call in ipairs(list) do
-    if calls.may_retry(call, err, self.patience) then
-      self.waiting[#self.waiting + 1] = call
-    else
-      refuse(self, { call }, err)
-    end
-  end
-end
-
 ---@param stage lunode.service.stage
 ---@param executor lunode.service.executor
 ---@return lunode.service.reads
 function M.new(stage, executor)
   local self = setmetatable(collections.merge({
     executor = executor,
-    waiting = {}, ready = {}, stalled = {}, head = 1, resumes_at = 0,
+    waiting = {}, ready = {}, stalled = {}, head = 1,
   }, stage), metatable)
-  self.queue = queues.new(function(upto, err)
-    self.queue:drain(upto, err and retry or make_ready, self, err)
+  self.queue = queues.new(self.patience, function(upto, err)
+    self.queue:drain(upto, err and refuse or make_ready, self, err)
     self.wake()
   end)
   return self
@@ -106,7 +94,9 @@ end
 ---Asks for a read index.
 ---@return boolean may_run  calls are ready
 function methods:prepare()
-  self.queue:expire(loop.now(), true, refuse, self, BEHIND)
+  if self.driver:leader() then -- otherwise the driver reports that there is none
+    self.queue:expire(loop.now(), refuse, self, BEHIND)
+  end
   if self.health.refusal then
     self:close(assert(calls.unsound(self.health)))
   end
@@ -114,15 +104,15 @@ function methods:prepare()
     resume(self, false)
   end
   local list = self.waiting
-  if list[1] and loop.now() >= self.resumes_at then
+  if list[1] then
     self.waiting = {}
     if self.driver:is_current() then
       make_ready(self, list)
     else
-      self.queue:add(list, self.patience)
+      self.queue:add(list)
     end
   end
-  self.queue:ask(self.driver, true)
+  self.queue:ask(self.driver)
   return self.ready[self.head] ~= nil
 end
 
@@ -170,11 +160,6 @@ function methods:complete()
   if self.ready[1] then
     self.wake()
   end
-end
-
----Another member leads, or a connection is back.
-function methods:retry_now()
-  self.resumes_at = 0
 end
 
 ---@param err lunode.rpc.error

@@ -189,7 +189,7 @@ end
 
 local function check_leadership(self, batch)
   batch.is_checking = true
-  self.driver:read(function(ok)
+  self.driver:read_index(function(ok)
     batch.is_checking, batch.is_complete = false, batch.is_complete or ok == true and self.term == batch.term
     self.wake()
   end)

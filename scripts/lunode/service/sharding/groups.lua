@@ -468,11 +468,9 @@ function methods:tick()
 end
 
 ---The member serves its clients: it takes part from now on.
----@param talk lunode.node.parts
-function methods:begin(talk)
+function methods:begin()
   if self.given.topology then
-    self.topology = require("lunode.groups.placement").start(self, self.member.driver, self.given.topology,
-      talk)
+    self.topology = require("lunode.groups.placement").start(self, self.member.driver, self.given.topology)
   end
   self.heart = loop.timer(0.05, function()
     self:tick()

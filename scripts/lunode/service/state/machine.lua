@@ -17,9 +17,9 @@
 --   "t" name     → how often the timer has run
 --   "v"          → format:u8 that all members have supported, from 4 on. The driver forgets that at a restart
 
+local applier = require "lunode.raft.driver.applier"
 local codes = require "lunode.service.code"
 local deferred = require "lunode.service.state.deferred"
-local effects = require "lunode.raft.driver.effects"
 local hash = require "lunode.hash"
 local keyed = require "lunode.service.state.keyed"
 local lineage = require "lunode.service.state.lineage"
@@ -373,14 +373,14 @@ local function state_of(self)
 end
 
 ---@param entry lunode.raft.applied_entry
----@return table? later  effects.LATER: to be called again with the same entry, in a later loop iteration
+---@return table? later  applier.LATER: to be called again with the same entry, in a later loop iteration
 function methods:apply(entry)
   if not self.applying then
     start(self, entry)
   end
   while self.applying and not self.applying() do
     if not self.options.is_copy then
-      return effects.LATER
+      return applier.LATER
     end
   end
   self.applying = nil

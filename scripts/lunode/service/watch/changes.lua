@@ -5,7 +5,7 @@
 --   mNUMBER-group          after the entry at which the group took over the slots of that migration
 
 local buggify = require "lunode.buggify"
-local effects = require "lunode.raft.driver.effects"
+local core = require "lunode.raft.core"
 local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.path.executor"
 local history = require "lunode.service.state.history"
@@ -25,7 +25,7 @@ local STEP_BYTES = buggify.value("service watch step bytes", 1 << 20, 500)
 local STEP_ENTRIES = buggify.value("service watch step entries", 2000, 1, 3)
 local ERA_LENGTH = lineage.ERA_LENGTH
 local KINDS = { writes = true, part = true, groups = true } -- of entries of format 2
-local PAYLOAD = effects.HEAD:packsize() + 1
+local PAYLOAD = core.HEAD:packsize() + 1
 
 ---What a watcher gets at a time. Its encodings are cached in it, because many watchers share it.
 ---@class lunode.service.change_batch

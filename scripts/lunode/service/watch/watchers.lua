@@ -13,8 +13,8 @@ local keyed = require "lunode.service.state.keyed"
 local lineage = require "lunode.service.state.lineage"
 local list = require "lunode.task.list"
 local loop = require "lunode.loop"
+local peer_logs = require "lunode.service.watch.peer_logs"
 local prefixes = require "lunode.service.path.prefixes"
-local readiness = require "lunode.node.readiness"
 local task = require "lunode.task"
 local users = require "lunode.service.state.users"
 local wait = require "lunode.service.path.wait"
@@ -348,10 +348,12 @@ end
 -- A snapshot is linearizable, and a cursor may come from a member that is ahead of this one.
 local function catch_up(member, needs_leader)
   local err = member:unsound() or member.groups and member.groups:wait_for_store() or member.gate:wait()
-  local ends = loop.now() + member.patience
-  while not err and not member.closed and needs_leader and not readiness.confirm(member.driver, member.patience) do
-    err = loop.now() >= ends and NO_LEADER or nil
-    task.sleep(0.05)
+  if not err and needs_leader then
+    local done = task.event()
+    member.driver:read_index(function(ok)
+      done:resolve(ok)
+    end, member.patience)
+    err = not (done:wait(member.patience) or member.closed) and (member:unsound() or NO_LEADER) or nil
   end
   repeat -- at least once: requests that read the log must not starve the loop
     task.sleep(member.machine.applying and 0.001 or 0)
@@ -405,7 +407,7 @@ local function resolve(self, watcher)
   local batch
   batch, err = changes.read(member, prefix, key_at, index, last)
   if err == changes.COMPACTED then
-    batch, err = member.peer_logs:read(prefix, key_at, after, last)
+    batch, err = peer_logs.read(member, prefix, key_at, after, last)
   end
   if batch and batch.index == gone then
     batch.cursor, batch.index = assert(onward), nil

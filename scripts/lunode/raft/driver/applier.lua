@@ -1,0 +1,170 @@
+-- Applies committed entries to the state machine, and knows where that stands. It alone writes the driver's public
+-- fields `applied` and `time`.
+
+local collections = require "lunode.collections"
+local core = require "lunode.raft.core"
+
+local M = {}
+
+local HEAD, HEAD_BYTES = core.HEAD, core.HEAD:packsize()
+
+---What `apply` returns where it has more to do. It is asked again with the same entry, at the latest when others are
+---committed, or by `go_on`; nothing behind it is applied before.
+M.LATER = setmetatable({}, { __name = "lunode.raft.later" })
+
+---@class lunode.raft.applier
+---@field driver lunode.raft.driver
+---@field options lunode.raft.driver_options
+---@field machine lunode.raft.machine
+---@field health lunode.raft.health
+---@field state lunode.raft.data|lunode.raft.pieces  this and the next four are given to `start`
+---@field snapshots lunode.raft.snapshots
+---@field requests lunode.raft.requests
+---@field integrity lunode.raft.integrity?
+---@field on_config fun()
+---@field term integer  of the last applied entry
+---@field config string  the last one applied, encoded
+---@field format integer  the newest one of an applied entry
+---@field told_applied integer  the index that the core has heard of
+---@field to_apply lunode.raft.entry[]  committed entries that wait for room in the store
+---@field is_in_apply boolean
+---@field applies_on boolean  the first of them is half applied: see `LATER`
+---@field after_entry fun()?  called once when that one is complete
+---@field commit_at_apply integer  the commit index when the state machine was last called
+---@field failures_before integer  of the store, when the last entry began to be applied
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.raft.applier" }
+
+---@param driver lunode.raft.driver
+---@param options lunode.raft.driver_options
+---@param health lunode.raft.health
+---@return lunode.raft.applier
+function M.new(driver, options, health)
+  return setmetatable({
+    driver = driver, options = options, health = health, term = 0, config = "", format = 1, told_applied = 0,
+    to_apply = {}, is_in_apply = false, applies_on = false, after_entry = nil, commit_at_apply = 0, failures_before = 0,
+    machine = options.machine,
+  }, metatable)
+end
+
+---@param parts table  those that exist only after the state is open
+function methods:start(parts)
+  collections.merge(self, parts)
+end
+
+---Where the state machine stands now.
+---@param name string
+---@return lunode.raft.snapshot_meta
+function methods:describe(name)
+  local driver = self.driver
+  return {
+    name = name, index = driver.applied, term = self.term, config = self.config, time = driver.time,
+    chunks = 0,
+  }
+end
+
+---@param meta lunode.raft.snapshot_meta
+function methods:stand_at(meta)
+  local driver = self.driver
+  driver.applied, self.term, self.config = meta.index, meta.term, meta.config
+  driver.time, self.told_applied, self.to_apply = meta.time, meta.index, {}
+  self.applies_on = false
+end
+
+---Stands behind an entry: all that is known of the state but the state itself.
+---@param entry lunode.raft.entry
+function methods:note_applied(entry)
+  local driver = self.driver
+  if entry.type == core.COMMAND then
+    local clock, _, format = HEAD:unpack(entry.payload)
+    driver.time, self.format = math.max(driver.time, clock), math.max(self.format, format)
+  elseif entry.type == core.CONFIG then
+    self.config = entry.payload
+  end
+  driver.applied, self.term = entry.index, entry.term
+end
+
+-- The payload is cut out when it is asked for: who reads it where it lies saves a copy of what may be megabytes.
+local applied_entry = {
+  __index = function(entry, key)
+    if key == "payload" then
+      entry.payload = entry.bytes:sub(entry.at)
+      return entry.payload
+    end
+  end,
+}
+
+local function apply(self, entry)
+  local driver, result = self.driver, nil
+  if entry.type == core.COMMAND then
+    local clock, seed, format = HEAD:unpack(entry.payload)
+    if format > self.options.format then -- to go on without it, or with half of it, would be another state than others'
+      return driver:fail(("entry %d has format %d, but this version supports up to %d: this member or others were "
+        .. "upgraded; start it with the newer version, and nothing is lost"):format(entry.index, format,
+        self.options.format))
+    end
+    if driver.store and not self.applies_on then
+      self.failures_before = driver.store:failures()
+    end
+    local ok
+    self.is_in_apply = true
+    ok, result = xpcall(self.machine.apply, debug.traceback, setmetatable({
+      index = entry.index, term = entry.term, time = math.max(driver.time, clock), clock = clock, seed = seed,
+      format = format, bytes = entry.payload, at = HEAD_BYTES + 1, context = self.requests:context_of(entry),
+    }, applied_entry))
+    self.is_in_apply = false
+    if driver:halt_if_failed(self.failures_before) then
+      return M.LATER
+    elseif not ok then
+      return driver:fail(result)
+    end
+  end
+  if driver.closed or result == M.LATER then
+    return result
+  end
+  self:note_applied(entry)
+  if entry.type == core.CONFIG then
+    self.on_config()
+  end
+  self.state:was_applied(entry)
+  local integrity = self.integrity
+  if integrity and not (driver.closed or self.health.is_halted) then
+    integrity:was_applied(entry)
+  end
+  return result
+end
+
+---Applies what is committed, as far as the store has room. Core hands out no more than a message holds meanwhile.
+---@param commit integer
+---@param committed? lunode.raft.entry[]  further entries
+function methods:run(commit, committed)
+  local driver, entries, count = self.driver, self.to_apply, 0
+  self.commit_at_apply = commit
+  if committed then
+    table.move(committed, 1, #committed, #entries + 1, entries)
+  end
+  while entries[count + 1] and not self.health.is_halted -- half an entry cannot be flushed
+    and (self.applies_on or not self.snapshots.is_rebuilding and self.state:has_room()) do
+    local entry = entries[count + 1]
+    assert(entry.index == driver.applied + 1, "invariant: entries are applied in order, each once")
+    local result = apply(self, entry)
+    self.applies_on = result == M.LATER
+    if driver.closed then
+      return
+    elseif self.applies_on then
+      break
+    end
+    count = count + 1
+    self.requests:was_applied(entry, result)
+    if driver.closed then -- by a callback
+      return
+    elseif self.after_entry then
+      local fn = self.after_entry
+      self.after_entry = nil
+      fn()
+    end
+  end
+  self.to_apply = table.move(entries, count + 1, #entries, 1, {})
+end
+
+return M

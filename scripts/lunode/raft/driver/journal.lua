@@ -1,0 +1,134 @@
+-- Writes the core's updates to the log, with one sync for each loop iteration, and holds back the messages that depend
+-- on them. Updates that a full disk does not take wait here, in order.
+
+local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+local storage = require "lunode.raft.storage"
+
+local M = {}
+
+local AGAIN = 0.1 -- seconds until a full disk is tried again
+
+---@class lunode.raft.journal
+---@field driver lunode.raft.driver
+---@field storage lunode.raft.storage
+---@field send fun(messages: table[])
+---@field backlog { update: table, after: table[] }[]  not written yet
+---@field writing table?  the batch of this iteration: `persisted` and `after`
+---@field syncing table[]  earlier batches, oldest first, with the time at which their sync `began`
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.raft.journal" }
+
+---@param driver lunode.raft.driver
+---@param disk lunode.raft.storage
+---@param send fun(messages: table[])
+---@return lunode.raft.journal
+function M.new(driver, disk, send)
+  return setmetatable({ driver = driver, storage = disk, send = send, backlog = {}, syncing = {} }, metatable)
+end
+
+-- What is written waits for the sync that covers it: one a turn, at its end. What comes after it does, too.
+local function await_sync(self, persisted, after)
+  local batch = self.writing or { persisted = nil, after = {} }
+  self.writing = batch
+  batch.persisted = persisted
+  if after then
+    table.move(after, 1, #after, #batch.after + 1, batch.after)
+  end
+end
+
+-- What a full disk did not take waits, and all that comes behind it: to core it is a disk that is slow.
+local function write_backlog(self)
+  local backlog = self.backlog
+  while backlog[1] and not self.driver.closed do
+    local ok, err, code = self.storage:persist(backlog[1].update)
+    if ok then
+      local item = table.remove(backlog, 1)
+      await_sync(self, item.update.persisted, item.after)
+    elseif storage.is_full(code) then
+      loop.timer(AGAIN, function()
+        write_backlog(self)
+      end)
+      return
+    else
+      self.driver:fail(err)
+    end
+  end
+  if not self.driver.closed then
+    logger.info "raft: disk space is available again"
+  end
+end
+
+---@param update table
+function methods:persist(update)
+  local backlog = self.backlog
+  if not backlog[1] then
+    local ok, err, code = self.storage:persist(update)
+    if ok then
+      return await_sync(self, update.persisted)
+    elseif not storage.is_full(code) then
+      return self.driver:fail(err)
+    end
+    logger.warn("raft: nothing can be written: %s; this member is waiting for free disk space", err)
+    loop.timer(AGAIN, function()
+      write_backlog(self)
+    end)
+  end
+  backlog[#backlog + 1] = { update = update, after = {} }
+end
+
+---@param after table[]  messages to send once everything that was written is durable
+function methods:post_after(after)
+  local last = self.backlog[#self.backlog] or self.writing or self.syncing[#self.syncing]
+  if last then
+    table.move(after, 1, #after, #last.after + 1, last.after)
+  else
+    self.send(after)
+  end
+end
+
+---Begins the sync that covers what this turn has written.
+function methods:begin_sync()
+  local batch = self.writing
+  if not batch then
+    return
+  end
+  self.writing = nil
+  self.syncing[#self.syncing + 1], batch.began = batch, loop.now()
+  local ok, err = self.storage.log:sync(self.driver:when_durable(function()
+    assert(table.remove(self.syncing, 1) == batch, "invariant: syncs complete in order")
+    self.send(batch.after)
+    self.driver:step(batch.persisted)
+  end))
+  if not ok then
+    self.driver:fail(err)
+  end
+end
+
+---Drops the log, and the entries that wait for it, in favor of a snapshot.
+---@param asked table  the core's `install`
+---@param fn fun()
+function methods:reset(asked, fn)
+  if asked.keeps_log then
+    return fn()
+  end
+  local disk = self.storage
+  for _, item in ipairs(self.backlog) do
+    item.update.truncate_from, item.update.entries = nil, nil
+  end
+  local ok, err, code = disk.log:truncate_prefix(asked.index, asked.log_term)
+  if ok then
+    ok, err, code = disk.log:sync(self.driver:when_durable(fn))
+  end
+  if storage.is_full(code) then
+    loop.timer(AGAIN, function()
+      if not self.driver.closed then
+        self:reset(asked, fn)
+      end
+    end)
+  elseif not ok then
+    self.driver:fail(err)
+  end
+end
+
+return M
