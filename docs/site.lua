@@ -6,7 +6,8 @@ local DOCS = arg[2] or arg[0]:match "^(.*)/[^/]*$" or "."
 
 local TUTORIAL = "guide/tutorial-node.md"
 local CONCEPTS = {
-  "guarantees.md", "architecture.md", "performance.md", "internals/modules.md", "internals/development.md",
+  "guarantees.md", "architecture.md", "performance.md", "internals/modules.md", "internals/deploys.md",
+  "internals/development.md",
 }
 
 ---@param text string

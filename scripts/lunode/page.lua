@@ -27,6 +27,7 @@ local POLICY = "default-src 'none'; script-src 'self'; style-src 'self'; connect
 ---@field cluster? fun(): table?  returns the cluster status; see `page.cluster`
 ---@field shards? fun(): table  in a sharded deployment, returns a lunode.groups.overview
 ---@field tables? fun(): lunode.page.table[]
+---@field code? fun(): lunode.code_report
 ---@field keys? fun(query: table<string, string>): table
 ---@field has_password? fun(): boolean
 ---@field admits? fun(user: string, password: string): boolean
@@ -93,6 +94,20 @@ end
 
 local started = loop.time()
 
+local CODE_COLUMNS = {
+  { name = "Member", unit = "text" }, { name = "Running", unit = "code" }, { name = "Deploy", unit = "text" },
+  { name = "Reason", unit = "text" },
+}
+
+local function code_table(about, own)
+  local rows, members = {}, about.cluster and about.cluster.members
+    or { { id = about.name, code = own.running, deploy = own.deploy, ["deploy-reason"] = own.reason } }
+  for i, member in ipairs(members) do
+    rows[i] = { member.id, member.code or "", member.deploy or "", logger.escape(member["deploy-reason"] or "") }
+  end
+  return { title = "Code", columns = CODE_COLUMNS, rows = rows }
+end
+
 local function status_of(view, ready)
   local about = view.about and view.about() or {}
   about.started = about.started or started
@@ -103,6 +118,7 @@ local function status_of(view, ready)
   about.version, about.time, about.log = version, loop.time(), logger.recent()
   about.problem = not is_ready and (why or "not ready") or about.problem
   about.cluster, about.tables = view.cluster and view.cluster(), view.tables and view.tables() or {}
+  about.tables[#about.tables + 1] = view.code and code_table(about, view.code())
   about.shards = view.shards and view.shards()
   about.has_keys = view.keys ~= nil
   return about

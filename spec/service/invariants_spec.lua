@@ -391,8 +391,8 @@ local bugs = {
   },
   {
     name = "orders changes of code with writes", scenario = scenarios.code,
-    violation = "^old code ran on migrated rows", module = "lunode.service.deploy.upgrades",
-    from = "writer:effects()", to = "writer:effects(true)",
+    violation = "^old code ran on migrated rows", module = "lunode.service.deploy.switch",
+    from = "= writer:effects()", to = "= writer:effects(true)",
   },
   {
     name = "orders changes of slot ownership with writes", scenario = scenarios.slots,
@@ -400,7 +400,7 @@ local bugs = {
   },
   {
     name = "orders migrations with the handover of slots", scenario = scenarios.migration,
-    violation = "^a migration missed a slot", module = "lunode.service.deploy.upgrades",
+    violation = "^a migration missed a slot", module = "lunode.service.deploy.switch",
     from = "if migrate and machine.groups and", to = "if false and",
   },
   {

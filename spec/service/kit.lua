@@ -185,6 +185,39 @@ function methods:reload(name)
   end)
 end
 
+---Runs `lunode reload` at a member, and waits for its `exit` code. `running` has each member's code id at that moment.
+---@param on_step? fun()  is called after each event meanwhile
+function methods:deploy(name, on_step)
+  local outcome = { running = {}, was_down = {} }
+  for _, other in ipairs(self.names) do
+    outcome.was_down[other] = not self:member(other)
+  end
+  self:inside(name, function(member)
+    local reload = self.world:get(name):require("lunode.service.deploy.reload").new(member.upgrades)
+    local code, err = reload:run(20)
+    outcome.exit, outcome.message = code and 0 or err.definite and 1 or 3, err and err.message
+    outcome.id, outcome.unconfirmed = code and code.id, reload.unconfirmed
+    outcome.warning = code and reload:warning(member.upgrades.warning)
+    for _, other in ipairs(self.names) do
+      outcome.running[other] = self.members[other].machine.code_id
+    end
+  end)
+  outcome.exit = self:till("the reload", function()
+    return on_step and on_step() or outcome.exit or not self:member(name) and 3
+  end)
+  self.visits[name] = nil
+  return outcome
+end
+
+---Runs `lunode reload --dry-run` at a member, and returns its report.
+function methods:dry_run(name)
+  local report
+  self:inside(name, function(member)
+    report = self.world:get(name):require("lunode.service.deploy.dry_run").run(member, 20, function() end)
+  end)
+  return self:till("the dry run", function() return report end)
+end
+
 ---Has the leader log an entry as release 0.1.0 did, and waits until it is applied there. REQUIRES: `is_released`.
 ---@param make fun(member: table): any[], any  returns the entry's two values: see service/state/legacy/machine.lua
 function methods:log_format_1(make)

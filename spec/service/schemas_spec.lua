@@ -212,7 +212,7 @@ describe("a change of the schema", function()
     world:restart "n1"
     world:run(5)
     local member = app:member "n1"
-    assert.matches("t.a is indexed, and its type has changed", member.upgrades.refused[member.upgrades.own.id])
+    assert.matches("t.a is indexed, and its type has changed", member.upgrades:report().reason)
     assert.matches("the setting old is missing", member.machine.code_failure)
   end)
 

@@ -1,6 +1,7 @@
 -- What `lunode cluster status` shows, as text: a line about the cluster, and a table of its members. Asks nobody.
 
 local listing = require "lunode.repl.listing"
+local logger = require "lunode.logger"
 
 local M = {}
 
@@ -48,6 +49,22 @@ local function headline(status)
     count, status.commit)
 end
 
+-- One line for all members of which `text_of` says the same.
+local function add_grouped(lines, members, text_of)
+  local texts, ids = {}, {}
+  for _, member in ipairs(members) do
+    local text = text_of(member)
+    if text then
+      texts[#texts + 1] = not ids[text] and text or nil
+      ids[text] = (ids[text] and ids[text] .. ", " or "") .. member.id
+    end
+  end
+  for _, text in ipairs(texts) do
+    local what, detail = text:match "^(.-)(: .*)$"
+    lines[#lines + 1] = ("%s on %s%s"):format(what, ids[text], logger.escape(detail))
+  end
+end
+
 ---@param status table  what RAFT STATUS says
 ---@return string
 function M.render(status)
@@ -63,6 +80,12 @@ function M.render(status)
   end
   local lines = rows[2] and listing.align(rows, right) or {}
   table.insert(lines, 1, headline(status))
+  add_grouped(lines, status.members, function(member)
+    return (member.code or "") ~= "" and "code: " .. member.code
+  end)
+  add_grouped(lines, status.members, function(member)
+    return (member.deploy or "") ~= "" and ("%s deploy: %s"):format(member.deploy, member["deploy-reason"])
+  end)
   for _, member in ipairs(status.members) do
     lines[#lines + 1] = (member.problem or "") ~= "" and ("problem of %s: %s"):format(member.id, member.problem) or nil
   end

@@ -105,6 +105,12 @@ function kinds.i(_, bytes)
   return ("tables of format %d, with %d indexes"):format(catalog.format, #catalog.tags)
 end
 
+function kinds.k(_, bytes)
+  local list = require("lunode.service.state.rejections").decode(bytes)
+  return ("%d rejected deploys; the last was version %d (%016x): %s"):format(#list, list[1].version, list[1].id,
+    inspect.escape(list[1].message))
+end
+
 function kinds.l(name, bytes)
   return ("timer %s counts from %.3f"):format(name, (">i8"):unpack(bytes) / 1000)
 end

@@ -277,17 +277,11 @@ local function console(member)
     name = ("%s %s"):format(name, member:address()),
     followed = followed.new(member),
     methods = {
-      reload = function(_, seconds)
-        local before = member.machine.code
-        local code, err, failure = member.upgrades:reload(seconds)
-        if err then
-          error(err, 0)
-        end
-        return {
-          name = code.definition.name, version = code.definition.version, absent = member.upgrades:absent(),
-          group = member.groups and member.groups.name, serve_failure = failure,
-          warning = member.upgrades.warning, is_unchanged = code == before and code.definition.serve ~= nil,
-        }
+      reload = function(ctx, seconds)
+        return require("lunode.cli.service_tools").reload(member, ctx.conn, seconds)
+      end,
+      dry_run = function(ctx, seconds)
+        return require("lunode.cli.service_tools").dry_run(member, ctx.stream, seconds)
       end,
     },
   }
@@ -314,6 +308,7 @@ local function collect(member, writer)
   member.scheduler:collect(writer)
   member.serving:collect(writer)
   member.migrator:collect(writer)
+  require("lunode.metrics.parts").code(writer, member.upgrades:report())
   member.usage:collect(writer)
   writer:put("lunode_service_waiters", "gauge", "Calls that ctx:wait has parked on this member", of_member.waiters)
   writer:put("lunode_service_watchers", "gauge", "Watchers that are waiting for a change", of_member.watchers)
@@ -339,7 +334,7 @@ local function read_script(member)
   return err and "the old code stays: " .. err
 end
 
----@param read_code fun(): lunode.service.code?, string?  of the script
+---@param read_code lunode.service.code_reader
 ---@param definition lunode.service
 ---@param file string    the script's name
 ---@param words string[] what stands behind it
@@ -364,7 +359,7 @@ function M.main(read_code, definition, file, words)
     end,
     changes = CHANGES, renew = read_script, set_tls = members.methods.set_tls,
     options_now = function()
-      local code = read_code()
+      local code = read_code(true)
       list = code and source:options(code.definition.settings) or list
       return list
     end,
@@ -396,6 +391,7 @@ function M.main(read_code, definition, file, words)
             require("lunode.service.state.users").VOCABULARY, pass)))
         end)
         member:watch(settings.watch)
+        require("lunode.service.deploy.dry_run").clean(settings.data)
       end
       return member, not member and err .. (code == "EFOREIGN" and settings.cluster
         and reason ~= "files" and FOREIGN:format(settings.data, settings.id) or "") or nil

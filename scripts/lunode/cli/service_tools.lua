@@ -1,9 +1,14 @@
--- operations(), slowlog() and repair() in the console of a service: checks their arguments and formats their results.
+-- operations(), slowlog(), repair() and reloads in the console of a service: checks their arguments and formats their
+-- results.
 
+local dry_runs = require "lunode.service.deploy.dry_run"
+local files = require "lunode.cli.files"
 local inspect = require "lunode.repl.inspect"
 local listing = require "lunode.repl.listing"
 local logger = require "lunode.logger"
+local reloads = require "lunode.service.deploy.reload"
 local repair = require "lunode.service.deploy.repair"
+local secrets = require "lunode.secrets"
 local suggest = require "lunode.options.suggest"
 
 local M = {}
@@ -55,16 +60,19 @@ function M.slowlog(usage, seconds)
   end)
 end
 
----@param result lunode.service.repair_result
-local function format_repair(result)
-  local text = listing.columns(result.rows, { "KEY", "BEFORE", "AFTER" }, function(row)
+local function format_changes(rows)
+  return listing.columns(rows, { "KEY", "BEFORE", "AFTER" }, function(row)
     return {
       (row.shard_key and one_line(row.shard_key) .. " " or "") .. one_line(row.key), one_line(row.before),
       one_line(row.after) .. (row.expires and ", expires " .. date(row.expires) or ""),
     }
   end)
+end
+
+---@param result lunode.service.repair_result
+local function format_repair(result)
   local value = result.value ~= nil and ("result: %s\n"):format(one_line(result.value)) or ""
-  return ("%s\n%s%s: %d row%s%s%s"):format(text, value,
+  return ("%s\n%s%s: %d row%s%s%s"):format(format_changes(result.rows), value,
     result.committed and "committed" or "dry run", #result.rows, #result.rows == 1 and "" or "s",
     result.internal_rows > 0 and (" and %d internal"):format(result.internal_rows) or "",
     result.committed and "" or "; repair(fn, { commit = true }) writes")
@@ -89,6 +97,69 @@ function M.repair(member, fn, options)
     logger.warn("console: a repair wrote %d rows", #result.rows + result.internal_rows)
   end
   return listing.new(result, format_repair)
+end
+
+local unfinished = setmetatable({}, { __mode = "k" }) -- by connection: `lunode reload` asks again after EINPROGRESS
+
+---@param member lunode.service.member
+---@param connection lunode.rpc.connection
+---@param seconds number
+---@return table
+function M.reload(member, connection, seconds)
+  local upgrades, before = member.upgrades, not unfinished[connection] and member.machine.code
+  local reload = unfinished[connection] or reloads.new(upgrades)
+  local code, err, failure = reload:run(seconds)
+  unfinished[connection] = err and err.code == "EINPROGRESS" and reload or nil
+  code = code or error(err, 0)
+  local is_connected = false
+  for _, id in ipairs(reload.unconfirmed) do
+    is_connected = is_connected or upgrades:is_present(id)
+  end
+  return {
+    name = code.definition.name, version = code.definition.version, absent = reload.unconfirmed,
+    is_connected = is_connected, group = member.groups and member.groups.name, serve_failure = failure,
+    warning = reload:warning(upgrades.warning), is_unchanged = code == before and code.definition.serve ~= nil,
+  }
+end
+
+local function format_texts(texts)
+  local lines = {}
+  for i, text in ipairs(texts) do
+    lines[i] = logger.escape(secrets.redact(text))
+  end
+  return table.concat(lines, "\n")
+end
+
+local FINDINGS = {
+  { "migrate", "migrate would change %s", format_changes },
+  { "migrate_row", "migrate_row would change %s", format_changes },
+  { "misfits", "%s would not match the declared fields", format_texts },
+  { "failures", "the online migration would fail for %s", format_texts },
+}
+
+---@param member lunode.service.member
+---@param stream lunode.rpc.stream  gets lines of progress
+---@param seconds number
+---@return table? result
+---@return string? err
+function M.dry_run(member, stream, seconds)
+  local ok, report = pcall(dry_runs.run, member, seconds, function(stage, rows)
+    stream:send(rows > 0 and ("%s: %d so far"):format(stage, rows) or stage)
+  end)
+  if not ok then
+    return nil, type(report) == "string" and report or error(report, 0)
+  end
+  local lines = { not report.refusal and report.migrate.count + report.migrate_row.count == 0
+    and "0 rows would change" or nil }
+  for _, kind in ipairs(FINDINGS) do
+    local found = report[kind[1]]
+    lines[#lines + 1] = found[1] and ("%s%s:\n  %s"):format(kind[2]:format(files.count(found.count, "row")),
+      found.count > #found and ", such as" or "", (kind[3](found):gsub("\n", "\n  ")))
+  end
+  return {
+    text = lines[1] and table.concat(lines, "\n"), warning = report.warning, refusal = report.refusal,
+    is_stuck = report.failures.count > 0, group = member.groups and member.groups.name,
+  }
 end
 
 return M

@@ -183,6 +183,7 @@ end
 ---@field package history lunode.node.settings_history
 ---@field package own table<string, string>  the types of the settings in the script's file, by name
 ---@field package warned table<string, boolean>  removed settings that are still given
+---@field package found table?  the options as of the last `read`, if a script has had settings
 ---@field verify? fun(list: lunode.options.option[]): string?  of a running node: why it would not start again
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.settings_source" }
@@ -292,9 +293,10 @@ end
 
 ---Reads the values for the script's file, and the files that they name, again. Secrets are redacted from now on.
 ---@param declared lunode.node.setting[]
+---@param is_trial? boolean  nothing is recorded until `accept`
 ---@return table<string, string|number|boolean>? values
 ---@return string? err, integer? exit_code
-function methods:read(declared)
+function methods:read(declared, is_trial)
   local list, err = self:options(declared)
   err = err or list and self.verify and self.verify(list)
   if err or not list then
@@ -308,15 +310,25 @@ function methods:read(declared)
   end
   local values
   values, err, code = resolve(declared, found)
-  if values then
+  self.found = found
+  if values and not is_trial then
+    self:accept(declared, values)
+  end
+  return values, err, code
+end
+
+---Records the values that `read` has returned as those of the script's file.
+---@param declared lunode.node.setting[]
+---@param values table<string, string|number|boolean>
+function methods:accept(declared, values)
+  if self.found then
     self.own = {}
     for _, setting in ipairs(declared) do
       self.own[setting.name] = setting.type
     end
     self.history:record(declared, values)
-    warn_of_removed(self, found)
+    warn_of_removed(self, self.found)
   end
-  return values, err, code
 end
 
 -- The configuration is written for the script's file. A setting that this has removed or retyped keeps its last value,

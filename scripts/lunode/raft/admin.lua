@@ -29,6 +29,7 @@ local CHANGE_PATIENCE = 10
 ---@field page string?  "HOST:PORT" of the status page; without a host, the one at which the members reach it
 ---@field departure lunode.raft.departure
 ---@field client_of fun(id: string): string?  where clients reach a member; set by the owner
+---@field code (fun(): lunode.code_report)?  set by a node that runs a script
 ---@field on_propose fun(payload: any, reply: function)?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.admin" }
@@ -101,7 +102,7 @@ local function own_status(admin)
     id = driver.id, role = status.role, term = status.term or 0, leader = status.leader or "",
     commit = status.commit or 0, applied = status.applied or 0, first = status.first or 0, last = status.last or 0,
     version = version, git_commit = GIT_COMMIT, peers = {}, last_term = admin.core and admin.core.log.last_term,
-    page = admin.page, rebuild = admin.repair.rebuild.state, unreached = {},
+    page = admin.page, rebuild = admin.repair.rebuild.state, unreached = {}, code = admin.code and admin.code(),
     state = health.state, problem = problem, full = health.causes.full ~= nil,
     outdated = health.causes.outdated ~= nil, -- `state` shows only the most serious cause
     diverged = health:is_diverged() or health.needs_repair, -- older releases have no other word for data that are bad
@@ -295,6 +296,7 @@ local function member_row(admin, id, answers, leader, commit, map)
   local leads = leader ~= nil and leader.id == id
   local state = state_of(own, peer, lag, leads)
   local unlinked = state == "ok" and missing_link(admin.core.config, id, answers)
+  local code = own and type(own.code) == "table" and own.code or {}
   return map {
     "id", id, "voter", member.voter and "yes" or "no", "role", member.voter and role or "learner",
     "address", member.address or "", "client", admin.client_of(id) or "",
@@ -304,6 +306,8 @@ local function member_row(admin, id, answers, leader, commit, map)
     "page", own and tostring(own.page or "") or "", "rebuild", own and tostring(own.rebuild or "") or "",
     "git-commit", own and tostring(own.git_commit or M.release_commit(own.version)) or "",
     "problem", unlinked or own and tostring(own.problem or "") or "",
+    "code", tostring(code.running or ""), "deploy", tostring(code.deploy or ""),
+    "deploy-reason", tostring(code.reason or ""),
   }
 end
 

@@ -103,6 +103,7 @@ local SMALL_OUTPUT = buggify.value("service RPC queued bytes", nil, 200)
 ---@field migrator lunode.service.migrator
 ---@field executor lunode.service.executor
 ---@field limits lunode.service.limits?
+---@field dir string
 ---@field patience number  seconds for which a call looks for a leader
 ---@field ledger lunode.service.ledger
 ---@field epoch integer  grows when the routes that callers remember may be wrong
@@ -358,7 +359,7 @@ local function new(options, load_code)
     driver = nil, cluster = nil, groups = nil, machine = nil, upgrades = nil, timers = nil, servers = {},
     gate = nil, calls = nil, reads = nil, forwarding = nil, writer = nil, pump = nil,
     executor = nil, copies = nil, admin = nil, requirepass = nil, refusals = {}, aclfile = options.aclfile,
-    limits = options.limits, patience = 0,
+    dir = options.dir, limits = options.limits, patience = 0,
     followed = nil, -- { since, to }: moments to which a continuous backup can go back
     heart = nil, watching = nil, sweeping = nil, -- timers
     epoch = 0, started = loop.now(), ending = nil, failed = nil, closed = false,
@@ -409,6 +410,7 @@ local function new(options, load_code)
     self.ledger.users_changed_at, self.epoch = self.ledger.order, self.epoch + 1
     self.waiting:recheck()
     ask_again()
+    return self.upgrades and self.upgrades:check_users()
   end
   self.ledger = ledgers.new(function(call)
     routing.follow(self, call)
@@ -464,28 +466,24 @@ local function use_password(self, password)
   self.machine.users:set_password(self.requirepass)
 end
 
----@param read_code fun(): lunode.service.code?, string?  what this member's file has now
+---@param read_code lunode.service.code_reader
 ---@param options lunode.service.options
 ---@return lunode.service.member?
 ---@return string? err, lunode.code? code
 function M.start(read_code, options)
   local source, self = options.source or settings.given(options.settings), nil
   source:load(options.dir)
-  local function read_configured(current)
-    local code, err = read_code()
-    if not code then
-      return nil, err
-    end
-    return codes.configure(code, source, current)
+  local own, err = read_code()
+  if own then
+    own, err = codes.configure(own, source)
   end
-  local own, err = read_configured()
   if not own then
     return nil, err
   end
   check_options(options)
   self = new(options, function(packed)
     local in_file = self.upgrades and self.upgrades.own or own
-    if in_file.packed == packed and not in_file.resources.is_displaced then
+    if in_file.packed == packed and not (in_file.resources.is_displaced or in_file.resources.is_retired) then
       return in_file
     end
     local code, failure = codes.unpack(packed)
@@ -520,7 +518,7 @@ function M.start(read_code, options)
   use_password(self, options.requirepass)
   self.admin = self.driver:get_admin()
   function self.admin.client_of(id)
-    return id == self.driver.id and self:client_address() or self.upgrades:client_of(id)
+    return self.upgrades:client_of(id)
   end
   function self.admin.departure.is_busy()
     return next(self.forwarding.asked) ~= nil or self.forwarding.answered[1] ~= nil
@@ -530,10 +528,11 @@ function M.start(read_code, options)
   end, function()
     return 0
   end, self.health)
-  self.upgrades = upgrades.new(self, read_configured, own, function()
-    return self:client_address()
-  end)
-  self.driver:listen(self.upgrades, "code", "reload")
+  self.upgrades = upgrades.new(self, read_code, source, own)
+  function self.admin.code()
+    return self.upgrades:report()
+  end
+  self.driver:listen(self.upgrades, "code", "deploy", "reload")
   self.driver:listen(self.forwarding, "calls")
   self.driver:listen(self.waiting, "unwait")
   self.peer_logs = peer_logs.new(self)

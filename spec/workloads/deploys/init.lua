@@ -1,9 +1,11 @@
 -- Draws a sequence of deploys of a service, by reload and by rolling restart, with writes between them. After each
--- one it compares the records, every index, the migrated balance and the settings with a model.
+-- one it compares the records, every index, the migrated balance and the settings with a model. operator.lua adds
+-- the faults.
 
 local collections = require "lunode.collections"
 local kit = require "spec.service.kit"
 local model = require "spec.workloads.deploys.model"
+local operator = require "spec.workloads.deploys.operator"
 local sorted = require "lunode.sorted"
 
 local M = {}
@@ -16,12 +18,7 @@ local VALUES = {
 }
 local SETTINGS = { 7, 0.25, true, "text", "007" }
 
-local function expect(what, expected, got)
-  if not collections.equal(expected, got) then
-    local inspect = require "pl.pretty".write
-    error(("%s: expected %s, got %s"):format(what, inspect(expected, ""), inspect(got, "")), 0)
-  end
-end
+local expect = model.expect
 
 local function pick(self, list)
   return list[self.random:integer(1, math.max(#list, 1))]
@@ -116,13 +113,6 @@ local function compare(self, client)
   end
 end
 
--- A member has the settings of the code that it runs, whichever that is.
-local function compare_settings(self, name)
-  local got, err = self.cluster:call(name, "settings")
-  local app = got and self.apps[got.generation] or error("a member does not serve: " .. err.message, 0)
-  expect("the settings differ", collections.merge({ generation = app.generation }, app.settings), got)
-end
-
 -- ---------------------------------------------------------------- deploys
 
 -- Each changes a copy of the running application. The result says how the deploy must end, if not with a switch.
@@ -169,6 +159,23 @@ function changes.migrate(_, app)
   app.version, app.steps[app.version + 1] = app.version + 1, true
 end
 
+function changes.botch(self, app)
+  changes.migrate(self, app)
+  app.is_botched = true
+  return "botched"
+end
+
+function changes.object(self, app)
+  changes.migrate(self, app)
+  app.objector, app.rate = pick(self, self.cluster.names), app.rate + 1
+  return "an objection"
+end
+
+-- The script stays the same.
+function changes.module(self, app)
+  app.generation, app.rate = self.app.generation, app.rate + 1
+end
+
 function changes.add_setting(self, app)
   app.settings["s" .. app.generation] = pick(self, SETTINGS)
 end
@@ -187,54 +194,32 @@ function changes.roll_back(self, app)
   app.fields, app.indexes, app.settings = before.fields, before.indexes, before.settings
 end
 
-local function install(self, app, names)
-  for name in pairs(self.given) do
-    self.given[name] = nil
+local function compare_dry_run(self, app, refusal, step)
+  local report, converted = operator.dry_run(self, app), 0
+  if refusal and not (report.refusal or ""):find(refusal, 1, true) then
+    error(("%s was accepted"):format(app.version == self.app.version and "a retyped index" or "a bad release"), 0)
   end
-  collections.merge(self.given, app.settings)
-  for _, name in ipairs(names) do
-    self.cluster.files[name] = model.source(app)
+  for _, record in pairs(self.records) do
+    converted = converted + (record[step] and 1 or 0)
   end
-end
-
-local function reload(self, app)
-  local cluster, outcome = self.cluster, nil
-  install(self, app, cluster.names)
-  cluster:inside(pick(self, cluster.names), function(member)
-    outcome = { member.upgrades:reload(20) }
-  end)
-  return (cluster:till("the reload", function() return outcome end)[2] or {}).message
-end
-
-local function restart_each(self, app)
-  for _, name in ipairs(self.cluster.names) do
-    local node, old = self.world:get(name), self.cluster:member(name)
-    install(self, app, { name })
-    self.world:kill(name)
-    node:start()
-    self.cluster:till("the restart", function() return self.cluster:member(name) ~= old end)
-    self.cluster:settle()
-    compare_settings(self, name)
-  end
+  return refusal or expect("the dry run differs",
+    { step == true and 1 or 0, converted, model.has_duplicates(app, self.records) },
+    { report.migrate.count, report.migrate_row.count, report.failures.count > 0, report.refusal })
 end
 
 local function deploy(self)
   local app, cluster = model.copy(self.app), self.cluster
-  app.generation = #self.apps + 1
-  local refusal = changes[pick(self, sorted.keys(changes))](self, app)
-  if model.has_duplicates(app, self.records) then
+  app.generation, app.objector = #self.apps + 1, nil
+  -- A `serve` that fails on one member has got in while that was down, so the next release only removes it.
+  local refusal = not self.app.objector and changes[pick(self, sorted.keys(changes))](self, app) or nil
+  local step = app.version > self.app.version and app.steps[app.version]
+  self.apps[app.generation] = app
+  compare_dry_run(self, app, refusal, step)
+  operator.install(self, self.app)
+  local way = (app.rate ~= self.app.rate or self.random:chance(0.6)) and operator.reload or operator.restart_each
+  if model.has_duplicates(app, self.records) or not way(self, app, refusal) then
     return
   end
-  self.apps[app.generation] = app
-  if refusal then
-    assert((reload(self, app) or ""):find(refusal, 1, true), "a retyped index was accepted")
-    return expect("the old code was refused", nil, reload(self, self.app))
-  elseif self.random:chance(0.5) then
-    expect("a deploy was refused", nil, reload(self, app))
-  else
-    restart_each(self, app)
-  end
-  local step = app.version > self.app.version and app.steps[app.version]
   self.balance = self.balance * (step == true and 3 or 1)
   for _, record in pairs(type(step) == "string" and self.records or {}) do
     record[step] = record[step] and model.convert(record[step])
@@ -245,22 +230,23 @@ local function deploy(self)
       local member = cluster:member(name)
       return member.machine.code_id == member.upgrades.own.id and not member.machine.is_migrating
     end)
-    compare_settings(self, name)
+    operator.compare_settings(self, name)
   end
 end
 
 function M.run(world)
   local app = {
     generation = 1, version = 1, steps = {}, settings = { vat = 7 }, fields = { a = "string", b = "integer" },
-    indexes = { a = { parts = { "a" }, is_unique = false } },
+    indexes = { a = { parts = { "a" }, is_unique = false } }, rate = 1,
   }
   local self = {
     world = world, random = world:stream "deploys", app = app, apps = { app }, records = {}, balance = 1,
     given = model.copy(app.settings),
   }
   local script = kit.script ""
-  require("lunode.test.tmp").write(script, model.source(app))
-  self.cluster = kit.start(world, script, { members = 3, settings = self.given })
+  self.module, app.keeps = script:gsub("[^/]*$", "rate.lua", 1), self.random:chance(0.5)
+  self.cluster = kit.start(world, script, { members = pick(self, { 1, 3, 3, 3 }), settings = self.given })
+  operator.install(self, app)
   self.cluster:settle()
   self.cluster:run(function(client) return client:open() end)
   for round = 0, DEPLOYS do

@@ -9,7 +9,8 @@ local M = {}
 
 local SCRIPT = [[
   version = %d, settings = { %s }, migrate = { %s }, migrate_row = { %s },
-  tables = { t = { fields = { %s }, unique = { %s }, index = { %s } } },
+  tables = { t = { fields = { %s }, unique = { %s }, index = { %s }, keep_undeclared = %s } },
+  serve = %s,
   write = {
     on = function(ctx, method, ...) return ctx.tables.t[method](ctx.tables.t, ...) end,
     change = function(ctx, id, field, value)
@@ -26,6 +27,7 @@ local SCRIPT = [[
   },
   read = {
     balance = function(ctx) return ctx.store:get "balance" end,
+    rate = function() return (require "rate") end,
     settings = function()
       local all = { generation = %d }
       for name, value in pairs(service.settings) do all[name] = value end
@@ -35,11 +37,20 @@ local SCRIPT = [[
 local BEFORE = [[require("lunode.service.deploy.migrator").limits = { idle = 7, busy = 3 }
 local hash = require "lunode.hash"]]
 local MIGRATE = '[%d] = function(ctx) ctx.store:put("balance", ctx.store:get "balance" * 3) end'
+local BOTCHED = '[%d] = function(ctx) ctx.store:put("balance", 0) error "botched" end'
+local SERVE = 'function(node) assert(node.id ~= %q, "an objection") end'
 local MIGRATE_ROW = [[[%d] = function(key, row)
   local value = key ~= "balance" and row.%s
   if value then row.%s = type(value) == "string" and hash.of(0, value) or tostring(value) end
 end]]
 local DEFAULTS = { integer = "0", float = "0.5", boolean = "false", string = '"default"' }
+
+function M.expect(what, expected, got)
+  if not collections.equal(expected, got) then
+    local inspect = require "pl.pretty".write
+    error(("%s: expected %s, got %s"):format(what, inspect(expected, ""), inspect(got, "")), 0)
+  end
+end
 
 -- What a migration makes of a retyped value.
 function M.convert(value)
@@ -74,10 +85,12 @@ function M.source(app)
   end
   return kit.source(SCRIPT:format(app.version,
     join(app.settings, function(name, value) return name .. " = " .. DEFAULTS[math.type(value) or type(value)] end),
-    join(app.steps, function(version, step) return step == true and MIGRATE:format(version) end),
+    join(app.steps, function(version, step)
+      return step == true and (app.is_botched and version == app.version and BOTCHED or MIGRATE):format(version)
+    end),
     join(app.steps, function(version, step) return step ~= true and MIGRATE_ROW:format(version, step, step) end),
     join(app.fields, function(name, kind) return ('%s = "%s?"'):format(name, kind) end),
-    indexes(true), indexes(false), app.generation), BEFORE)
+    indexes(true), indexes(false), app.keeps, app.objector and SERVE:format(app.objector), app.generation), BEFORE)
 end
 
 -- The records of an index in its order, each as the list of its values and its id.
@@ -113,9 +126,9 @@ function M.has_duplicates(app, records)
   return false
 end
 
--- Writes a record without its undeclared fields, unless that makes a duplicate.
+-- Writes a record unless that makes a duplicate. Undeclared fields stay only if the table keeps them.
 function M.put(app, records, id, record)
-  local old, new = records[id], {}
+  local old, new = records[id], app.keeps and M.copy(records[id]) or {}
   for name in pairs(app.fields) do
     new[name] = record[name]
   end

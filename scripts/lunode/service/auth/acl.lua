@@ -41,12 +41,7 @@ end
 -- An operation that is nowhere yet is hardly meant.
 local function check_names(member, given)
   local definition = member:definition()
-  local known = {
-    [users.CHANGE] = true, ["service.raft"] = true, ["service.failures"] = true, [users.WATCH] = true,
-  }
-  for _, name in ipairs(definition.operations) do
-    known[name:lower()], known[(definition.name .. "." .. name):lower()] = true, true
-  end
+  local known = users.names(definition)
   for _, rule in ipairs(given) do
     local name = rule:lower():match "^[+-](%a.*)$"
     if name and not known[name] then

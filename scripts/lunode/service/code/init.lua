@@ -10,6 +10,7 @@ local msgpack = require "lunode.msgpack"
 local resources = require "lunode.node.resources"
 local scripts = require "lunode.node.script"
 local settings = require "lunode.node.settings"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
@@ -24,6 +25,11 @@ local INSTRUCTIONS, BYTES = 100000000, 1 << 30 -- for all that runs until the sc
 ---@field definition lunode.service
 ---@field served lunode.node.resources?  what its `serve` has opened
 ---@field settings table<string, any>?  on this member; nil until `configure` has read them
+---@field late table<string, string>  this member's texts of the modules that it requires after it has loaded
+---@field find fun(name: string): string?  finds further ones
+
+---Returns what a member's file has now. The result of a trial is only for `prepare`: it has opened nothing.
+---@alias lunode.service.code_reader fun(is_trial?: boolean): lunode.service.code?, string?
 
 ---Finds a module that code from the log requires after it has loaded. `reader` and the simulator replace it.
 ---@type fun(name: string): string?
@@ -35,15 +41,41 @@ local function is_replaced(name)
   return luasec and luasec.is_installed
 end
 
--- Runs the texts. `find` gives those that are not among them yet; one that an operation requires later is read from
--- this member's files then.
+-- Reads the modules that the code names but has not loaded, so that a later change of their files needs a deploy.
+local function read_late(code, others)
+  local parts, late, seen = msgpack.decode(code.packed), {}, {}
+  local texts = { parts[2] }
+  local function add(name)
+    if not seen[name] then
+      seen[name], late[name] = true, code.find(name)
+      texts[#texts + 1] = late[name]
+    end
+  end
+  for _, script in ipairs(parts[3]) do
+    seen[script[1]], texts[#texts + 1] = true, script[2]
+  end
+  for _, name in ipairs(sorted.keys(others)) do
+    add(name)
+  end
+  for _, text in ipairs(texts) do
+    for name in text:gmatch "require[%s(,]*[\"']([%w_./-]+)[\"']" do
+      add(name)
+    end
+  end
+  return late
+end
+
+-- Runs the texts. `find` gives those that are not among them yet.
 local function run(code, text, bundled, find)
   local texts = {}
   for _, script in ipairs(bundled) do
     texts[script[1]] = script[2]
   end
   local function find_text(name)
-    if not texts[name] and find then
+    if not texts[name] and code.packed then
+      texts[name] = code.late[name] or code.find(name)
+      code.late[name] = texts[name]
+    elseif not texts[name] and find then
       texts[name] = find(name)
       bundled[#bundled + 1] = texts[name] and { name, texts[name] }
     end
@@ -61,7 +93,6 @@ local function run(code, text, bundled, find)
     end
   end)
   globals.close(code.globals)
-  find = find or M.find
   return result
 end
 
@@ -85,7 +116,8 @@ local function evaluate(file, text, bundled, find, opened)
   if #packed > MOST then
     return nil, ("%s and the modules that it requires are %d bytes; the limit is %d"):format(file, #packed, MOST)
   end
-  code.packed, code.id, code.definition = packed, hash.of(0, packed), result
+  code.packed, code.id, code.definition, code.find = packed, hash.of(0, packed), result, find or M.find
+  code.late = read_late(code, {})
   return code
 end
 
@@ -102,10 +134,15 @@ end
 ---@param path string
 ---@param text string
 ---@param find? fun(name: string): string?  the text of a script that it requires; nil: it is none of the service's own
+---@param is_trial? boolean  it takes no port, and what it opens is closed at once
 ---@return lunode.service.code?
 ---@return string? err
-function M.load(path, text, find)
-  return make(path:match "[^/]+$" or path, text, {}, find or function() end)
+function M.load(path, text, find, is_trial)
+  local code, err = make(path:match "[^/]+$" or path, text, {}, find or function() end, is_trial)
+  if code and is_trial then
+    code.resources:discard()
+  end
+  return code, err
 end
 
 local function load_packed(packed, is_rehearsal)
@@ -113,15 +150,15 @@ local function load_packed(packed, is_rehearsal)
   return make(parts[1], parts[2], parts[3], nil, is_rehearsal)
 end
 
----Loads code again, with the same settings, so that a rehearsal cannot change the variables of the original. The caller
----discards its resources.
+---Loads code again, with the same settings and modules, and with variables of its own.
 ---@param code lunode.service.code
+---@param is_real? boolean  otherwise it is for a rehearsal, and the caller discards its resources
 ---@return lunode.service.code?
 ---@return string? err
-function M.copy(code)
-  local copy, err = load_packed(code.packed, true)
+function M.copy(code, is_real)
+  local copy, err = load_packed(code.packed, not is_real)
   if copy then
-    copy.settings = code.settings
+    copy.settings, copy.late, copy.find = code.settings, collections.merge({}, code.late), code.find
   end
   return copy, err
 end
@@ -140,16 +177,11 @@ end
 ---again, so that the old code keeps its own until the new one takes over.
 ---@param code lunode.service.code
 ---@param source lunode.node.settings_source
----@param current lunode.service.code?  is returned instead if it has the same text, files and settings
 ---@return lunode.service.code?
 ---@return string? err
-function M.configure(code, source, current)
+function M.configure(code, source)
   local values, err = source:read(code.definition.settings)
-  if values and current and current.id == code.id and collections.equal(values, current.settings)
-    and collections.equal(code.resources.files, current.resources.files)
-    and not (current.served and current.served:has_stale_files()) then
-    return current
-  elseif not values and not code.settings then
+  if not values and not code.settings then
     code.resources:discard()
   end
   if values and code.settings then
@@ -160,6 +192,40 @@ function M.configure(code, source, current)
   end
   code.settings = values
   return code
+end
+
+---Reads this member's settings and late modules for the code that a reader has just returned. `copy` runs the result.
+---@param found lunode.service.code
+---@param source lunode.node.settings_source
+---@param current lunode.service.code  is returned instead if it has the same texts, files and settings
+---@return lunode.service.code?
+---@return string? err
+function M.prepare(found, source, current)
+  local values, err = source:read(found.definition.settings, true)
+  local code = collections.merge({}, found)
+  code.find, code.settings = M.find, values
+  code.late = read_late(code, current.late)
+  for _, name in ipairs(sorted.keys(code.late)) do
+    if not err and current.late[name] and code.late[name] ~= current.late[name] then
+      err = select(2, load(code.late[name]:gsub("^#[^\n]*", ""), "=module " .. name, "t"))
+    end
+  end
+  if err then
+    return nil, err
+  end
+  return current.id == code.id and collections.equal(code.settings, current.settings)
+    and collections.equal(code.late, current.late) and collections.equal(code.resources.files, current.resources.files)
+    and not (current.served and current.served:has_stale_files()) and current or code
+end
+
+---@param code lunode.service.code
+---@return table<string, integer>  a hash of each late module
+function M.digests(code)
+  local digests = {}
+  for name, text in pairs(code.late) do -- from a table to a table
+    digests[name] = hash.of(0, text)
+  end
+  return digests
 end
 
 -- Whether a text, the modules that it requires and the files that it has read are unchanged.
@@ -178,17 +244,17 @@ end
 
 ---Reads a script's file, each time that it is called; the same code comes again while nothing has changed.
 ---@param path string
----@return fun(): lunode.service.code?, string?
+---@return lunode.service.code_reader
 function M.reader(path)
   local text_file, known = require "lunode.text_file", nil
-  return function()
+  return function(is_trial)
     local find, script = text_file.finder(path)
     local text, err = text_file.read(script)
     M.find = find
     if not text then
       return nil, err
-    elseif not known or known.resources.is_retired or not is_same(known, text, find) then
-      known, err = M.load(path, text, find)
+    elseif not known or known.resources.is_retired and not is_trial or not is_same(known, text, find) then
+      known, err = M.load(path, text, find, is_trial)
     end
     return known, err
   end

@@ -52,8 +52,12 @@ function M.new(member)
   }, metatable)
 end
 
--- Runs as a handler, under the limits of an operation. Rows that exist only as pending writes are of the new version.
-local function convert_some(job, machine, pending)
+---One step. Runs as a handler, under the limits of an operation. Rows that exist only as pending writes are of the new
+---version.
+---@param job { rows: integer, row: string?, total: integer?, seen: table[]? }  `seen` collects the completed rows
+---@param machine lunode.service.machine
+---@param pending lunode.service.pending
+function M.convert_some(job, machine, pending)
   local from, count, cursor = migration.state(pending)
   assert(from, "a migration is in progress")
   local left, bytes_left = job.rows, job.rows * ROW_BYTES
@@ -74,6 +78,9 @@ local function convert_some(job, machine, pending)
     if has_catalog and job.row == row then
       maintenance.migrate(machine, pending, row, (migration.key_of(row)))
     end
+    if job.seen and job.row == row then
+      job.seen[#job.seen + 1] = { row = row, before = stored, after = bytes }
+    end
     left, bytes_left = left - 1, bytes_left - (#stored > #bytes and #stored or #bytes)
   end
   pending:delete(migration.ROW)
@@ -89,7 +96,7 @@ local function run(job, writer)
     job.err, job.rows = { message = starts.ERROR }, 1
   elseif job.verdict == "run" then
     job.err = select(3, writer:execute(function()
-      convert_some(job, machine, pending)
+      M.convert_some(job, machine, pending)
     end, NO_ARGUMENTS, nil, true))
   end
   if job.total and not job.err then
@@ -97,15 +104,21 @@ local function run(job, writer)
   end
 end
 
+---@param row string
+---@return string  for messages
+function M.name_of(row)
+  local key, shard_key = migration.key_of(row)
+  return ("row %q%s"):format(secrets.shorten(key, SHOWN),
+    shard_key and (" of %q"):format(secrets.shorten(shard_key, SHOWN)) or "")
+end
+
 local function fail(self, job)
   if job.rows > 1 then -- the rows before the one that fails are still converted
     self.max_rows = job.rows // 2
     return
   end
-  local key, shard_key = migration.key_of(job.row or rows.PREFIX)
-  local failure = job.verdict == "fail" and "its next step: " .. job.err.message
-    or ("row %q%s: %s"):format(secrets.shorten(key, SHOWN),
-      shard_key and (" of %q"):format(secrets.shorten(shard_key, SHOWN)) or "", job.err.message)
+  local failure = ("%s: %s"):format(job.verdict == "fail" and "its next step" or M.name_of(job.row or rows.PREFIX),
+    job.err.message)
   if failure ~= self.failure then
     logger.error("the migration is stuck; reload a corrected migrate_row, or replace or delete the row: %s", failure)
   end

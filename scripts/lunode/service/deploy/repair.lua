@@ -82,15 +82,28 @@ local function key_of(row, is_sharded)
   end
 end
 
+---@param row string
+---@param before string?
+---@param after string?
+---@param is_sharded boolean
+---@param now number
+---@return lunode.service.repaired_row?  nil for a row of the framework
+function M.describe(row, before, after, is_sharded, now)
+  local key, shard_key = key_of(row, is_sharded)
+  local change = key and { key = key, shard_key = shard_key, before = value_of(before, now) }
+  if change then
+    change.after, change.expires = value_of(after, now)
+  end
+  return change
+end
+
 local function result_of(job, is_sharded)
   local result = {
     committed = job.commits, rows = {}, internal_rows = 0, value = executors.value_of(job.value, job.bytes),
   }
   for _, change in ipairs(job.changes) do
-    local key, shard_key = key_of(change.row, is_sharded)
-    if key then
-      local row = { key = key, shard_key = shard_key, before = value_of(change.before, job.now) }
-      row.after, row.expires = value_of(change.after, job.now)
+    local row = M.describe(change.row, change.before, change.after, is_sharded, job.now)
+    if row then
       result.rows[#result.rows + 1] = row
     else
       result.internal_rows = result.internal_rows + 1

@@ -21,10 +21,11 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.staged" }
 
 ---@param pending lunode.service.pending
----@param max_bytes integer
+---@param max_bytes? integer
+---@param own? lunode.store_handle  an empty store for the writes, which it takes (default: one in memory)
 ---@return lunode.service.staged
-function M.new(pending, max_bytes)
-  local own = assert(stores.open(nil, { engine = "memory" }))
+function M.new(pending, max_bytes, own)
+  own, max_bytes = own or assert(stores.open(nil, { engine = "memory" })), max_bytes or math.maxinteger
   for key, value in pairs(pending.values) do -- into an ordered store: the order does not show
     own:put(key, value and EARLIER_PUT .. value or EARLIER_DELETE)
   end
@@ -113,8 +114,9 @@ function methods:scan(from, to, options)
 end
 
 ---Walks the writes, and closes the store after the last one.
+---@param stays_open? boolean
 ---@return fun(): string?, string|false|nil  a row, and its value or false
-function methods:writes()
+function methods:writes(stays_open)
   local step = self.own:scan ""
   return function()
     local key, tagged
@@ -122,10 +124,23 @@ function methods:writes()
       key, tagged = step()
     until not tagged or tagged == DELETE or tagged:sub(1, 1) == PUT
     if not key then
-      return self:close()
+      return not stays_open and self:close() or nil
     end
     return key, value_of(tagged) or false
   end
+end
+
+---Lets a store on disk flush the writes so far. Raises if that fails.
+---@return boolean has_room  for more
+function methods:spill()
+  assert(self.own:advance(self.own:applied() + 1))
+  local has_room, err, code = self.own:room()
+  return has_room or code ~= "EAGAIN" and error(err, 0)
+end
+
+---@return integer  as the store's
+function methods:failures()
+  return (self.store:failures())
 end
 
 function methods:close()

@@ -1,304 +1,352 @@
--- When new code takes the place of what runs: once all members that are connected, and a majority of all, have the same
--- in their files. The leader then puts it into the log, and all switch at that entry (machine.lua). Until then all go
--- on with what they ran before. Where there is no code yet, the first leader's counts.
+-- One member's side of a deploy: it prepares the code in its files, offers it, and as the leader has it decided
+-- (switch.lua). docs/internals/deploys.md has the states. Where there is no code yet, the first leader's counts.
 --
--- Members tell each other what they have (raft/links/facts.lua), and to read their files again:
+-- Members tell each other their offers (raft/links/facts.lua), and answer the coordinator of a reload (reload.lua):
 --
 --   {"code", {id, version, {operation, …}, where clients reach it, id whose `serve` has started or failed, its error,
---     true from each release after 0.3.0}}
---   {"reload"}                                  {"reload", what is wrong with its file, if anything}
+--     true after 0.3.0, and after 0.4.0 the token and whether it is that of a reload}}
+--   {"deploy", step, token, argument}           {"deploy", step, token, answer}
+--   {"reload"}                                  {"reload", what is wrong with its files}     from and to 0.4.0
 
+local check = require "lunode.service.deploy.check"
+local codes = require "lunode.service.code"
 local collections = require "lunode.collections"
-local deferred = require "lunode.service.state.deferred"
-local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.path.executor"
 local facts = require "lunode.raft.links.facts"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local migration = require "lunode.service.state.migration"
-local staged = require "lunode.service.deploy.staged"
-local starts = require "lunode.service.jobs.starts"
-local task = require "lunode.task"
-local transitions = require "lunode.groups.transitions"
-local versions = require "lunode.service.state.versions"
-local warnings = require "lunode.service.deploy.warnings"
+local rejections = require "lunode.service.state.rejections"
+local reloads = require "lunode.service.deploy.reload"
+local switches = require "lunode.service.deploy.switch"
 
 local M = {}
 
-local AGAIN = 0.02 -- seconds between two looks at whether all have switched
-local FOR_MIGRATION = 10 -- times the limits of an operation
-local FOR_INSTRUCTIONS = 30 -- rewriting a row takes about 150, so that this limit, too, is at about ten million rows
+---@class lunode.service.offer
+---@field token integer
+---@field is_reload boolean
+---@field rejection string?  why it is void
 
 ---@class lunode.service.upgrades
----@field own lunode.service.code  what is in this member's file
----@field warning string?  about `own` (warnings.lua)
+---@field member lunode.service.member
+---@field driver lunode.raft.driver
+---@field machine lunode.service.machine
+---@field read_code lunode.service.code_reader
+---@field source lunode.node.settings_source
+---@field own lunode.service.code  what this member has last accepted from its files
+---@field offer lunode.service.offer  of `own`
+---@field prepared { token: integer, code: lunode.service.code?, err: string? }?
+---@field failure { id: integer?, version: integer?, message: string }?  of a deploy that this member has not offered
+---@field warning string?  about `own` (check.lua)
+---@field users_warning string?  the last one that was logged
 ---@field facts lunode.raft.facts
+---@field linked table<string, boolean>  the connected members
+---@field is_deciding boolean  the writer has a job of switch.lua
+---@field faults table<string, string|false>  the answers of members of 0.4.0
+---@field reloads table<integer, lunode.service.reload>  that this member coordinates, by token
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.upgrades" }
 
+---@return integer
+function methods.new_token()
+  return loop.random(1, 1 << 62)
+end
+
 ---@param member lunode.service.member
----@param read_code fun(current: lunode.service.code): lunode.service.code?, string?
+---@param read_code lunode.service.code_reader
+---@param source lunode.node.settings_source
 ---@param own lunode.service.code
----@param address fun(): string  where clients reach this member
 ---@return lunode.service.upgrades
-function M.new(member, read_code, own, address)
-  local driver, writer = member.driver, member.writer
+function M.new(member, read_code, source, own)
   local self = setmetatable({
-    driver = driver, writer = writer, machine = writer.machine, read_code = read_code, own = own, address = address,
-    member = member, facts = nil,
-    faults = {}, -- what was wrong with others' files, by their ids; false: nothing
-    linked = {}, -- ids of members that are connected
-    proposed = false,
-    refused = {}, -- ids of code that could not take over
+    member = member, driver = member.driver, machine = member.machine, read_code = read_code, source = source,
+    own = own, offer = { token = methods.new_token(), is_reload = false }, prepared = nil, failure = nil, warning = nil,
+    users_warning = nil, facts = nil, linked = {}, is_deciding = false, faults = {},
+    reloads = setmetatable({}, { __mode = "v" }),
   }, metatable)
-  self.facts = facts.new(driver, "code", function()
-    local definition = self.own.definition
-    local started, failure = member.serving:outcome()
-    return { self.own.id, definition.version, definition.operations, self.address(), started, failure, true }
+  self.facts = facts.new(self.driver, "code", function()
+    return self:fact_of(self.driver.id)
   end)
+  self:check_users()
   return self
+end
+
+-- ---------------------------------------------------------------- the offers
+
+---What a member has last told of itself; empty if nothing.
+---@param id string
+---@return any[]
+function methods:fact_of(id)
+  if id ~= self.driver.id then
+    return self.facts.told[id] or {}
+  end
+  local definition, offer, member = self.own.definition, self.offer, self.member
+  local started, failure = member.serving:outcome()
+  return {
+    offer.rejection and self.machine.code_id or self.own.id, definition.version, definition.operations,
+    member:client_address(), started, failure, true, offer.token, offer.is_reload,
+  }
 end
 
 ---Where clients reach another member, as far as that has said it.
 ---@param id string
 ---@return string?
 function methods:client_of(id)
-  local told = self.facts.told[id]
-  return told and told[4]
+  return self:fact_of(id)[4]
 end
 
--- The connected members that have other code in their files than this one, and how many voters have the same.
-local function compare(self)
-  local differing, same = {}, 0
+---@param id string
+---@return boolean
+function methods:is_present(id)
+  return id == self.driver.id or self.linked[id] == true
+end
+
+---A member that may run release 0.3.0.
+---@return string?
+function methods:outdated()
   for _, id in ipairs(self.driver:config().ids) do
-    local told = self.facts.told[id]
-    if id == self.driver.id or self.linked[id] and told and told[1] == self.own.id then
-      same = same + (self.driver:config():is_voter(id) and 1 or 0)
-    elseif self.linked[id] then
-      differing[#differing + 1] = id
-    end
-  end
-  return differing, same
-end
-
--- A leader that has just lost its connections knows nothing of the others: so a majority has to have the code, too.
-local function is_agreed(self)
-  local differing, same = compare(self)
-  return #differing == 0 and same >= self.driver:config().quorum
-end
-
-local function outdated_member(self)
-  for _, id in ipairs(self.driver:config().ids) do
-    if id ~= self.driver.id and not (self.facts.told[id] or {})[7] then
+    if not self:fact_of(id)[7] then
       return id
     end
   end
 end
 
-local function drop_staged(job)
-  if job.staged then
-    job.staged:close()
-    job.staged = nil
+local function tokens_of(self, code_id)
+  local tokens = {}
+  for _, id in ipairs(self.driver:config().ids) do
+    local fact = self:fact_of(id)
+    tokens[#tokens + 1] = fact[1] == code_id and fact[8] or nil
+  end
+  return tokens
+end
+
+---Why the leader cannot decide on this member's offer.
+---@return string? reason
+---@return boolean? is_rejected  otherwise it is pending
+function methods:obstacle()
+  local config, rejected, own = self.driver:config(), self.machine.rejections, self.own
+  local differing, votes, offers, is_reload = {}, 0, 0, false
+  for _, id in ipairs(config.ids) do
+    local fact = self:is_present(id) and self:fact_of(id)
+    if fact and fact[1] == own.id and not (fact[8] and rejections.find(rejected, own.id, fact[8])) then
+      votes, offers, is_reload = votes + (config:is_voter(id) and 1 or 0), offers + 1, is_reload or fact[9]
+    elseif fact then
+      differing[#differing + 1] = id
+    end
+  end
+  local rejection = self.offer.rejection or not is_reload and offers < #config.ids and rejections.find(rejected, own.id)
+  if rejection then
+    return rejection, true
+  elseif differing[1] then
+    return ("%s must have the same %s first"):format(table.concat(differing, ", "), own.file)
+  end
+  return votes < config.quorum and reloads.NO_MAJORITY or nil
+end
+
+local function is_due(self)
+  local running = self.machine.code_id
+  return running ~= self.own.id and not (running and self:obstacle())
+end
+
+local function withdraw(self, rejection)
+  if rejection and not self.offer.rejection and self.own.id ~= self.machine.code_id then
+    self.offer.rejection = rejection
+    self.own.resources:discard()
+    self:announce()
   end
 end
 
--- The job that makes new code take over, once it has migrated the rows; if that fails, the old code stays.
-local function switch(job, writer)
-  drop_staged(job)
-  job.verdict = nil
-  local code, machine, executor = job.code, writer.machine, writer.executor
-  if code.id == machine.code_id then
-    return -- another leader was first
-  end
-  local definition = code.definition
-  local refusal, migrate, is_resharded = versions.plan(machine, writer.pending, definition, job.outdated)
-  if migrate and machine.groups and transitions.all_leaving(machine.store)[1] then
-    return -- `migrate` would not see the slots that are being handed over, and they may stay. `look` tries again
-  end
-  job.verdict = migrate and job.member.starts:admit(writer, "c", code.id)
-  if job.verdict == "count" or job.verdict == "wait" then
-    return
-  elseif job.verdict == "fail" then
-    refusal = "`migrate` does not finish: " .. starts.ERROR
-  elseif migrate then
-    local memory = (writer.limits or {}).memory or executors.DEFAULTS.memory
-    job.staged = staged.new(writer.pending, FOR_MIGRATION * memory)
-    executor.op.rows = job.staged
-    executor:scale(FOR_MIGRATION, FOR_INSTRUCTIONS)
-    executor.op.is_resharding, executor.op.definition = is_resharded, definition
-    migrate = is_resharded and deferred.resharding(executor.op, migrate) or migrate
-    local _, _, err = writer:execute(migrate, { n = 1, machine.version }, nil, true)
-    executor.op.is_resharding, executor.op.definition, refusal = false, nil, err and err.message
-    executor.op.rows, writer.open.more = writer.pending, not err and job.staged:writes() or nil
-    executor:scale(1)
-  end
-  local effects = writer:effects()
-  if refusal then
-    effects.refused = { id = code.id, version = definition.version, message = refusal }
-  else
-    writer.pending:put("c", code.packed)
-    migration.start(machine, writer.pending, definition)
-    effects.code, effects.resharded = { version = definition.version, spread = definition.spread }, is_resharded or nil
-  end
+local function warn(self, code)
+  self.warning = check.warnings(self.machine, code)
+  return self.warning and logger.warn("%s", self.warning)
 end
 
----Proposes this member's code, if it leads and the time has come. To be called when anything has changed, and several
----times a second.
+---Has this member's offer decided, if it leads and the time has come. To be called when anything has changed, and
+---several times a second.
 function methods:look()
   self.facts:tick()
-  local running = self.machine.code_id
-  if self.proposed or not self.driver:is_leader() or running == self.own.id
-    or self.refused[self.own.id] or running and not is_agreed(self) then
+  withdraw(self, rejections.find(self.machine.rejections, self.own.id, self.offer.token))
+  if self.is_deciding or not self.driver:is_leader() or not is_due(self) then
     return
+  elseif self.machine.code_id and not self.warning then -- after a restart; a reload has logged it
+    warn(self, self.own)
   end
-  local warning = running and not self.warning and warnings.of(self.machine, self.own)
-  if warning then -- after a restart; a reload has logged it
-    self.warning = warning
-    logger.warn("%s", warning)
-  end
-  self.proposed = true
-  self.writer:add {
-    code = self.own, member = self.member, run = switch, frees = true, outdated = outdated_member(self),
+  local switch, verdict = { code = self.own, limits = self.member.limits, outdated = self:outdated() }, nil
+  self.is_deciding = true
+  self.member.writer:add {
+    frees = true,
+    run = function(_, writer) -- entries that were applied since it was queued may have decided already
+      switches.close(switch)
+      verdict = switch.code == self.own and is_due(self)
+        and switches.decide(switch, writer, self.member.starts, tokens_of(self, self.own.id))
+    end,
     done = function(job)
-      self.proposed = false
-      drop_staged(job)
-      if job.verdict == "run" and not job.refusal then
+      self.is_deciding = false
+      switches.close(switch)
+      if verdict == "run" and not job.refusal then
         self.member.starts:release "c"
-      elseif job.verdict == "count" and not job.refusal then
+      elseif verdict == "count" and not job.refusal then
         self:look()
       end
     end,
   }
 end
 
----Reads this member's file again, and checks what is in it.
----@return lunode.service.code?
----@return string? err
-function methods:read()
-  local code, err = self.read_code(self.own)
-  local name = self.own.definition.name
-  if code and code.definition.name ~= name then
-    code, err = nil,
-    ("%s now defines another service, %s; this is a member of %s"):format(code.file, code.definition.name,
-      name)
-  end
-  if not code or code == self.own then
-    return code, err
-  end
-  err = self.member.serving:rehearse(code)
-  if err then
-    code.resources:discard()
-    return nil, err
-  end
-  self.own, self.warning = code, warnings.of(self.machine, code)
-  if self.warning then
-    logger.warn("%s", self.warning)
-  end
-  if code.id == self.machine.code_id and self.machine.has_write_sets then -- only this member's settings are new
-    self.machine.code, self.machine.code_failure = code, nil
-    self.machine:notify("on_code", code.id, code.definition.version)
-    self.member.serving:look()
-  end
-  self:announce()
-  self:look()
-  return code
-end
-
----Tells the other members that this one's code, or the state of its `serve`, has changed.
+---Tells the other members that this one's offer, or the state of its `serve`, has changed.
 function methods:announce()
   self.facts:tell_all()
 end
 
--- Whether every connected member has read its files and has tried the code's `serve`; and where that has failed.
-local function is_deployed(self, code)
-  local is_done, problems = true, {}
-  for _, id in ipairs(self.driver:config().ids) do
-    local started, failure = table.unpack(self.facts.told[id] or {}, 5, 6) -- nil from an older release
-    if id == self.driver.id then
-      started, failure = self.member.serving:outcome()
-    elseif self.linked[id] and self.faults[id] == nil then
-      is_done = false
-    end
-    if (id == self.driver.id or self.linked[id]) and code.definition.serve and started ~= nil then
-      is_done = is_done and started == code.id
-      problems[#problems + 1] = started == code.id and failure and ("%s: %s"):format(id, failure) or nil
+-- ---------------------------------------------------------------- this member's files
+
+-- Returns `own` if nothing has changed. With an error it returns the code too, if that loads.
+local function prepare(self)
+  local found, err = self.read_code(true)
+  local name = self.own.definition.name
+  if not found then
+    return nil, err
+  elseif found.definition.name ~= name then
+    return nil, ("%s now defines another service, %s; this is a member of %s"):format(found.file, found.definition.name,
+      name)
+  end
+  local code, fault = codes.prepare(found, self.source, self.own)
+  return code or found, fault or code ~= self.own and self.member.serving:rehearse(code) or nil
+end
+
+local function offer(self, prepared, token, is_reload)
+  local machine, code, err = self.machine, prepared, nil
+  if prepared ~= self.own or self.offer.rejection then
+    code, err = codes.copy(prepared, true)
+  end
+  if not code then
+    return err
+  end
+  local is_new = code ~= self.own
+  self.source:accept(code.definition.settings, code.settings)
+  self.own, self.offer, self.prepared, self.failure = code, { token = token, is_reload = is_reload }, nil, nil
+  warn(self, code)
+  if is_reload then
+    self.member.starts:pardon()
+  end
+  if is_new and code.id == machine.code_id and machine.has_write_sets then -- nothing of the change is replicated
+    machine.code, machine.code_failure = code, nil
+    machine:notify("on_code", code.id, code.definition.version)
+    self.member.serving:look()
+  end
+  self:announce()
+  self:look()
+end
+
+-- What a coordinator asks for. It repeats each step until it has the answer that it needs.
+local steps = {}
+
+function steps.prepare(self, token)
+  if not (self.prepared and self.prepared.token == token) then
+    local code, err = prepare(self)
+    self.prepared = { token = token, code = code, err = err }
+  end
+  local code, err = self.prepared.code, self.prepared.err
+  return { id = code and code.id, err = err, modules = code and codes.digests(code) }
+end
+
+function steps.commit(self, token, id)
+  if self.offer.token ~= token then -- a member that has restarted or connected since prepares now
+    local answer = steps.prepare(self, token)
+    answer.err = answer.err or answer.id == id and offer(self, self.prepared.code, token, true) or nil
+    if self.offer.token ~= token then
+      return answer
     end
   end
-  return is_done, problems[1] and table.concat(problems, "; ")
+  local runs = self.machine.code ~= nil and self.machine.code_id == id
+  local started, failure = self.member.serving:outcome()
+  return { id = id, runs = runs, is_deciding = self.is_deciding, started = started, failure = failure }
+end
+
+-- Without a token, one member has objected outside of a reload. The others' offers then stay, and need its consent.
+function steps.abort(self, token, failure)
+  local id, machine = failure.id, self.machine
+  self.failure = failure
+  if id and self.driver:is_leader() then
+    self.member.writer:add { frees = true, done = function() end, run = function(_, writer)
+      if (machine.code_id or id) ~= id and not rejections.find(machine.rejections, id, token) then
+        switches.reject(writer, {
+          id = id, version = failure.version, message = executors.clip(failure.message),
+          tokens = token and { token, table.unpack(tokens_of(self, id)) } or {},
+        })
+      end
+    end }
+  end
+  return {}
+end
+
+---Asks a member, which may be this one, for a step. The answer goes to the reload with that token.
+---@param id string
+---@param step "prepare"|"commit"|"abort"
+---@param token integer|false
+---@param argument any
+function methods:ask(id, step, token, argument)
+  if id == self.driver.id then
+    self:was_answered(id, { "deploy", step, token, steps[step](self, token, argument) })
+  else
+    self.driver:tell(id, { "deploy", step, token, argument })
+  end
+end
+
+---Reads this member's files again, and offers what has changed.
+---@param is_reload? boolean  also offers rejected code again
+---@return lunode.service.code?
+---@return string? err
+function methods:read(is_reload)
+  local code, err = prepare(self)
+  err = err or (is_reload or code ~= self.own) and offer(self, code, self.new_token(), is_reload == true) or nil
+  self.failure = err and {
+    id = code and code.id, version = code and code.definition.version, message = ("%s: %s"):format(self.driver.id, err),
+  }
+  local leader = err and code and code.id ~= self.machine.code_id and self.driver:leader()
+  if leader then
+    self:ask(leader, "abort", false, self.failure)
+  end
+  return not err and self.own or nil, err
 end
 
 ---Has all members read their files again, and waits until they run what is there. In a task.
 ---@param seconds number
----@return lunode.service.code? code  that runs now
----@return lunode.rpc.error? err  definite: the old code stays. "EINPROGRESS": the leader is switching, or migrating
----@return string? failure  of the new code's `serve`, after its rehearsal
+---@return lunode.service.code? code, lunode.rpc.error? err, string? failure  see `run` in reload.lua
 function methods:reload(seconds)
-  if self.own.id == self.machine.code_id then
-    self.warning = nil
-  end
-  local code, err = self:read()
-  if not code then
-    return nil, errors.definite("ECODE", err)
-  end
-  self.faults, self.refused[code.id] = {}, nil
-  self.member.starts:pardon()
-  for _, id in ipairs(self.driver:config().ids) do
-    if id ~= self.driver.id then
-      self.driver:tell(id, { "reload" })
-    end
-  end
-  local ends = loop.now() + seconds
-  while true do
-    if self.refused[code.id] and self.machine.code_id ~= code.id then
-      return nil, errors.definite("ECODE", self.refused[code.id])
-    end
-    for _, id in ipairs(self.driver:config().ids) do
-      if self.faults[id] then
-        return nil, errors.definite("ECODE", ("%s: %s"):format(id, self.faults[id]))
-      end
-    end
-    local is_done, failure = is_deployed(self, code)
-    if self.machine.code_id == code.id and (is_done or loop.now() > ends) then
-      return code, nil, failure
-    elseif loop.now() > ends then
-      break
-    end
-    task.sleep(AGAIN)
-  end
-  if self.driver:leader() and is_agreed(self) then
-    return nil, errors.indefinite("EINPROGRESS", "all members have the new code, and the leader has not switched yet")
-  end
-  local differing = compare(self)
-  return nil, errors.indefinite("ETIMEDOUT", #differing > 0
-    and ("%s: a different %s is on disk; the reload takes effect once all members have the "
-      .. "same code"):format(table.concat(differing, ", "), code.file)
-    or "a majority of the members is not reachable; the reload takes effect once it is")
+  return reloads.new(self):run(seconds)
 end
 
----The members that this one is not connected to.
----@return string[]
-function methods:absent()
-  local list = {}
-  for _, id in ipairs(self.driver:config().ids) do
-    list[#list + 1] = id ~= self.driver.id and not self.linked[id] and id or nil
+-- ---------------------------------------------------------------- events
+
+local function label(id, version)
+  return ("version %d (%016x)"):format(version, id)
+end
+
+---Logs the rules that do not fit the code. To be called when either has changed.
+function methods:check_users()
+  local warning = check.users(self.machine, (self.machine.code or self.own).definition)
+  if warning and warning ~= self.users_warning then
+    logger.warn("%s", warning)
   end
-  return list
+  self.users_warning = warning
 end
 
 ---An entry with code was applied here.
 ---@param id integer
 ---@param version integer
 ---@param refusal string?  why it could not take over
-function methods:was_switched(id, version, refusal)
-  local what = ("%s version %d (%016x)"):format(self.own.definition.name, version, id)
+---@param tokens integer[]?  of the rejected offers; a leader of 0.4.0 has none, and means all
+function methods:was_switched(id, version, refusal, tokens)
+  local what = self.own.definition.name .. " " .. label(id, version)
   if refusal then
-    self.refused[id] = refusal
-    logger.error("%s was rejected, and nothing has changed: %s", what, refusal)
+    withdraw(self, id == self.own.id and (not tokens or collections.index_of(tokens, self.offer.token)) and refusal)
+    return logger.error("%s was rejected, and nothing has changed: %s", what, refusal)
   elseif self.machine.code_failure then
     logger.error("%s cannot be loaded on this member, which refuses calls: %s", what, self.machine.code_failure)
   else
     logger.info("%s is now running", what)
   end
+  self.failure = nil
+  self:check_users()
 end
 
 ---@param id string
@@ -308,50 +356,65 @@ function methods:link_changed(id, up)
   self.facts:link_changed(id, up)
 end
 
+---@param from string
 ---@param what any[]
 ---@param answer fun(what: any)
 function methods:was_told(from, what, answer)
   local value = what[2]
   if what[1] == "reload" then
-    local code, err = self:read()
-    if code then
-      self.refused[code.id] = nil
-      self.member.starts:pardon()
-      self:look()
-    end
-    answer { "reload", err }
+    answer { "reload", (select(2, self:read(true))) }
+  elseif what[1] == "deploy" and steps[value] then
+    answer { "deploy", value, what[3], steps[value](self, what[3], what[4]) }
   elseif type(value) == "table" and math.type(value[1]) == "integer" and type(value[3]) == "table" then
     self.facts:was_told(from, value, answer)
     self:look()
   end
 end
 
----Another member has answered.
 ---@param from string
 ---@param what any[]
 function methods:was_answered(from, what)
-  if what[1] == "reload" then
-    self.faults[from] = type(what[2]) == "string" and what[2]
-  else
+  if what[1] == "code" then
     self.facts:was_answered(from)
+  elseif what[1] == "reload" then
+    self.faults[from] = type(what[2]) == "string" and what[2]
+  elseif self.reloads[what[3]] then
+    self.reloads[what[3]].answers[what[2]][from] = what[4]
   end
 end
 
----Who lacks an operation that others have in their files.
----@param name string
----@return string? names  nil: nobody has it
-function methods:lacking(name)
-  local list, found = {}, false
-  for _, id in ipairs(self.driver:config().ids) do
-    local told = self.facts.told[id]
-    local operations = id == self.driver.id and self.own.definition.operations or told and told[3] or {}
-    if collections.index_of(operations, name) then
-      found = true
-    else
-      list[#list + 1] = id
-    end
+-- ---------------------------------------------------------------- reporting
+
+---@return lunode.code_report
+function methods:report()
+  local machine, own, failure = self.machine, self.own, self.failure
+  local report = { running = machine.code and label(machine.code.id, machine.code.definition.version) }
+  if failure then
+    report.deploy = "rejected"
+    report.reason = (failure.id and label(failure.id, failure.version) .. ": " or "") .. executors.clip(failure.message)
+  elseif machine.code_id and machine.code_id ~= own.id then
+    local reason, is_rejected = self:obstacle()
+    report.deploy = is_rejected and "rejected" or "pending"
+    report.reason = ("%s: %s"):format(label(own.id, own.definition.version), reason or reloads.UNDECIDED)
   end
-  return found and table.concat(list, ", ") or nil
+  return report
+end
+
+---Why an operation that is in a member's files does not run.
+---@param name string
+---@return string? reason  nil: no member has it
+function methods:lacking(name)
+  local list, ids = {}, self.driver:config().ids
+  for _, id in ipairs(ids) do
+    list[#list + 1] = not collections.index_of(self:fact_of(id)[3] or {}, name) and id or nil
+  end
+  if #list == #ids then
+    return nil
+  elseif self:report().deploy == "rejected" then -- the reason may quote data, which is not for every client
+    return ("the new %s was rejected; see `lunode cluster status`"):format(self.own.file)
+  end
+  return list[1] and ("%s must have the new %s first"):format(table.concat(list, ", "), self.own.file)
+    or reloads.UNDECIDED
 end
 
 return M

@@ -12,7 +12,7 @@ local M = {}
 M.NAME = "service.failures"
 local CALLS, EFFECTS, FAILED = deferred.CALLS, deferred.EFFECTS, deferred.FAILED
 local PAGE, PAGE_BYTES = 1000, 4 << 20 -- records, and bytes of their arguments, after which a list ends
-local MAX_EXAMINED = 10000 -- without returning to the loop
+local MAX_EXAMINED = 10000 -- marks of an index, without returning to the loop
 local USAGE = errors.definite("EINVAL", M.NAME .. ' takes "LIST" and optionally the id to continue after, '
   .. '"PENDING" and optionally the cursor to continue after, or "RETRY" or "DROP" and an id')
 
@@ -113,18 +113,19 @@ function M.first(machine)
   end
 end
 
----Describes the pending work that new code could not run. It examines at most MAX_EXAMINED records.
+---Describes the pending work that new code could not run.
 ---@param machine lunode.service.machine
 ---@param new lunode.service
+---@param pause? fun()  is called after each page of marks; without it, the search ends after MAX_EXAMINED
 ---@return string?
-function M.orphans(machine, new)
+function M.orphans(machine, new, pause)
   local old, removed = machine.code and machine.has_write_sets and machine.code.definition, {}
   for _, kind in ipairs(old and { "deferrable", "effects" } or {}) do
     for name in pairs(assert(old)[kind]) do -- into another table: the order does not show
       removed[kind .. " " .. name] = not new[kind][name] and 0 or nil
     end
   end
-  local left, parts = MAX_EXAMINED, {}
+  local parts, is_partial = {}, false
   local function count(kind, name)
     local what = name and kind .. " " .. name
     if removed[what] then
@@ -132,12 +133,19 @@ function M.orphans(machine, new)
     end
   end
   for _, index in ipairs(next(removed) and { CALLS, EFFECTS } or {}) do
-    for record in each(machine, machine.store, index, keyed.behind(index)) do
-      count(deferred.kind(record) == "effect" and "effects" or "deferrable", record.name)
-      count("deferrable", record.effect and record.effect.done)
-      count("deferrable", record.effect and record.effect.failed)
-      left = left - 1
-      if left <= 0 then
+    local marks = 0 -- those of cancelled work count too, as they may be the most
+    for mark in machine.store:scan(index, keyed.behind(index)) do
+      local record = deferred.find(machine.store, mark)
+      if record and deferred.is_served(machine, record) then
+        count(deferred.kind(record) == "effect" and "effects" or "deferrable", record.name)
+        count("deferrable", record.effect and record.effect.done)
+        count("deferrable", record.effect and record.effect.failed)
+      end
+      marks = marks + 1
+      if pause and marks % PAGE == 0 then
+        pause()
+      elseif marks == MAX_EXAMINED then
+        is_partial = true
         break
       end
     end
@@ -147,6 +155,8 @@ function M.orphans(machine, new)
   end
   return parts[1] and ("the new code lacks what pending work needs: %s. That work will fail; to run it, restore the "
     .. "name and retry it with service.failures"):format(table.concat(parts, ", "))
+    or is_partial and ("the new code removes an operation or an effect, and only the first %d items of pending work "
+      .. "were checked for it; --dry-run checks all"):format(MAX_EXAMINED) or nil
 end
 
 return M

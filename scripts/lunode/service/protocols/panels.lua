@@ -99,6 +99,9 @@ function M.view(member, id)
     cluster = function()
       return id and page.cluster(member.admin)
     end,
+    code = function()
+      return member.upgrades:report()
+    end,
     tables = function()
       return tables(member)
     end,

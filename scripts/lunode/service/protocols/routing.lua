@@ -68,8 +68,7 @@ end
 local function unknown(member, name)
   local definition, lacking = member:definition(), member.upgrades:lacking(name)
   if lacking then
-    return errors.definite("ENOMETHOD", ("%s has no operation %s yet: %s must have the new %s first"):format(
-      definition.name, name, lacking, member.upgrades.own.file))
+    return errors.definite("ENOMETHOD", ("%s has no operation %s yet: %s"):format(definition.name, name, lacking))
   end
   return errors.definite("ENOMETHOD", ("%s has no operation %s%s"):format(definition.name, name,
     suggest.hint(name, definition.operations)))

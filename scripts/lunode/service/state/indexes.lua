@@ -95,8 +95,13 @@ function M.complete_entries(machine, table_, record)
   return table.concat(list)
 end
 
-local function is_unused(view, index)
-  local name, tag = "d" .. index.table.name, "d" .. index.tag
+---Whether an index has no entries, and its table no records.
+---@param view lunode.service.view
+---@param prefix string  of the rows of `ctx.store`
+---@param index lunode.service.index
+---@return boolean
+function M.is_unused(view, prefix, index)
+  local name, tag = prefix .. index.table.name, prefix .. index.tag
   return not view:scan(name .. "/", name .. "0")() and not view:scan(tag, tag .. "\xFF")()
 end
 
@@ -135,26 +140,25 @@ end
 ---@param view lunode.service.view
 ---@param definition lunode.service
 ---@return table<string, boolean> added  the tags of the indexes that need to be filled
----@return lunode.service.index? first  one of them
 ---@return boolean has_removed
 ---@return string? retyped  an indexed field whose stored values may have another type than the new one
 function M.changes(machine, view, definition)
-  local schema, old, added, first = definition.tables or { tags = NONE, indexes = NONE }, {}, {}, nil
-  local migrates = steps.next(definition, "migrate", machine.version)
+  local schema, old, added = definition.tables or { tags = NONE, indexes = NONE }, {}, {}
+  local reshards = steps.next(definition, "migrate", machine.version) and definition.spread ~= machine.is_spread
   local converts = steps.next(definition, "migrate_row", machine.version)
   local has_removed, retyped = false, nil
   for _, tag in ipairs((M.catalog(machine) or NONE).tags or NONE) do
-    old[tag] = not (migrates and definition.spread ~= machine.is_spread) -- resharding drops all entries
+    old[tag] = not reshards -- that drops all entries
     has_removed = has_removed or not schema.indexes[tag]
   end
   for _, tag in ipairs(machine.version and schema.tags or NONE) do
     local index = schema.indexes[tag]
     local part = retyped_part(machine, view, index, old[tag], converts)
-    if (part or not old[tag]) and (migrates or machine.is_spread or not is_unused(view, index)) then
-      added[tag], first, retyped = true, first or index, retyped or part
+    if (part or not old[tag]) and (reshards or machine.is_spread or not M.is_unused(view, "d", index)) then
+      added[tag], retyped = true, retyped or part
     end
   end
-  return added, first, has_removed, retyped
+  return added, has_removed, retyped
 end
 
 ---Writes the catalog of new code, if the service has or had tables.

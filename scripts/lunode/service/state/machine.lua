@@ -9,7 +9,7 @@
 -- raft/driver/clock checks against the others'. If that is behind, it takes the last entry's time and 90 % of what has
 -- passed since. So the time returns to the clocks, and a clock that is set back does not make a lease last for hours.
 --
--- Rows beside those of rows.lua, requests.lua, deferred.lua, migration.lua, users.lua and keyed.lua:
+-- Rows beside those of rows.lua, requests.lua, deferred.lua, migration.lua, rejections.lua, users.lua and keyed.lua:
 --
 --   "c"          → the code
 --   "n"          → time:i64be of the last entry; from the first write set on also ids:i64be version:u8 spread:u8
@@ -26,6 +26,7 @@ local lineage = require "lunode.service.state.lineage"
 local loop = require "lunode.loop"
 local migration = require "lunode.service.state.migration"
 local msgpack = require "lunode.msgpack"
+local rejections = require "lunode.service.state.rejections"
 local requests = require "lunode.service.state.requests"
 local rows = require "lunode.service.state.rows"
 local users = require "lunode.service.state.users"
@@ -48,6 +49,7 @@ local SLOWER = 0.9 -- how fast the time goes while it is ahead of the clocks
 ---@field code_id integer?  of the code in row "c"
 ---@field code_failure string?  why that code cannot be loaded here
 ---@field unconfigured lunode.service.code?  that code, if it lacks only settings: new code is compared with it
+---@field rejections lunode.service.rejection[]
 ---@field version integer?  of the rows
 ---@field is_spread boolean
 ---@field is_migrating boolean  some rows may be of an earlier version (migration.lua)
@@ -73,7 +75,8 @@ local metatable = { __index = methods, __name = "lunode.service.machine" }
 ---@field on_rows? fun(bytes: string, at: integer)  the segment of a write set at this position is in the store
 ---@field on_slots? fun()  the slots that this group serves may have changed
 ---@field on_timer? fun(name: string)  it has run
----@field on_code? fun(id: integer, version: integer, refusal: string?)  it runs from now on; or why it does not
+---@field on_code? fun(id: integer, version: integer, refusal: string?, tokens: integer[]?)  it runs from now on; or
+---  why it does not
 ---@field on_deferred? fun(due: integer)  a job has written deferred work
 ---@field on_due? fun(due: integer)  deferred work from this time on has been committed
 
@@ -83,7 +86,7 @@ function M.new(options)
   return setmetatable({
     options = options, store = nil, code = nil, code_id = nil, code_failure = nil, version = nil, is_spread = false,
     format = 0, has_write_sets = false, time = 0, seen = 0.0, ids = 0, users = users.new(), groups = nil,
-    applying = nil, has_parts = false, is_migrating = false, legacy = nil, era = 0, unconfigured = nil,
+    applying = nil, has_parts = false, is_migrating = false, legacy = nil, era = 0, unconfigured = nil, rejections = {},
   }, metatable)
 end
 
@@ -124,6 +127,7 @@ function methods:attach(store)
   self.applying, self.legacy, self.has_parts = nil, nil, store:scan("p", "q")() ~= nil
   self.era, self.format = lineage.era(store), (store:get "v" or "\0"):byte()
   self.users:load(store)
+  self.rejections = rejections.decode((store:get(rejections.ROW)))
   self.has_write_sets, self.is_migrating = #state > TIME:packsize(), migration.state(store) ~= nil
   if self.has_write_sets then
     local _, spread
@@ -305,6 +309,9 @@ local function apply_effects(self, given)
   end
   local from = migration.state(self.store)
   self.is_migrating = from ~= nil
+  if given.code or given.refused then
+    self.rejections = rejections.decode((self.store:get(rejections.ROW)))
+  end
   if given.code then
     local before, version = self.code_id, self.version
     self.version, self.is_spread = given.code.version, given.code.spread
@@ -317,7 +324,7 @@ local function apply_effects(self, given)
       self:notify("on_code", self.code_id, self.version)
     end
   elseif given.refused then
-    self:notify("on_code", given.refused.id, given.refused.version, given.refused.message)
+    self:notify("on_code", given.refused.id, given.refused.version, given.refused.message, given.refused.tokens)
   end
 end
 

@@ -7,6 +7,7 @@
 -- Row "m" exists from the entry at which the new code takes over until the last row is converted. If `from` is the
 -- current version, the migration only fills indexes.
 
+local collections = require "lunode.collections"
 local indexes = require "lunode.service.state.indexes"
 local msgpack = require "lunode.msgpack"
 local steps = require "lunode.service.state.steps"
@@ -98,7 +99,10 @@ function M.convert(machine, from, row, bytes)
   elseif new == nil then
     new = value
   end
-  if table_ and entries ~= indexes.complete_entries(machine, table_, new) then -- lookups would miss unconverted rows
+  local fault = table_ and definition.tables.conform(table_, new)
+  if fault and not collections.equal(new, (decode(bytes, at, write_set.LARGE))) then -- else it was so before
+    error("migrate_row returned an invalid record: " .. fault, 0)
+  elseif table_ and entries ~= indexes.complete_entries(machine, table_, new) then -- lookups would miss the old rows
     error("migrate_row cannot change a field of an existing index; store the result in a new field, and index that", 0)
   end
   return expiry and sub(bytes, 1, at - 1) .. encode(new) or encode(new)
@@ -153,17 +157,24 @@ local function converts(machine, view, definition)
   return M.state(view) < machine.version and not (indexes.catalog(machine) or {}).is_fill_only
 end
 
+---@param definition lunode.service
+---@return string cursor  of a new migration
+function M.first_row(definition)
+  return definition.spread and "" or "d"
+end
+
 ---Starts a migration, if new code needs one; a new index restarts one that only fills indexes. REQUIRES: the same write
 ---set makes that code take over.
 ---@param machine lunode.service.machine
 ---@param view lunode.service.view
 ---@param definition lunode.service
-function M.start(machine, view, definition)
-  local added, first, has_removed = indexes.changes(machine, view, definition)
+---@param added table<string, boolean>  the tags of the indexes to fill
+function M.start(machine, view, definition, added)
+  local _, has_removed = indexes.changes(machine, view, definition)
   local is_converting = converts(machine, view, definition)
   indexes.write_catalog(machine, view, definition, added, not is_converting)
-  if first or (is_converting or has_removed) and is_raised(machine, definition) then
-    view:put(M.ROW, M.encode(machine.version --[[@as integer]], 0, definition.spread and "" or "d"))
+  if next(added) or (is_converting or has_removed) and is_raised(machine, definition) then
+    view:put(M.ROW, M.encode(machine.version --[[@as integer]], 0, M.first_row(definition)))
   end
 end
 
@@ -174,7 +185,7 @@ end
 ---@param outdated? string  a member that may run release 0.3.0
 ---@return string?
 function M.refusal(machine, view, definition, outdated)
-  local _, added, _, retyped = indexes.changes(machine, view, definition)
+  local added, _, retyped = indexes.changes(machine, view, definition)
   local online = steps.next(definition, "migrate_row", machine.version)
   local from, is_converting = M.state(view), converts(machine, view, definition)
   local is_plain = definition.migrate_row and not definition.steps.migrate_row
@@ -186,13 +197,14 @@ function M.refusal(machine, view, definition, outdated)
     return ("a step of `migrate` needs the rows of version %d, which `migrate_row` converts in the background; deploy "
       .. "that version first"):format(online)
   elseif outdated and (is_plain or definition.spread) and not is_raised(machine, definition)
-    and (added or is_plain and from and from == machine.version) then
+    and (next(added) or is_plain and from and from == machine.version) then
     -- That release would convert the rows again, and keep a partly received slot without the new entries.
     return ("indexes are filled without a new `version` only if all members support that; upgrade or start %s"):format(
       outdated)
   elseif not machine.is_migrating then
     return nil
-  elseif definition.version > machine.version or definition.spread ~= machine.is_spread or added and is_converting then
+  elseif definition.version > machine.version or definition.spread ~= machine.is_spread
+    or next(added) and is_converting then
     return ("the rows are still being migrated to version %d; reload when that has finished"):format(machine.version)
       .. if_stuck
   elseif not is_converting and steps.next(definition, "migrate_row", from) then

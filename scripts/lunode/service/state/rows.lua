@@ -45,6 +45,8 @@ M.FINISHED = "this ctx belongs to an operation that has returned, or is suspende
 ---@field wait_prefix string?  as ctx:wait got it
 ---@field wait_seconds number?
 ---@field is_resharding boolean  `migrate` is giving keys to rows that had none
+---@field filling table<string, boolean>?  during `migrate`, the tags of the indexes that are filled afterwards
+---@field unmigrated lunode.service.pending?  the rows before it, while all of its writes have maintained the indexes
 local op = { ctx = false, store = false }
 local is_migrating = false -- it changes only between two time slices
 
@@ -89,7 +91,12 @@ local function check_write(key, what)
     error(what .. READ_ONLY, 3)
   end
   local table_ = indexes.table_of((op.definition or op.machine.code.definition).tables, key)
-  if (table_ or indexes.is_entry(key)) and not op.is_resharding then
+  if op.definition and not (op.machine.code and op.machine.code.definition.tables) then
+    -- The `migrate` that introduces the first tables may move rows into them.
+    for _, index in ipairs(table_ and table_.indexes or {}) do
+      op.filling[index.tag], op.unmigrated = true, nil
+    end
+  elseif (table_ or indexes.is_entry(key)) and not op.is_resharding then
     error(("%s: this key belongs to a table; use ctx.tables%s"):format(what, table_ and "." .. table_.name or ""), 3)
   end
 end
@@ -187,7 +194,8 @@ M.read = native.read
 function M.enter(operation)
   local machine = operation.machine
   op, is_migrating = operation, machine and machine.is_migrating
-  native.enter(op, is_migrating, machine and machine.code and machine.code.definition.tables)
+  local definition = op.definition or machine and machine.code and machine.code.definition
+  native.enter(op, is_migrating, definition and definition.tables)
 end
 M.enter(op)
 

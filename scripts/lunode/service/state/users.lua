@@ -2,6 +2,7 @@
 -- operation. The users are rows with the prefix "u": see acl.store.
 
 local check = require "lunode.acl.check"
+local collections = require "lunode.collections"
 local stores = require "lunode.acl.store"
 
 local M = {}
@@ -34,6 +35,17 @@ M.VOCABULARY = {
 ---@return lunode.acl.store
 function M.new()
   return stores.new("u", M.VOCABULARY, "~* +@all")
+end
+
+---The names that a rule can have, other than categories.
+---@param definition lunode.service
+---@return table<string, boolean>
+function M.names(definition)
+  local known = collections.merge({ [M.WATCH] = true }, ADMIN)
+  for _, name in ipairs(definition.operations) do
+    known[name:lower()], known[(definition.name .. "." .. name):lower()] = true, true
+  end
+  return known
 end
 
 -- ---------------------------------------------------------------- what is refused

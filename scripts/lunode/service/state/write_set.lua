@@ -45,7 +45,7 @@ local MORE_OVERHEAD = 256 -- for the rows of `more`: there may be millions, and 
 ---@field code? { version: integer, spread: boolean }  the code in row "c" runs from now on
 ---@field resharded? boolean  a migration has copied the unsharded rows to their keys; they are deleted
 ---@field migrated? boolean  an online migration has converted its last row; its marks are deleted
----@field refused? { id: integer, version: integer, message: string }  new code could not take over
+---@field refused? lunode.service.rejection  new code could not take over; up to 0.4.0 without `tokens`
 
 ---@class lunode.service.write_set
 ---@field number integer

@@ -31,6 +31,7 @@ local NONE, REVERSE = {}, { reverse = true }
 ---@field prefix string
 ---@field fields table<string|integer, table>  by name and in order
 ---@field names table<string, boolean>  of the fields, and "id"
+---@field keeps_undeclared boolean
 ---@field indexes table<string|integer, lunode.service.index>  by name and in order
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.table" }
@@ -72,7 +73,7 @@ end
 
 local function filling_of(op)
   -- `migrate` runs before the catalog is written.
-  return op.definition and indexes.changes(op.machine, op.rows, op.definition) or indexes.filling(op.machine)
+  return op.filling or indexes.filling(op.machine)
 end
 
 local function load(self, op, id, is_indexed)
@@ -151,7 +152,8 @@ end
 
 -- All steps of a deploy run under the newest declaration, so an early one must not drop what a later one converts.
 local function keep_undeclared(self, op, new, ...)
-  for _, source in ipairs(steps.has_later(op.definition, op.machine.version) and { ... } or NONE) do
+  local keeps = self.keeps_undeclared or steps.has_later(op.definition, op.machine.version)
+  for _, source in ipairs(keeps and { ... } or NONE) do
     for name, value in next, source do
       if not self.names[name] then
         new[name] = (value ~= msgpack.null or nil) and value
@@ -171,13 +173,16 @@ function methods:put(record)
   local op = operation(self, "put", true)
   local new = schemas.validate(self, record, nil, replaced_by)
   local row, old = stored(self, op, record.id)
-  if op.definition then
+  if self.keeps_undeclared and type(old) == "table" then
+    keep_undeclared(self, op, new, op.machine.is_migrating and load(self, op, record.id) or old, record)
+  elseif op.definition then
     keep_undeclared(self, op, new, record)
   end
   return write(self, op, record.id, row, old, new)
 end
 
----Changes some fields of a record. Stored fields that are no longer declared are dropped.
+---Changes some fields of a record. Stored fields that are no longer declared are dropped, unless the table has
+---`keep_undeclared`.
 ---@param id string
 ---@param changes table  `msgpack.null`, or null in JSON, removes an optional field
 ---@return table? record  as it is now; nil if there is none with this id
@@ -187,7 +192,7 @@ function methods:update(id, changes)
   local new = old and schemas.validate(self, changes, old)
   if new and changes.id ~= nil and changes.id ~= id and changes.id ~= msgpack.null then
     refuse(self, "id", "EINVAL", "cannot be changed")
-  elseif new and op.definition then
+  elseif new and (op.definition or self.keeps_undeclared) then
     keep_undeclared(self, op, new, old, changes)
   end
   return new and write(self, op, id, op.prefix .. self.prefix .. id,
@@ -238,7 +243,8 @@ local function index_of(self, op, name)
       names[at] = other.name
     end
     refuse(self, nil, "EINVAL", "there is no index " .. shown .. suggest.hint(shown, names))
-  elseif (op.machine.is_migrating or op.definition) and filling_of(op)[index.tag] then
+  elseif (op.machine.is_migrating or op.definition) and filling_of(op)[index.tag]
+    and not (op.unmigrated and indexes.is_unused(op.unmigrated, op.prefix, index)) then
     op.is_early = true
     refuse(self, nil, "EAGAIN", ("the index %s is still being filled; see the leader's log"):format(name))
   end

@@ -37,7 +37,7 @@ function M.owner_of(view, prefix, index, entry)
   local op, row = rows.current(), prefix .. index.table.prefix .. id
   local machine, bytes = op.machine, assert(view:get(row))
   if op.definition then
-    return not (indexes.changes(machine, view, op.definition)[index.tag] and machine.store:get(row) == bytes) and id
+    return not (op.filling[index.tag] and machine.store:get(row) == bytes) and id
   end
   return (not indexes.filling(machine)[index.tag]
     or entry == indexes.entry(index, prefix, rows.value_of(migration.read(machine, view, row, bytes)), id)) and id

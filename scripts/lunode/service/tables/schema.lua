@@ -12,6 +12,7 @@ local M = {}
 
 local MAX_TABLES, MAX_FIELDS, MAX_INDEXES, MAX_PARTS = 256, 256, 16, 8
 local NAME = "^%a[%w_]*$"
+local NONE = {}
 local TYPES = { "boolean", "integer", "number", "string", "table" }
 
 ---@class lunode.service.table_definition
@@ -20,6 +21,8 @@ local TYPES = { "boolean", "integer", "number", "string", "table" }
 ---@field unique? table<string|integer, string|string[]>  unique indexes: `{ "email" }` indexes a field under its own
 ---  name, and `{ by_name = { "team", "name" } }` names a composite index
 ---@field index? table<string|integer, string|string[]>  indexes whose keys may repeat, in the same form
+---@field keep_undeclared? boolean  `put` and `update` keep stored fields that are not declared, such as those of a
+---  newer release after a rollback (default false)
 
 ---@class lunode.service.field
 ---@field type string
@@ -31,6 +34,7 @@ local TYPES = { "boolean", "integer", "number", "string", "table" }
 ---@field tables table<string, lunode.service.table>  raises an error for an unknown name
 ---@field indexes table<string, lunode.service.index>  by tag
 ---@field tags string[]  sorted
+---@field conform fun(table: lunode.service.table, record: any): string?  for the layers below this one
 ---@field fingerprint integer  identifies the set of indexes; 0: there are none
 
 ---Raises the error that the caller of an operation gets.
@@ -105,11 +109,13 @@ end
 ---@param metatable table  of each table
 ---@return lunode.service.schema
 function M.compile(given, metatable)
-  local names, schema = sorted_names("tables", given, MAX_TABLES), { tables = {}, indexes = {} }
+  local names, schema = sorted_names("tables", given, MAX_TABLES), { tables = {}, indexes = {}, conform = M.conform }
   for _, name in ipairs(names) do
     local path, own = "tables." .. name, given[name]
     local self = { name = name, prefix = name .. "/", fields = {}, indexes = {}, names = { id = true } }
-    suggest.check(path, own, { "fields", "index", "unique" }, 0)
+    suggest.check(path, own, { "fields", "index", "keep_undeclared", "unique" }, 0)
+    self.keeps_undeclared = own.keep_undeclared or false
+    require_that(type(self.keeps_undeclared) == "boolean", "%s.keep_undeclared must be true or false", path)
     for at, field in ipairs(sorted_names(path .. ".fields", own.fields, MAX_FIELDS)) do
       require_that(field ~= "id", "%s.fields.id: every record has this field; do not declare it", path)
       self.fields[at] = M.compile_field(path .. ".fields." .. field, field, own.fields[field])
@@ -192,6 +198,20 @@ function M.validate(self, record, base, replaced_by)
     end
   end
   return clean
+end
+
+---Validates the declared fields of a stored value, and gives them the form in which a write would store them.
+---@param self lunode.service.table
+---@param record any
+---@return string? fault  then the record is unchanged
+function M.conform(self, record)
+  local ok, result = pcall(M.validate, self, type(record) == "table" and NONE or record, record)
+  if not ok then
+    return type(result) == "table" and result.message or error(result, 0)
+  end
+  for _, field in ipairs(self.fields) do
+    record[field.name] = result[field.name]
+  end
 end
 
 return M
