@@ -8,6 +8,7 @@ local collections = require "lunode.collections"
 local http = require "lunode.http"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local secrets = require "lunode.secrets"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
 local version = require "lunode.version"
@@ -441,7 +442,7 @@ function M.listen(address, options)
       if ready then
         is_ready, why = ready()
       end
-      return is_ready and "ok\n" or (why or "not ready") .. "\n", is_ready and 200 or 503
+      return is_ready and "ok\n" or secrets.redact(why or "not ready") .. "\n", is_ready and 200 or 503
     end,
   }
   for _, more in ipairs { own, options and options.routes } do

@@ -9,6 +9,7 @@ local file = require "lunode.file"
 local histories = require "lunode.page.history"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local secrets = require "lunode.secrets"
 local task = require "lunode.task"
 local version = require "lunode.version"
 
@@ -121,7 +122,7 @@ local function status_of(view, ready)
   about.tables[#about.tables + 1] = view.code and code_table(about, view.code())
   about.shards = view.shards and view.shards()
   about.has_keys = view.keys ~= nil
-  return about
+  return secrets.redact_value(about)
 end
 
 ---Returns the page's routes, and its sampler, which must be closed with them.

@@ -1,10 +1,13 @@
 -- The values of a script's secret settings, so that the process can redact them from what it logs, shows or stores as
 -- an error. It finds a secret verbatim, escaped, and each of its longer lines; not in other encodings.
 
+local collections = require "lunode.collections"
+
 local M = {}
 
 local MIN_LENGTH = 4 -- bytes; a shorter string occurs in too much other text
 local MIN_LINE = 16
+local MAX_DEPTH = 6 -- of tables, which may have cycles
 
 local known = {} ---@type string[]  longest first, because one secret may contain another
 
@@ -21,6 +24,28 @@ function M.redact(text)
     text = parts and table.concat(parts, "(redacted)") .. "(redacted)" .. text:sub(from) or text
   end
   return text
+end
+
+local function redact_within(value, depth)
+  if type(value) == "string" then
+    return M.redact(value)
+  end
+  local copy
+  for key, field in next, type(value) == "table" and depth > 0 and value or {} do -- into another table
+    local shown = redact_within(field, depth - 1)
+    if shown ~= field then
+      copy = copy or setmetatable(collections.merge({}, value), getmetatable(value))
+      copy[key] = shown
+    end
+  end
+  return copy or value
+end
+
+---Redacts a string, or the strings in nested tables. A table that has a secret is copied.
+---@param value any
+---@return any
+function M.redact_value(value)
+  return known[1] and redact_within(value, MAX_DEPTH) or value
 end
 
 ---The first bytes of a text. It is redacted first, because a truncated secret would no longer be recognized.

@@ -5,6 +5,7 @@
 -- happen.
 
 local msgpack = require "lunode.msgpack"
+local secrets = require "lunode.secrets"
 
 local null = msgpack.null
 
@@ -64,7 +65,7 @@ end
 function M.to_wire(err, lunode, code, definite)
   if type(err) == "table" then
     if getmetatable(err) ~= metatable then
-      return err
+      return secrets.redact_value(err)
     end
     local value = { code = err.code, message = err.message, definite = err.definite }
     for name, field in next, type(err.data) == "table" and err.data or {} do -- into another table
@@ -72,12 +73,13 @@ function M.to_wire(err, lunode, code, definite)
         value[name] = field
       end
     end
-    return value
+    return secrets.redact_value(value)
   elseif err == nil or err == null then
     err = "the handler raised nil"
   elseif type(err) ~= "string" then
     err = tostring(err)
   end
+  err = secrets.redact(err)
   if not lunode then
     return err
   end
