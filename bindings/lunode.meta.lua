@@ -230,6 +230,14 @@ function conn:write_ahead(data) end
 ---Delivers no further message, nor the peer's end, until `reply` or `reply_error`. For `task.handler`.
 function conn:await_reply() end
 
+---Stops or resumes reading for the memory budget, independently of `pause`.
+---@param is_throttled boolean
+function conn:throttle(is_throttled) end
+
+---Sets how much of the connection's input Lua holds. That counts for `server:queued`.
+---@param bytes integer
+function conn:charge(bytes) end
+
 ---@param ... any  as the results of `on_message`
 function conn:reply(...) end
 
@@ -408,6 +416,18 @@ function server:connections() end
 ---Returns the total size of the unsent output and unconsumed input of the server's connections.
 ---@return integer bytes  as of the end of the last loop iteration
 function server:queued() end
+
+---@return integer bytes  as `queued`
+---@return integer capped  connections that the cap of `set_shared_cap` has closed since the last call
+function server:memory() end
+
+---@param handle any
+---@return integer? bytes  its part of `queued`; nil unless it is a connection of this server
+function server:memory_of(handle) end
+
+---Sets `shared_cap` for all connections that have none of their own.
+---@param bytes integer
+function server:set_shared_cap(bytes) end
 
 ---Returns the bytes received and sent by all of the server's connections, including closed ones.
 ---@return integer received, integer sent  bytes

@@ -67,7 +67,7 @@ static void on_connect(struct ln_stream *s, int status) {
 
 /* The stream reads unless the script has paused it or a reply has filled its queue. */
 void ln_conn_apply_pause(struct ln_conn *c) {
-    if (c->paused || c->held || c->is_suspended)
+    if (c->paused || c->held || c->is_suspended || c->is_throttled)
         ln_stream_pause(c->stream);
     else
         ln_stream_resume(c->stream);
@@ -333,6 +333,22 @@ static int conn_resume(lua_State *L) {
     return 0;
 }
 
+static int conn_throttle(lua_State *L) {
+    struct ln_conn *c = check_conn(L);
+    c->is_throttled = lua_toboolean(L, 2);
+    if (c->stream)
+        ln_conn_apply_pause(c);
+    return 0;
+}
+
+static int conn_charge(lua_State *L) {
+    const struct ln_conn *c = check_conn(L);
+    size_t bytes = (size_t)luaL_checkinteger(L, 2);
+    if (c->stream)
+        ln_stream_charge(c->stream, bytes);
+    return 0;
+}
+
 static int conn_set(lua_State *L) {
     struct ln_conn *c = check_conn(L);
     luaL_checktype(L, 2, LUA_TTABLE);
@@ -526,6 +542,8 @@ static const luaL_Reg conn_methods[] = {{"write", conn_write},
                                         {"shutdown", conn_shutdown},
                                         {"pause", conn_pause},
                                         {"resume", conn_resume},
+                                        {"throttle", conn_throttle},
+                                        {"charge", conn_charge},
                                         {"set", conn_set},
                                         {"peer", conn_peer},
                                         {"sock", conn_sock},

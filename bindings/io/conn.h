@@ -42,6 +42,7 @@ struct ln_conn {
     struct ln_decoder_settings settings;
     bool paused;           /* by the script */
     bool held;             /* by a reply that filled the queue */
+    bool is_throttled;     /* by the memory budget for clients */
     bool awaits_reply;     /* a task is handling a message, and the next one has to wait */
     bool is_suspended;     /* reading is paused until that reply */
     bool has_ended;        /* the peer's end has come meanwhile */

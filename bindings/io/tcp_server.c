@@ -172,6 +172,30 @@ static int server_queued(lua_State *L) {
     return 1;
 }
 
+static int server_memory(lua_State *L) {
+    const struct server_box *box = check_server(L);
+    lua_pushinteger(L, box->server ? (lua_Integer)ln_tcp_server_queued(box->server) : 0);
+    lua_pushinteger(L, box->server ? (lua_Integer)ln_tcp_server_take_capped(box->server) : 0);
+    return 2;
+}
+
+static int server_memory_of(lua_State *L) {
+    const struct server_box *box = check_server(L);
+    const struct ln_conn *c = ln_conn_test(L, 2);
+    ssize_t bytes =
+        box->server && c && c->stream ? ln_tcp_server_queued_by(box->server, c->stream) : -1;
+    lua_pushinteger(L, bytes);
+    return bytes >= 0;
+}
+
+static int server_set_shared_cap(lua_State *L) {
+    const struct server_box *box = check_server(L);
+    size_t bytes = (size_t)luaL_checkinteger(L, 2);
+    if (box->server)
+        ln_tcp_server_set_shared_cap(box->server, bytes);
+    return 0;
+}
+
 static int server_traffic(lua_State *L) {
     struct server_box *box = check_server(L);
     uint64_t read = 0, written = 0;
@@ -213,6 +237,9 @@ static const luaL_Reg server_methods[] = {{"close", server_close},
                                           {"sock", server_sock},
                                           {"connections", server_connections},
                                           {"queued", server_queued},
+                                          {"memory", server_memory},
+                                          {"memory_of", server_memory_of},
+                                          {"set_shared_cap", server_set_shared_cap},
                                           {"hold", server_hold},
                                           {"ignore_barrier", server_ignore_barrier},
                                           {"set_tls", server_set_tls},

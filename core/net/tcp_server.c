@@ -39,6 +39,22 @@ size_t ln_tcp_server_queued(const struct ln_tcp_server *server) {
     return server->totals.queued;
 }
 
+ssize_t ln_tcp_server_queued_by(const struct ln_tcp_server *server, const struct ln_stream *s) {
+    if (s->totals != &server->totals || s->aborted)
+        return -1;
+    return (ssize_t)s->counted;
+}
+
+void ln_tcp_server_set_shared_cap(struct ln_tcp_server *server, size_t bytes) {
+    server->totals.shared_cap = bytes;
+}
+
+size_t ln_tcp_server_take_capped(struct ln_tcp_server *server) {
+    size_t count = server->totals.capped;
+    server->totals.capped = 0;
+    return count;
+}
+
 void ln_tcp_server_traffic(const struct ln_tcp_server *server, uint64_t *read, uint64_t *written) {
     *read = server->totals.read;
     *written = server->totals.written;

@@ -25,11 +25,16 @@ static void count_unsent(struct ln_stream *s) {
 /* Both queues count, and only what they held when this was last called: per event, not per write.
  */
 void ln_stream_count_queued(struct ln_stream *s) {
-    size_t queued = ln_buffer_len(&s->out) + ln_buffer_len(&s->in);
+    size_t queued = ln_buffer_len(&s->out) + ln_buffer_len(&s->in) + s->charged;
     if (s->totals)
         s->totals->queued += queued - s->counted;
     s->counted = queued;
     count_unsent(s);
+}
+
+void ln_stream_charge(struct ln_stream *s, size_t bytes) {
+    s->charged = bytes;
+    ln_stream_count_queued(s);
 }
 
 /* ---- interest in events: reading unless paused or ended, writing while the kernel's buffer is
@@ -231,8 +236,8 @@ struct ln_buffer *ln_stream_out(struct ln_stream *s) {
 /* The total is that before this write, so a single large reply always gets through. */
 static bool exceeds_share(const struct ln_stream *s, size_t queued) {
     const struct ln_stream_totals *all = s->totals;
-    return all && s->shared_cap > 0 && all->unsent > s->shared_cap &&
-           queued >= all->unsent / all->streams;
+    size_t cap = !all ? 0 : s->shared_cap > 0 ? s->shared_cap : all->shared_cap;
+    return cap > 0 && all->unsent > cap && queued >= all->unsent / all->streams;
 }
 
 int ln_stream_wrote(struct ln_stream *s) {
@@ -242,6 +247,7 @@ int ln_stream_wrote(struct ln_stream *s) {
         return -ENOBUFS;
     }
     if (exceeds_share(s, queued)) {
+        s->totals->capped += s->shared_cap == 0;
         ln_buffer_free(&s->out); /* now: the other streams go on writing until the closing phase */
         ln_stream_count_queued(s);
         ln_stream_abort(s, -ENOMEM);

@@ -62,7 +62,7 @@ static void on_closing(struct ln_job *job) {
         LN_SYS(close, s->fd);
     ln_buffer_free(&s->out);
     ln_buffer_free(&s->in);
-    ln_stream_count_queued(s);
+    ln_stream_charge(s, 0);
     if (s->released)
         s->released(s, s->maker);
     free(s);

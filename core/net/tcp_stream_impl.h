@@ -17,8 +17,10 @@
 /* Of all connections of a server, in bytes. */
 struct ln_stream_totals {
     size_t queued;
-    size_t unsent;  /* output only, and counted at each write: for shared_cap */
-    size_t streams; /* how many there are */
+    size_t unsent;     /* output only, and counted at each write: for shared_cap */
+    size_t shared_cap; /* of streams that have none of their own */
+    size_t capped;     /* streams that this cap has closed */
+    size_t streams;    /* how many there are */
     uint64_t read, written;
 };
 
@@ -32,7 +34,8 @@ struct ln_stream {
     struct ln_buffer out, in;
     struct ln_stream_limits limits;
     size_t shared_cap;
-    size_t unsent; /* its part of totals->unsent */
+    size_t charged; /* input that its owner holds */
+    size_t unsent;  /* its part of totals->unsent */
     uint64_t bytes_read, bytes_written;
     uint64_t delivered; /* bytes_written less the kernel's queue, at the last look */
     struct ln_timer

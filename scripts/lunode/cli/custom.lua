@@ -45,7 +45,8 @@ that sets values. `lunode reload DATA` reloads the script and its settings.
 ---@return lunode.node.settings_source
 function M.source(words)
   local base = {}
-  for _, option in ipairs(node_options.with("127.0.0.1:7000", { LIMIT }, cluster_options.options)) do
+  local own = { LIMIT, node_options.client_memory }
+  for _, option in ipairs(node_options.with("127.0.0.1:7000", own, cluster_options.options)) do
     if YIELDING:find(" " .. option.name .. " ", 1, true) then
       option = setmetatable({ yields = true, help = (option.help:gsub("default 300", "default 1000")) },
         { __index = option })
@@ -179,7 +180,7 @@ function M.main(file, words)
     set_tls = function(member, tls)
       member.options.tls = tls -- for the ports that a reload adds
       for _, port in ipairs(member:clients()) do
-        port.object:set_tls(tls)
+        port:set_tls(tls)
       end
     end,
   }, words)

@@ -99,6 +99,7 @@ local OWN = {
     accepts = "seconds from 0.1 to 86400",
     parse = quantity(UNITS, 0.1, 86400),
   },
+  node_options.client_memory,
   {
     name = "cache",
     value = "BYTES",

@@ -191,10 +191,16 @@ function methods:chunks()
   return self.read, self
 end
 
+local PIECE_OVERHEAD = 48 -- bytes; a client can send its body in chunks of one byte
+local PIECES = { __close = function(pieces)
+  task_streams.hold(pieces.stream, 0)
+end }
+
 local function read_all(self)
-  local pieces = {}
+  local pieces <close>, bytes = setmetatable({ stream = self.reader.stream }, PIECES), 0
   for piece in self:chunks() do
-    pieces[#pieces + 1] = piece
+    pieces[#pieces + 1], bytes = piece, bytes + #piece + PIECE_OVERHEAD
+    task_streams.hold(pieces.stream, bytes)
   end
   return table.concat(pieces)
 end
@@ -421,7 +427,9 @@ function methods:respond(body, status, headers)
   local function send(data)
     return write(self, data)
   end
+  task_streams.hold(self.reader.stream, #bytes)
   wire.send_message(send, { message }, not is_small and bytes or nil)
+  task_streams.hold(self.reader.stream, 0)
   if streams and has_body then
     send_stream(self, send, body, length)
   end

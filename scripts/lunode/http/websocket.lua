@@ -174,6 +174,7 @@ local function decode(self)
   if not self.decoder then
     streams.poll(stream, stream.buffer.size)
   end
+  streams.hold(stream, self.decoder and self.decoder.size or 0)
   if has_ended then
     finish(self, ABNORMAL, "", stream.err or "the connection ended without a close frame", stream.code or "ECONNRESET")
     if stream.err then

@@ -6,6 +6,7 @@
 --   local node = assert(kv.start { host = "127.0.0.1", port = 6380, dir = "data" })
 local acl = require "lunode.kv.acl"
 local channels = require "lunode.kv.node.channels"
+local client_memory = require "lunode.node.client_memory"
 local cluster = require "lunode.kv.cluster"
 local command = require "lunode.kv.command"
 local context = require "lunode.kv.node.context"
@@ -160,6 +161,7 @@ local function new_node(options)
     watches = watches.new(),
     blocking = nil,
     channels = channels.new(),
+    client_memory = client_memory.new(client_memory.DEFAULT),
     notify_classes = {},
     settings = parameters.defaults(),
     paused = nil, -- CLIENT PAUSE: { mode, until_ }
@@ -183,6 +185,12 @@ local function new_node(options)
       loop.random(0, 0xFFFFFFFF)),
   }, node_mt)
   self.settings.protected = options.protected or false
+  function self.client_memory.on_close(count)
+    self.stats.evicted = self.stats.evicted + count
+  end
+  function self.client_memory.name(conn)
+    return self.sessions[conn] and self.sessions[conn].id
+  end
   if options.maxmemory_clients then
     parameters.parameters["maxmemory-clients"].set(self, tostring(options.maxmemory_clients))
   end

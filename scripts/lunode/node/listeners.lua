@@ -35,6 +35,7 @@ end
 local function socket_of(object)
   return type(object) == "table" and object.listener or object
 end
+M.socket_of = socket_of
 
 local function is_same_port(one, other)
   local port = one:match ":%d+$"

@@ -1,9 +1,11 @@
 -- The I/O modules as a script's `require` returns them: each function that opens something adds it to a set of
 -- node/resources. That is the set of the calling handler. What a service's effects open is not tracked.
 
+local client_memory = require "lunode.node.client_memory"
 local collections = require "lunode.collections"
 local file_io = require "lunode.file_io"
 local listeners = require "lunode.node.listeners"
+local node_tls = require "lunode.node.tls"
 local resources = require "lunode.node.resources"
 local scheduler = require "lunode.task.scheduler"
 local task = require "lunode.task"
@@ -26,33 +28,38 @@ local function stop_listening(server)
   server:stop_listening()
 end
 
-local function note_certificates(set, options)
-  local tls = not set.is_whole and type(options) == "table" and options.tls
-  if type(tls) ~= "table" then
-    return
-  end
-  for _, name in ipairs { "cert", "key", "ca" } do
+-- Opens a TCP or UDP listener. A TCP listener joins the memory budget and the expiry warnings.
+local function listen(set, address, stop, options, open)
+  local tls = type(options) == "table" and type(options.tls) == "table" and options.tls
+  for _, name in ipairs(tls and not set.is_whole and { "cert", "key", "ca" } or {}) do
     if type(tls[name]) == "string" then
       set:note_file(tls[name], (file_io.read_now(tls[name], resources.MAX_FILE)))
     end
   end
+  return listeners.listen(set, { address = address, stop = stop, open = function(is_spare)
+    local object, err, code = open(is_spare)
+    if object and not address:find "^udp " then
+      client_memory.of_process:add(listeners.socket_of(object))
+      if tls then
+        node_tls.watch(listeners.socket_of(object), tls, true)
+      end
+    end
+    return object, err, code
+  end })
 end
 
 local function listen_on_address(set, stop, fn, address, first, second)
-  note_certificates(set, second)
-  return listeners.listen(set, { address = tostring(address), stop = stop, open = function(is_spare)
+  return listen(set, tostring(address), stop, second, function(is_spare)
     return fn(is_spare and (address:find "^unix:" and "127.0.0.1:0" or address:gsub("%d+$", "0")) or address, first,
       second)
-  end })
+  end)
 end
 
 local function listen_on_port(set, prefix, fn, host, port, first, second)
-  note_certificates(set, first)
   local is_unix = tostring(host):find "^unix:"
-  local address = is_unix and host or ("%s%s:%s"):format(prefix, host, port)
-  return listeners.listen(set, { address = address, stop = close, open = function(is_spare)
+  return listen(set, is_unix and host or ("%s%s:%s"):format(prefix, host, port), close, first, function(is_spare)
     return fn(is_spare and is_unix and "127.0.0.1" or host, is_spare and 0 or port, first, second)
-  end })
+  end)
 end
 
 -- A UDP port cannot have two sockets, so the versions of a custom node share one.

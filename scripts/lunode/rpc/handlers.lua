@@ -404,9 +404,16 @@ local function line_up(conn)
   end
 end
 
+-- The queued requests take about what has arrived between the first and the last of them.
+local function charge(conn)
+  local queue = conn.queue
+  conn.conn:charge(queue.first and queue.last.bytes_read - queue.first.bytes_read or 0)
+end
+
 local function remove(conn, item)
   list.remove(item)
   conn.queue.count = conn.queue.count - 1
+  charge(conn)
 end
 
 local function start_next(conn)
@@ -467,7 +474,8 @@ local function enqueue(conn, item)
     return
   end
   list.append(queue, item)
-  queue.count = queue.count + 1
+  queue.count, item.bytes_read = queue.count + 1, bytes
+  charge(conn)
   if item.stream then
     conn.incoming[item.id] = item.stream
   end

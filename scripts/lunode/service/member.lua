@@ -5,6 +5,7 @@ local access = require "lunode.service.auth.access"
 local buggify = require "lunode.buggify"
 local calls = require "lunode.service.path.calls"
 local check_wait = require("lunode.task.scheduler").check_wait
+local client_memory = require "lunode.node.client_memory"
 local codes = require "lunode.service.code"
 local copies = require "lunode.node.copies"
 local errors = require "lunode.rpc.errors"
@@ -439,16 +440,18 @@ end
 -- One for each protocol that is asked for.
 local function open_servers(self, options)
   local function add(server, err, code)
-    self.servers[#self.servers + 1] = server
+    if server then
+      self.servers[#self.servers + 1] = server
+      client_memory.of_process:add(server.listener)
+    end
     return err, code
   end
   local err, code = add(rpc.serve(options.listen, rpc_methods.new(self), {
     concurrency = CONCURRENCY, total_concurrency = TOTAL_CONCURRENCY, tls = options.tls,
     queue = SMALL_QUEUE, max_queued = SMALL_OUTPUT,
     on_connect = function(connection)
-      connection.conn:set {
-        cap = executors.MAX_UNSENT, max_message = access.needs_password(self) and access.MAX_ANONYMOUS or nil,
-      }
+      connection.conn:set { cap = executors.MAX_UNSENT }
+      rpc_methods.set_limits(connection, not access.needs_password(self))
     end,
   }))
   self.bound = not err and self.servers[1]:address() or nil
@@ -583,7 +586,7 @@ end
 ---@param tls lunode.tls_options
 function methods:set_tls(tls)
   for _, server in ipairs(self.servers) do
-    server:set_tls(tls)
+    server.listener:set_tls(tls)
   end
 end
 

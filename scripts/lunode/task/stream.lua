@@ -32,6 +32,7 @@ local LINE_LIMIT = 64 * 1024
 ---@field private on_left fun()|false  is called when it does not, or the connection has closed
 ---@field private on_data fun()|false  is called when bytes have been buffered that no task waits for
 ---@field private on_room fun()?      see `M.detach`
+---@field private held integer?        see `M.hold`; nil while the connection is not charged
 ---@field private gone boolean         the connection has closed
 ---@field private shut boolean         we have closed it
 ---@field private err string|false     why it has closed, where that was not in good order
@@ -61,6 +62,19 @@ function M.new(read_limit)
     shut = false,
   }, metatable)
 end
+
+---Charges the connection for the buffer, and for bytes that a protocol holds until a message is read or sent
+---completely. Small amounts are not worth the call.
+---@param stream lunode.task.stream
+---@param bytes integer
+local function hold(stream, bytes)
+  local total = bytes + stream.buffer.size
+  if total >= READ_LIMIT or stream.held then
+    stream.held = total >= READ_LIMIT and bytes or nil
+    stream.conn:charge(stream.held and total or 0)
+  end
+end
+M.hold = hold
 
 -- ---------------------------------------------------------------- what the connection tells
 
@@ -94,6 +108,7 @@ local function on_read(conn, data)
     end
   end
   buffer:append(data)
+  hold(stream, stream.held or 0)
   if not want and buffer.size >= stream.read_limit then
     stream.paused = true
     conn:pause()
@@ -197,6 +212,9 @@ end
 -- Takes bytes out, and reads on where there is room for more.
 local function take(self, count)
   local bytes = self.buffer:take(count)
+  if self.held then
+    hold(self, self.held)
+  end
   if self.paused and self.buffer.size <= self.read_limit // 2 then
     self.paused = false
     self.conn:resume()
@@ -379,6 +397,7 @@ local function receive(self, kind, ...)
   elseif ... then
     return nil, (...), "EPROTO"
   end
+  hold(self, self.decoder:kept())
   local data, err, code = self:read()
   if data then
     self.decoder:feed(data)

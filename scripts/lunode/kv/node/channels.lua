@@ -3,7 +3,6 @@
 -- A subscriber that does not take its messages is closed at its output limit, so what it costs is bounded: the hard
 -- limit is the cap of its connection; the soft one is looked at while anybody is above it.
 local glob = require "lunode.glob"
-local limits = require "lunode.kv.node.limits"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
@@ -43,7 +42,6 @@ function M.new()
       slave = { hard = 268435456, soft = 67108864, seconds = 60 },
       pubsub = { hard = 33554432, soft = 8388608, seconds = 60 },
     },
-    client_memory = nil, -- the maxmemory-clients that the connections were last set for
     slow = {}, -- session → since when it is above the soft limit
     timer = nil,
   }, channels_mt)
@@ -174,7 +172,7 @@ end
 function methods:set_limit(session)
   local limited = session.monitors and "pubsub" or M.class(session)
   local hard = self.limits[limited].hard
-  session.conn:set { cap = hard > 0 and hard or UNLIMITED, shared_cap = limits.shared_cap(session) }
+  session.conn:set { cap = hard > 0 and hard or UNLIMITED }
 end
 
 -- Closes it where it has been above its soft limit for too long.

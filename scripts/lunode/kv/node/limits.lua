@@ -1,17 +1,12 @@
 -- What clients may take of the node: memory and descriptors.
 --
 -- A client may send a whole pipeline before it reads, so replies queue up: of one client to client-output-buffer-limit
--- (the hard limit is its connection's cap; kv.node.channels keeps them), of all together to maxmemory-clients.
--- That is checked after each loop iteration, which closes the largest clients. One iteration can queue far more, as
--- when many clients ask for a large value at once; the connections' shared_cap bounds that.
+-- (the hard limit is its connection's cap; kv.node.channels keeps them), of all together to maxmemory-clients
+-- (node/client_memory).
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 
 local M = {}
-
-M.CLIENT_MEMORY = 1 << 30 -- bytes: maxmemory-clients
-
-local LEAST = 128 << 10 -- of it, as in Redis: else nobody could set it right again
 
 -- Descriptors that clients leave free, for files of the log and the engine, a backup, other members, the console. Where
 -- nobody is connected, about 20 are open.
@@ -20,37 +15,7 @@ local own_files = OWN_FILES -- the process's
 
 M.SPARE_FILES = 32 -- of these, clients that are refused leave so many: they need one for a moment, to be told
 
-local LEAST_HEADROOM = 8 << 20 -- bytes between maxmemory-clients and shared_cap; at least a sixteenth
-
 local LOOK_INTERVAL = 1 -- seconds between looks at the soft limit
-
-local function taken_by(session)
-  local stats = session.conn:stats()
-  return stats.queued + stats.kept
-end
-
--- The largest go first, as in Redis. CLIENT NO-EVICT keeps a client out of it.
-local function evict(node, taken, most)
-  local list = {}
-  for _, session in ipairs(node:list_sessions()) do
-    if not session.no_evict then
-      list[#list + 1] = { session = session, bytes = taken_by(session) }
-    end
-  end
-  table.sort(list, function(a, b)
-    return a.bytes > b.bytes or a.bytes == b.bytes and a.session.id < b.session.id
-  end)
-  for _, one in ipairs(list) do
-    if taken <= most or one.bytes == 0 then
-      return
-    end
-    logger.warn("closed client %d: it had %d bytes of replies and commands queued, and all clients together %d, "
-      .. "more than maxmemory-clients %d", one.session.id, one.bytes, taken, most)
-    one.session.conn:abort()
-    node.stats.evicted = node.stats.evicted + 1
-    taken = taken - one.bytes
-  end
-end
 
 ---How many clients the system's descriptors are enough for.
 ---@return integer most, integer files
@@ -75,30 +40,10 @@ function M.maxclients(wanted, engine)
   return math.min(most, wanted)
 end
 
----The shared_cap of a client's connection.
----@param session lunode.kv.session
----@return integer bytes  0: none
-function M.shared_cap(session)
-  local limit = math.min(session.node.settings.client_memory, 1 << 39)
-  if limit == 0 or session.no_evict then
-    return 0
-  end
-  return limit + math.max(limit // 16, LEAST_HEADROOM)
-end
-
 ---To be called at the end of each turn of the loop.
 ---@param node lunode.kv.node
 function M.end_turn(node)
-  if node.channels.client_memory ~= node.settings.client_memory then
-    node.channels.client_memory = node.settings.client_memory
-    for _, session in ipairs(node:list_sessions()) do
-      node.channels:set_limit(session)
-    end
-  end
-  local taken, most, soft = node.server:queued(), node.settings.client_memory, node.channels.limits.normal.soft
-  if taken > most and taken > LEAST and most > 0 then
-    evict(node, taken, math.max(most, LEAST))
-  end
+  local taken, soft = node.client_memory:enforce(), node.channels.limits.normal.soft
   if soft > 0 and taken > soft and loop.now() >= node.stats.looked_at_clients + LOOK_INTERVAL then
     node.stats.looked_at_clients = loop.now()
     for _, session in ipairs(node:list_sessions()) do
@@ -131,11 +76,7 @@ end
 ---@param code? lunode.code
 function M.tell_closed(session, code)
   local stats = session.conn:stats()
-  if code == "ENOMEM" then -- shared_cap
-    logger.warn("closed client %d: the replies queued for all clients were more than maxmemory-clients %d", session.id,
-      session.node.settings.client_memory)
-    session.node.stats.evicted = session.node.stats.evicted + 1
-  elseif code == "ENOBUFS" and stats.queued >= stats.kept then
+  if code == "ENOBUFS" and stats.queued >= stats.kept then
     logger.warn("closed client %d: it is not reading its output, and %d bytes are queued; "
       .. "see client-output-buffer-limit", session.id, stats.queued)
   end

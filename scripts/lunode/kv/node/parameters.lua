@@ -55,7 +55,8 @@ local client_memory = {
   set = function(node, text)
     local settings, bytes = node.settings, kinds.parse_bytes(text)
     settings.maxmemory_clients = bytes and tostring(bytes) or text
-    settings.client_memory = bytes or loop.process().system_memory // 100 * math.min(tonumber(text:match "%d+"), 100)
+    node.client_memory:set_limit(bytes
+      or loop.process().system_memory // 100 * math.min(tonumber(text:match "%d+"), 100))
   end,
 }
 
@@ -268,8 +269,7 @@ function M.defaults()
     timeout = 0, -- seconds
     protected = false,
     changed = {}, -- the names that CONFIG SET has set, for CONFIG REWRITE
-    maxmemory_clients = tostring(client_limits.CLIENT_MEMORY),
-    client_memory = client_limits.CLIENT_MEMORY, -- bytes; 0: no limit
+    maxmemory_clients = tostring(require("lunode.node.client_memory").DEFAULT),
   }
 end
 

@@ -77,7 +77,7 @@ local function admit(session, name, args)
     return entry
   elseif early then
     return refuse(session, entry, early)
-  elseif not session.authenticated and not entry.no_auth then
+  elseif (not session.authenticated or session.lacks_certificate) and not entry.no_auth then
     return refuse(session, entry, errors.NOAUTH)
   end
   local refusal = session.user and session.node.acl:refusal(session, entry, args)

@@ -3,6 +3,7 @@
 -- messages go to kv.path.dispatch.
 local command = require "lunode.kv.command"
 local limits = require "lunode.kv.node.limits"
+local node_tls = require "lunode.node.tls"
 local parameters = require "lunode.kv.node.parameters"
 local resp = require "lunode.resp"
 local sessions = require "lunode.kv.path.session"
@@ -13,7 +14,7 @@ local M = {}
 local REDIRECTING = 10000 -- above the plain port, unless another one is given
 local LAST_PORT = 65535
 
--- Replies can be as large as values and key listings; all that clients leave unread is bounded by kv.node.limits.
+-- Replies can be as large as values and key listings; all that clients leave unread is bounded by client_memory.
 local OUTPUT_CAP = 8 << 30
 
 local KEEPALIVE = parameters.defaults().keepalive
@@ -53,6 +54,10 @@ local function callbacks_of(node, redirects)
         conn:set { keepalive = parameters.keepalive(node.settings.keepalive) }
       end
       node.channels:set_limit(all[conn])
+      if redirects and node.settings.requires_certificates and not conn:tls() then -- see `redirecting_tls`
+        all[conn].lacks_certificate = true
+        all[conn]:update()
+      end
     end,
     names = command.names,
     ahead = not node.writes.sequences and node.db.rows or nil, -- sequences prefetch when they run
@@ -127,9 +132,9 @@ function methods:release(mark)
   end
 end
 
--- What CONFIG GET tells.
 local function show_settings(node, tls, port)
   local settings = node.settings
+  settings.requires_certificates = node_tls.verification(tls) == true and not (tls.plain or tls.port)
   settings["tls-port"] = tostring(port)
   settings["tls-cert-file"], settings["tls-key-file"] = tls.cert, tls.key or tls.cert
   settings["tls-ca-cert-file"] = tls.ca or ""
@@ -148,6 +153,8 @@ local function listen(node, host, port, tls, redirects)
   local ok, server, err, code = pcall(tcp_server.listen, host, port, callbacks)
   if not ok then
     return nil, tostring(server), "EINVAL", "tls"
+  elseif server then
+    node.client_memory:add(server)
   end
   return server, err, code
 end

@@ -25,6 +25,7 @@ M.UNBLOCK = "\0unblock"
 ---@field deferred_exec string?  how it spells EXEC, which MONITOR shows after the commands
 ---@field is_held boolean?  its next command waits for the end of CLIENT PAUSE
 ---@field authenticated boolean
+---@field lacks_certificate boolean?  it came in plaintext, which only other nodes may: see kv.path.servers
 ---@field user_name string    who it is
 ---@field user lunode.acl.user?  the same, where that one may not do everything
 ---@field ticket lunode.kv.ticket?  while the users that it is judged by are unknown or may be out of date
@@ -130,7 +131,7 @@ function methods:update()
   local node = self.node
   local gets_names = node.monitors.count > 0 or node.settings.slower_than == 0 -- both show each name as it was sent
   self.has_mode = gets_names or self:is_listener() or self.silence or node.paused or node.lasting or self.no_touch
-    or self.tracking or not self.authenticated or self.user or self.ticket or false
+    or self.tracking or not self.authenticated or self.user or self.ticket or self.lacks_certificate or false
   self:set_multi(self.multi)
   if gets_names ~= self.gets_names then
     self.gets_names = gets_names
@@ -208,7 +209,7 @@ end
 ---@param is_on boolean
 function methods:set_no_evict(is_on)
   self.no_evict = is_on or nil
-  self.node.channels:set_limit(self)
+  self.node.client_memory:set_exempt(self.conn, is_on)
 end
 
 ---@param silence "off"|"skip"|"skipped"|nil
@@ -236,6 +237,7 @@ end
 ---@param find fun(name: string, args: string[]): lunode.kv.entry?
 function methods:become_node(name, find)
   self.name, self.is_node, self.find, self.redirects, self.user, self.user_name = name, true, find, true, nil, ""
+  self.lacks_certificate = nil
   self:set_authenticated(true)
 end
 

@@ -59,6 +59,7 @@ function M.new(on_message, on_writable)
   function conn.is_open() return is_open end
   function conn.peer() end
   function conn.set() end
+  function conn.charge() end
   function conn.close() end -- as in ctx.conn:close(); nothing would connect it again
   function conn.abort() end
   function conn.shutdown() is_open = false end

@@ -1,8 +1,11 @@
 -- The ports of `self:listen`, `self:serve` and `self:bind`. The versions of a script share them (node/listeners), so a
 -- reload keeps their connections and replaces only the callbacks.
 
+local client_memory = require "lunode.node.client_memory"
 local collections = require "lunode.collections"
 local listeners = require "lunode.node.listeners"
+local logger = require "lunode.logger"
+local node_tls = require "lunode.node.tls"
 local rpc_options = require "lunode.rpc.options"
 local rpc_server = require "lunode.rpc.server"
 local suggest = require "lunode.options.suggest"
@@ -64,6 +67,10 @@ local function switch(port, given)
   if port.handlers then
     M.refill(port.handlers, given)
   else
+    local err = given.tls and node_tls.renew()
+    if err then
+      logger.warn("a certificate of the script stays unchanged: %s", err)
+    end
     port.callbacks = given
   end
   for _, name in ipairs(port.conns and { "on_read", "on_message" } or {}) do
@@ -81,7 +88,7 @@ local function tcp_options(port, tls)
   local function emit(event, ...)
     return port.callbacks[event] and port.callbacks[event](...)
   end
-  port.conns, options.tls = {}, tls or options.tls
+  port.conns, options.tls = {}, node_tls.combine(tls, options.tls)
   function options.on_connect(conn)
     port.conns[conn] = true
     emit("on_connect", conn)
@@ -94,6 +101,10 @@ local function tcp_options(port, tls)
     emit("on_writable", conn)
   end
   return options
+end
+
+local function watch_tls(port, tls)
+  return port.callbacks.tls and node_tls.watch(port.object, assert(node_tls.combine(tls, port.callbacks.tls)))
 end
 
 local function open(member, what, name, given)
@@ -110,6 +121,10 @@ local function open(member, what, name, given)
   local object, err = listen(host, number, what == "bind" and M.forward(port) or tcp_options(port, member.options.tls))
   port.object = object or error(("%s (%s)"):format(err,
     name and ("--%s PORT"):format(name:gsub("_", "-")) or "--listen HOST:PORT"), 0)
+  if port.conns then
+    client_memory.of_process:add(object)
+    watch_tls(port, member.options.tls)
+  end
   port.address = rpc_options.join(port:sock())
   member.self.address = name and member.self.address or port.address
   return port
@@ -133,6 +148,12 @@ end
 ---@return string host, integer number
 function methods:sock()
   return self.object:sock()
+end
+
+---@param tls lunode.tls_options  of --tls-clients, for new connections
+function methods:set_tls(tls)
+  self.object:set_tls(node_tls.combine(tls, self.callbacks.tls))
+  watch_tls(self, tls)
 end
 
 ---Stops accepting clients.

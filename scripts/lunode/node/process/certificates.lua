@@ -1,9 +1,9 @@
 -- The certificate of a running node: validates new files before any listener switches to them, and reports expiry in
--- the log and as a metric. All listeners of a node present the same certificate.
+-- the log and as a metric. The reports include the certificates of its script (node/tls).
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local node_tls = require "lunode.node.tls"
 local shell = require "lunode.node.process.shell"
-local tcp_client = require "lunode.tcp_client"
 local tls_options = require "lunode.node.process.tls_options"
 
 local M = {}
@@ -24,17 +24,17 @@ M.KEYS = { "tls_cert_file", "tls_key_file", "tls_ca_cert_file", "tls_auth_client
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.process.certificates" }
 
-local function date(time)
-  return os.date("!%Y-%m-%dT%H:%M:%SZ", time)
-end
+local date, validity_error = node_tls.date, node_tls.validity_error
 
 local function inspect(settings)
-  local cert, key, ca = settings.tls_cert_file, settings.tls_key_file, settings.tls_ca_cert_file
-  local ok, loaded, certificate = pcall(tcp_client.load_tls, { cert = cert, key = key, ca = ca, verify = ca ~= nil })
-  if not ok then
-    return nil, tostring(loaded)
-  end
-  return certificate
+  return node_tls.inspect(settings.tls_cert_file, settings.tls_key_file, settings.tls_ca_cert_file)
+end
+
+---Whether the options enable TLS anywhere.
+---@param settings table
+---@return boolean
+function M.is_configured(settings)
+  return (settings.tls or settings.http_tls or settings.cluster and settings.cluster.tls) and true or false
 end
 
 ---Why a node would not start with the TLS options and files of these settings.
@@ -45,35 +45,36 @@ function M.load_error(settings)
   return err or (clients or http or tls_options.of_members(settings)) and (select(2, inspect(settings))) or nil
 end
 
-local function validity_error(path, certificate)
-  if loop.time() > certificate.not_after then
-    return ("the certificate in %s expired at %s"):format(path, date(certificate.not_after))
-  elseif loop.time() < certificate.not_before then
-    return ("the certificate in %s is not valid before %s"):format(path, date(certificate.not_before))
+-- The certificate in use that expires first, with its path and the way to renew it.
+local function earliest(self)
+  local current, path, remedy = self.current, self.settings.tls_cert_file, "send SIGHUP"
+  for _, listener in ipairs(node_tls.listeners()) do
+    if not current or listener.certificate.not_after < current.not_after then
+      current, path, remedy = listener.certificate, listener.options.cert, "run `lunode reload`"
+    end
   end
+  return current, path, remedy
 end
 
 local function report(self)
-  local path, current = self.settings.tls_cert_file, self.current
+  local current, path, remedy = earliest(self)
   local err = current and validity_error(path, current)
   if err then
-    logger.error("%s, so peers reject it; replace it and send SIGHUP", err)
+    logger.error("%s, so peers reject it; replace it and %s", err, remedy)
   elseif current and current.not_after - loop.time() < WARN_BEFORE and loop.now() >= self.warned + DAY then
     self.warned = loop.now()
-    logger.warn("the certificate in %s expires at %s; replace it and send SIGHUP", path, date(current.not_after))
+    logger.warn("the certificate in %s expires at %s; replace it and %s", path, date(current.not_after), remedy)
   end
 end
 
 ---@param kind lunode.node.kind
 ---@param node table
 ---@param settings table
----@return lunode.node.process.certificates?  nil if the node does not use TLS
+---@return lunode.node.process.certificates
 function M.watch(kind, node, settings)
-  if not (settings.tls or settings.http_tls or settings.cluster and settings.cluster.tls) then
-    return nil
-  end
   local self = setmetatable({ kind = kind, node = node, settings = settings, warned = -math.huge }, metatable)
-  if not shell.first_special { settings.tls_cert_file, settings.tls_key_file, settings.tls_ca_cert_file } then
+  if M.is_configured(settings)
+    and not shell.first_special { settings.tls_cert_file, settings.tls_key_file, settings.tls_ca_cert_file } then
     self.current = inspect(settings)
   end
   report(self)
@@ -136,9 +137,10 @@ end
 
 ---@param writer lunode.metrics.writer
 function methods:collect(writer)
-  if self.current then
+  local current = earliest(self)
+  if current then
     writer:put("lunode_tls_certificate_expiry_time_seconds", "gauge",
-      "Expiry time of the certificate in use, in seconds since the Unix epoch", self.current.not_after)
+      "Expiry time of the certificate in use, in seconds since the Unix epoch", current.not_after)
   end
 end
 

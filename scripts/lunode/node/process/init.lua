@@ -3,6 +3,7 @@
 -- does, and the log names the rest. `lunode kv` (cli/kv.lua) and services (cli/service.lua) are kinds of nodes.
 
 local certificates = require "lunode.node.process.certificates"
+local client_memory = require "lunode.node.client_memory"
 local following = require "lunode.node.following"
 local http = require "lunode.node.process.http"
 local log = require "lunode.node.process.log"
@@ -12,6 +13,7 @@ local node_options = require "lunode.node.process.options"
 local options = require "lunode.options.parser"
 local readiness = require "lunode.node.readiness"
 local reconfigure = require "lunode.node.process.reconfigure"
+local secrets = require "lunode.secrets"
 local supervisor = require "lunode.supervisor"
 
 local M = {}
@@ -27,6 +29,7 @@ local LINGER = 3 -- seconds that the process outlives its node at most, so that 
 ---@field requirepass string?
 ---@field cluster lunode.raft.driver?  of a member of a cluster
 ---@field links lunode.node.custom.links?  a custom node's connections for `peers`, with or without `cluster`
+---@field client_memory lunode.node.client_memory?  if it enforces a budget itself; otherwise it gets the process's
 ---@field copies lunode.node.copies?
 ---@field followed { since: number, to: number }?  what a continuous backup covers, in seconds since the epoch
 
@@ -49,7 +52,7 @@ local LINGER = 3 -- seconds that the process outlives its node at most, so that 
 
 ---@param text string
 function M.complain(text)
-  io.stderr:write("lunode: ", logger.escape(text), "\n")
+  io.stderr:write("lunode: ", logger.escape(secrets.redact(text)), "\n")
 end
 
 ---@param host string
@@ -60,6 +63,16 @@ function M.join(host, port)
 end
 
 -- ---------------------------------------------------------------- the surroundings
+
+-- Closes an object with the node, so that it does not keep the loop alive.
+local function close_with(node, object)
+  local close = node.close
+  function node:close()
+    object:close()
+    return close(self)
+  end
+  return object
+end
 
 local function variable_names()
   local names = {}
@@ -145,10 +158,7 @@ local function open_console(kind, node, settings)
     say(("cannot open the console: %s (--console PATH, --no-console)"):format(err))
     return not settings.console
   end
-  function node:close()
-    console:close()
-    return getmetatable(self).__index.close(self)
-  end
+  close_with(node, console)
   return true
 end
 
@@ -215,21 +225,24 @@ local function on_signals(node, settings, reloader)
   return signals, on_hangup
 end
 
--- Closes the watch with the node, so that its timer does not keep the loop alive.
 local function watch_certificates(kind, node, settings)
-  local watched, close = certificates.watch(kind, node, settings), node.close
-  if watched and settings.http then
+  local watched = close_with(node, certificates.watch(kind, node, settings))
+  if settings.http then
     require("lunode.metrics").collect(function(writer)
       watched:collect(writer)
     end)
   end
-  if watched then
-    function node:close()
-      watched:close()
-      return close(self)
-    end
-  end
   return watched
+end
+
+local function limit_clients(node, settings)
+  if not node.client_memory then
+    local budget = client_memory.of_process
+    budget:set_limit(settings.maxmemory_clients)
+    close_with(node, loop.before_sleep(function()
+      budget:enforce()
+    end))
+  end
 end
 
 -- ---------------------------------------------------------------- its life
@@ -289,6 +302,7 @@ function M.main(kind, words)
   if settings.cluster then
     reconfigure.set_node_secrets(node, settings)
   end
+  limit_clients(node, settings)
   local reloader = reconfigure.new(kind, node, words, settings, watch_certificates(kind, node, settings))
   signals, on_hangup = on_signals(node, settings, reloader)
   signals[3] = hangup or on_hangup and loop.signal("HUP", on_hangup) or nil

@@ -3,6 +3,7 @@
 local cluster_options = require "lunode.node.process.cluster_options"
 local log = require "lunode.node.process.log"
 local options = require "lunode.options.parser"
+local secrets = require "lunode.secrets"
 local shell = require "lunode.node.process.shell"
 local text_file = require "lunode.text_file"
 local tls_options = require "lunode.node.process.tls_options"
@@ -18,6 +19,7 @@ exit codes:
 
 local LEVELS = { "debug", "info", "warn", "error" }
 local ENGINES = { "leveldb", "rocksdb", "memory" }
+local MIN_REDACTED = 16 -- bytes; a shorter password may be a word, which redaction would reveal wherever it occurs
 local MAX_PASSWORD = 4096 -- bytes
 
 ---@type lunode.options.option[]
@@ -118,6 +120,17 @@ local LAST = {
   },
 }
 
+---Of services and custom nodes. A script that is older than the option may have a setting of its name.
+---@type lunode.options.option
+M.client_memory = {
+  name = "maxmemory-clients",
+  value = "BYTES",
+  help = "memory limit for all clients; the largest are closed. 0: none (default: they wait above 1gb)",
+  accepts = "a size such as 64mb or 1gb",
+  parse = options.size(),
+  yields = true,
+}
+
 ---The options of a kind of node, in the order of its help.
 ---@param listen string                  where it listens if nobody says otherwise
 ---@param own lunode.options.option[]
@@ -171,6 +184,10 @@ function M.read(list, words, check)
   end
   if message then
     return nil, message, code
+  end
+  local cluster_secret = settings.cluster and settings.cluster.secret
+  for _, secret in ipairs { settings.requirepass or "", cluster_secret or "", settings.alternate_secret or "" } do
+    secrets.add(#secret >= MIN_REDACTED and secret or nil)
   end
   return settings
 end

@@ -1,11 +1,13 @@
 -- What SIGHUP does to a running node: reads its settings and files again, applies what can change, and names the rest
 -- in the log. No error in a file ends the node, and no file is opened that could block it.
 local certificates = require "lunode.node.process.certificates"
+local client_memory = require "lunode.node.client_memory"
 local collections = require "lunode.collections"
 local file_io = require "lunode.file_io"
 local log = require "lunode.node.process.log"
 local logger = require "lunode.logger"
 local node_options = require "lunode.node.process.options"
+local node_tls = require "lunode.node.tls"
 local options = require "lunode.options.parser"
 local shell = require "lunode.node.process.shell"
 local text_file = require "lunode.text_file"
@@ -25,6 +27,9 @@ local INDIRECT = {
 }
 
 local CHANGES = {
+  maxmemory_clients = function(_, bytes)
+    client_memory.of_process:set_limit(bytes)
+  end,
   log_level = function(_, level)
     logger.level = level
   end,
@@ -112,7 +117,8 @@ end
 function M.new(kind, node, words, settings, watched)
   local path = settings.aclfile
   return setmetatable({
-    kind = kind, node = node, words = words, settings = settings, certificates = watched, skipped = {},
+    kind = kind, node = node, words = words, settings = settings, skipped = {},
+    certificates = certificates.is_configured(settings) and watched or nil,
     aclfile_text = path and not blocking_file { path } and text_file.read(path) or nil,
   }, metatable)
 end
@@ -145,7 +151,7 @@ local function apply_options(self, read)
   for _, option in ipairs(self.kind.options) do
     local key = option.setting or options.config_key(option.name)
     if not (option.type or INDIRECT[key] or of_certificates[key] or collections.equal(settings[key], read[key]))
-      and change(self, key, CHANGES[key] or self.kind.changes[key], self.node, read[key], read) then
+      and change(self, key, self.kind.changes[key] or CHANGES[key], self.node, read[key], read) then
       settings[key] = read[key]
     end
   end
@@ -235,6 +241,7 @@ local function reload(self)
     attempt(self, "the certificate", "the certificate stays unchanged", self.certificates.reload, self.certificates,
       read)
   end
+  attempt(self, "the script's certificates", "a certificate of the script stays unchanged", node_tls.renew)
   if self.skipped[1] then
     logger.warn("SIGHUP: the configuration was read again; not applied: %s", table.concat(self.skipped, ", "))
   else

@@ -269,6 +269,7 @@ local function proceed(state)
     conn:close()
   elseif state.is_paused ~= is_blocked and conn:is_open() then
     state.is_paused = is_blocked
+    conn:charge(is_blocked and state.held_bytes or 0)
     conn[is_blocked and "pause" or "resume"](conn)
   end
 end
@@ -529,12 +530,6 @@ end
 ---@return string
 function methods:address()
   return endpoints.join(self.listener:sock())
-end
-
----Other certificates for those who connect from now on.
----@param tls lunode.tls_options
-function methods:set_tls(tls)
-  self.listener:set_tls(tls)
 end
 
 ---Takes no more connections.

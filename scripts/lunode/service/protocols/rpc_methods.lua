@@ -171,7 +171,7 @@ function M.new(member)
   end
   local function admit(ctx)
     if ctx.conn.conn:is_open() then
-      ctx.conn.conn:set { max_message = access.MAX_MESSAGE }
+      M.set_limits(ctx.conn, true)
     end
   end
   list["service.auth"] = function(ctx, password, user)
@@ -252,6 +252,16 @@ function M.new(member)
         and member:definition().operations or {}
     end,
   })
+end
+
+---Until a client has authenticated, its messages are small, and it must read its responses before it sends many more.
+---@param connection lunode.rpc.connection
+---@param is_admitted boolean
+function M.set_limits(connection, is_admitted)
+  local high = math.min(connection.options.max_queued, is_admitted and math.maxinteger or 16 * access.MAX_ANONYMOUS)
+  connection.conn:set {
+    max_message = is_admitted and access.MAX_MESSAGE or access.MAX_ANONYMOUS, high = high, low = math.max(high // 4, 1),
+  }
 end
 
 return M
