@@ -1,0 +1,224 @@
+-- The states of a deploy, its check and its dry run. Random sequences with crashes: spec/workloads/deploys_spec.lua.
+
+local kit = require "spec.service.kit"
+local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
+local rejections = require "lunode.service.state.rejections"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local BASE = [[settings = { vat = 1 }, keys = { on = 1, put = 1, get = 1 },
+  read = { get = function(ctx, _, key) return ctx.store:get(key) end, vat = function() return service.settings.vat end,
+    module = function(_, name) return (require(name)) end },
+  write = {
+    on = function(ctx, _, method, ...) return ctx.tables.t[method](ctx.tables.t, ...) end,
+    put = function(ctx, _, key, value) ctx.store:put(key, value) end,
+  }, ]]
+local OBJECTS = 'version = 2, serve = function(node) assert(node.id ~= "n3" or service.settings.vat > 1, "no") end'
+
+local function start(world, fields, members)
+  local script, given = kit.script(BASE .. fields), {}
+  local cluster = kit.start(world, script, { members = members or 3, settings = given })
+  cluster.given, cluster.dir = given, script:match "^(.*)/"
+  if cluster.groups then
+    cluster.groups:order("add-group", "g1")
+  end
+  cluster:settle()
+  function cluster.install(new)
+    for _, name in ipairs(cluster.names) do
+      cluster.files[name] = kit.source(BASE .. new)
+    end
+    return cluster
+  end
+  function cluster.hang_up(...)
+    for _, name in ipairs { ... } do
+      world:get(name):signal "HUP"
+      world:run(1)
+    end
+  end
+  function cluster.state()
+    world:run(5)
+    return { cluster:member("n1").machine.version, cluster:member("n1").upgrades:report().deploy }
+  end
+  return cluster
+end
+
+describe("a rejected deploy", function()
+  sim_it("stays so if a majority restarts with its files, until all members have", { seeds = 1 }, function(world)
+    local cluster = start(world, "").install(OBJECTS)
+    assert.equal(1, cluster:deploy("n1").exit)
+    world:kill "n3"
+    world:restart "n1"
+    world:restart "n2"
+    assert.same({ 1, "rejected" }, cluster.state())
+    cluster.given.vat = 2
+    world:restart "n3"
+    assert.same({ 2 }, cluster.state())
+  end)
+
+  sim_it("takes the earlier offers of the same code with it", { seeds = 1 }, function(world)
+    local cluster = start(world, "").install(OBJECTS)
+    cluster.hang_up("n1", "n2")
+    assert.same({ 1, "pending" }, cluster.state())
+    assert.equal(1, cluster:deploy("n3").exit)
+    cluster.given.vat = 2
+    world:restart "n3"
+    assert.same({ 1, "rejected" }, cluster.state())
+    world:kill "n3"
+    assert.same({ "n3" }, cluster:deploy("n2").unconfirmed)
+    assert.same({ 2 }, cluster.state())
+  end)
+
+  sim_it("waits for the member that has objected at SIGHUP", { seeds = 1 }, function(world)
+    local cluster = start(world, "").install(OBJECTS)
+    cluster.hang_up("n1", "n2", "n3")
+    world:kill "n3"
+    assert.same({ 1, "rejected" }, cluster.state())
+    cluster.given.vat = 2
+    world:restart "n3"
+    assert.same({ 2 }, cluster.state())
+  end)
+
+  sim_it("changes no member's settings, and ends with the next reload", { seeds = 1 }, function(world)
+    local cluster = start(world, "")
+    cluster.given.vat, cluster.files.n3 = 7, cluster.files.n3 .. "\n"
+    assert.equal("n3: a different script.lua is on disk", cluster:deploy("n1").message)
+    assert.same({ 1, "rejected" }, cluster.state())
+    assert.same({ 1, 1 }, { cluster:call("n1", "vat"), (cluster:call("n2", "vat")) })
+    assert.equal(0, cluster.install(""):deploy("n2").exit)
+    assert.same({ 7, { 1 } }, { cluster:call("n3", "vat"), cluster.state() })
+  end)
+
+  sim_it("does not take over when a majority returns", { seeds = 1 }, function(world)
+    local cluster = start(world, "").install "version = 2"
+    world:kill "n2"
+    world:kill "n3"
+    assert.equal(1, cluster:deploy("n1").exit)
+    world:restart "n2"
+    assert.same({ 1, "rejected" }, cluster.state())
+  end)
+
+  it("is read from a row of format 1", function()
+    assert.same({ { id = 5, version = 2, message = "no", tokens = { 7 } } },
+      rejections.decode(tmp.read "spec/formats/rejections-1"))
+  end)
+end)
+
+describe("a reload", function()
+  sim_it("covers a module whose name is computed, unless that does not compile", { seeds = 1 }, function(world)
+    local cluster = start(world, "")
+    for _, case in ipairs { { "return 19", 0, 19 }, { "return 7", 0, 7 }, { "return return", 1, 7 } } do
+      tmp.write(cluster.dir .. "/prices.lua", case[1])
+      assert.same({ case[2], case[3] }, { cluster:deploy("n1").exit, (cluster:call("n2", "module", "prices")) })
+    end
+  end)
+
+  sim_it("warns of rules and records that the new code does not fit", { seeds = 1 }, function(world)
+    local cluster = start(world, "", 1)
+    cluster:call("n1", "service.acl", "SETUSER", "clerk", "+@all", "~a", "-vat")
+    cluster:call("n1", "put", "", "t/1", { a = 5, b = 1 })
+    for _, case in ipairs {
+      { "keys = {}", "the rules of the user clerk no longer restrict get" },
+      { "read = { get = print }", "s has no such operation: -vat of the user clerk" },
+      { 'tables = { t = { fields = { a = "string", b = "integer" } } }', 'row "t/1": t.a must be a string' },
+      { 'tables = { t = { fields = { a = "string" } } }', "t.b is no longer declared" },
+    } do
+      assert.matches(case[2], cluster.install(case[1]):deploy("n1").warning, 1, true)
+    end
+  end)
+
+  sim_it("indexes the rows that migrate moves into the first table", { seeds = 1 }, function(world)
+    local cluster = start(world, "", 1).install [[version = 2,
+      tables = { t = { fields = { a = "integer" }, unique = { "a" } } },
+      migrate = function(ctx) ctx.store:put("t/1", { a = 5 }) end]]
+    assert.equal(0, cluster:deploy("n1").exit)
+    world:run(2)
+    assert.equal("1", cluster:call("n1", "on", "", "find", "a", 5).id)
+  end)
+end)
+
+for _, topology in ipairs { { "standalone", 1, "" }, { "sharded", { g1 = 3 }, "sharded = true, " } } do
+  describe("a migration, " .. topology[1] .. ",", function()
+    local TABLE = topology[3] .. "tables = { t = { fields = { %s }, unique = { %s } } }, %s"
+
+    sim_it("stops at an invalid record, as its dry run says", { seeds = 1 }, function(world)
+      local cluster = start(world, TABLE:format('price = "number"', "", ""), topology[2])
+      local name = cluster.names[1]
+      for id, price in ipairs { 2.5, 19.99, 2.5, 3 } do
+        assert(cluster:call(name, "on", "k", "put", { id = tostring(id), price = price }))
+      end
+      local step = "version = 2, migrate_row = function(_, row) return { cents = %s } end"
+      local report = cluster.install(TABLE:format('cents = "integer"', '"cents"', step:format "row.price * 100"))
+        :dry_run(name)
+      assert.same({ 2, 2 }, { report.migrate_row.count, report.failures.count })
+      assert.same({ { price = 2.5 }, { cents = 250 } }, { report.migrate_row[1].before, report.migrate_row[1].after })
+      assert.matches("invalid record: t.cents must be an integer", report.failures[1])
+      assert.matches('"t/1" has the same cents', report.failures[2])
+      assert.same({ price = 2.5 }, cluster:call(name, "get", "k", "t/1"))
+      assert.equal(0, cluster:deploy(name).exit)
+      world:run(2)
+      assert.equal(report.failures[1], cluster:member(cluster:roles()).migrator.failure)
+      assert.equal("integer", math.type(cluster:call(name, "get", "k", "t/1").cents))
+      cluster.install(TABLE:format('cents = "integer"', "", step:format "math.floor(row.price * 100 + 0.5)"))
+      assert.same({ 3, 0 }, { cluster:dry_run(name).migrate_row.count, cluster:deploy(name).exit })
+      assert.same({ cents = 1999 }, cluster:call(name, "get", "k", "t/2"))
+    end)
+
+    sim_it("uses a new table's index, and schedules nothing in a dry run", { seeds = 1 }, function(world)
+      local cluster = start(world, topology[3], topology[2])
+      local name = cluster.names[1]
+      cluster:call(name, "put", "k", "other", 1)
+      cluster.install(TABLE:format('a = "integer"', '"a"', ([[version = 2, migrate = function(ctx) for _ in %s do
+        for _ = 1, 2 do _ = ctx.tables.t:find("a", 5) or ctx.tables.t:insert { id = "1", a = 5 } end
+        ctx:after(0, "put", { "k", "other", 2 })
+      end end]]):format(cluster.groups and "ctx:keys()" or "ipairs { 1 }")))
+      assert.equal(1, cluster:dry_run(name).migrate.count)
+      world:run(2)
+      assert.same({ 1, 0 }, { cluster:call(name, "get", "k", "other"), cluster:deploy(name).exit })
+      world:run(2)
+      assert.equal(2, cluster:call(name, "get", "k", "other"))
+      assert.equal("1", cluster:call(name, "on", "k", "find", "a", 5).id)
+    end)
+  end)
+end
+
+describe("lunode reload", function()
+  local script, data, address, page
+
+  before_each(function()
+    local own = "127.0.0.1:" .. ports.free()
+    script, data = kit.script(BASE), tmp.dir() .. "/data"
+    address, page = "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free()
+    local node = lunode.start { "run", script, "--data", data, "--listen", address, "--http", page, "--id", "n1",
+      "--cluster-listen", own, "--cluster-init", "n1=" .. own, "--operation-instructions", "100000000000",
+      "--aclfile", tmp.write(tmp.dir() .. "/users", "user clerk on nopass +@all -ptu") }
+    wait.till(function() return node:stderr():find "no such operation: %-ptu of the user clerk" end)
+  end)
+
+  local function get(path)
+    return assert(require("lunode.http").get("http://" .. page .. path)).body
+  end
+
+  it("leaves its rejection in the status, the page and the metrics; a dry run does not", function()
+    tmp.write(script, kit.source(BASE .. 'version = 2, migrate = function() error "odd row" end'))
+    local code, _, errors = lunode.run { "reload", "--dry-run", data }
+    assert.matches("^1 .*would be refused: .*odd row", code .. " " .. errors)
+    assert.matches('lunode_deploy{state="rejected"} 0', get "/metrics")
+    assert.equal(1, (lunode.run { "reload", data }))
+    assert.matches('lunode_code_info{code="version 1 .*lunode_deploy{state="rejected"} 1', get "/metrics")
+    assert.matches('"rejected","version 2 [^"]*odd row"', get "/api/status")
+    assert.matches("code on n1: version 1 .*\nrejected deploy on n1: version 2 .*odd row",
+      (select(2, lunode.run { "cluster", "status", "--node", address })))
+  end)
+
+  it("--dry-run shows its progress, and stops at Ctrl-C", function()
+    tmp.write(script, kit.source(BASE .. "version = 2, migrate = function() while true do end end"))
+    local run = lunode.start { "reload", "--dry-run", data }
+    wait.till(function() return run:stderr():find "running migrate" end)
+    assert.matches("another dry run is in progress", (select(3, lunode.run { "reload", "--dry-run", data })))
+    run:kill "INT"
+    assert.equal(130, run:wait(30))
+    tmp.write(script, kit.source(BASE))
+    assert.equal(0, (lunode.run { "reload", "--dry-run", data }))
+  end)
+end)
