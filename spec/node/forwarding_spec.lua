@@ -7,9 +7,11 @@ local loop, task = require "lunode.loop", require "lunode.task"
 local RESULTS = { no = false, list = { 1, { x = "\0" } }, fn = print }
 return require("lunode.node").define { name = "test", settings = { forward = true }, start = function(self)
   local state = self.state
-  state.count = 0
+  state.count, state.warnings = 0, {}
+  require("lunode.logger").warn = function(...) table.insert(state.warnings, string.format(...)) end
   state.raft = self:replicate {
-    forward = self.settings.forward,
+    forward = self.settings.forward, format = 2, on_role = function(role) state.role = role end,
+    on_rome = print, store = { own = "data" }, heartbeat = 30, log_keep = "all",
     apply = function(entry)
       state.count = state.count + 1
       if entry.payload == "count" then
@@ -23,7 +25,7 @@ return require("lunode.node").define { name = "test", settings = { forward = tru
   loop.timer(0, function()
     for _, job in ipairs(state.jobs or {}) do
       task.spawn(function()
-        local result, err = state.raft:propose(job.payload)
+        local result, err = state.raft[job.payload and "propose" or "read"](state.raft, job.payload)
         job.result, job.err, job.count = result, err, state.count
       end)
     end
@@ -117,5 +119,35 @@ describe("a proposal on a follower", function()
     assert.same({ "EUNKNOWN", false }, { err.code, err.definite })
     err = propose(follower, "count").err
     assert.same({ "ENOLEADER", true }, { err.code, err.definite })
+  end)
+end)
+
+describe("a read on a follower", function()
+  it("waits for the next leader", function()
+    local world, leader, follower, read = start { forward = false }
+    world:crash(leader)
+    assert.same({ result = true, count = 0 }, (read(follower)))
+  end)
+
+  it("fails definitely if none is elected, and does not name the lost one", function()
+    local world, _, follower, read = start()
+    world:partition { isolate = follower }
+    local began, err = world.now, read(follower).err
+    assert.same({ "EREFUSED", "there is no leader", true }, { err.code, err.message, err.definite, err.leader })
+    assert.near(5, world.now - began, 0.2)
+  end)
+end)
+
+describe("the table of self:replicate", function()
+  it("takes the driver's options, and reports the fields that it ignores", function()
+    local world, leader, follower = start()
+    local state = world:get(leader).self.state
+    assert.same({ "leader", 2, "follower" }, { state.role, state.raft:format(), world:get(follower).self.state.role })
+    assert.same({
+      "replicate ignores 'heartbeat': the node's own options set it (see --help)",
+      "replicate ignores 'log_keep': the value is not valid for this option",
+      "replicate ignores 'on_rome': it is not an option; did you mean on_role?",
+      "replicate ignores 'store': the value is not valid for this option",
+    }, state.warnings)
   end)
 end)

@@ -54,7 +54,7 @@ end
 ---@return string? reason  as driver.open
 function M.open(given, options)
   options.secret, options.tls, options.listen, options.address = given.secret, given.tls, given.listen, given.address
-  options.members, options.join, options.log_keep = given.init, given.join, given.log_keep
+  options.members, options.join, options.log_keep = given.init, given.join, given.log_keep or options.log_keep
   options.election_timeout, options.heartbeat = given.election_timeout or ELECTION_TIMEOUT, given.heartbeat
   options.self_repair, options.tells_admin = given.self_repair, true
   local group, on_failure = given.groups and given.groups.name, assert(options.on_failure)
@@ -63,7 +63,7 @@ function M.open(given, options)
     return options.id ~= ALONE and UNREADABLE[code] and health.advise(err, options.id, group) or err
   end
   function options.on_failure(err, code)
-    on_failure(advise(err, code))
+    on_failure(advise(err, code), code)
   end
   local driver, err, code, reason = require("lunode.raft.driver").open(options) -- a standalone kv node saves its memory
   if driver then

@@ -1,7 +1,9 @@
 -- `self:replicate`: the script's state machine as a cluster member, with the options, the administration and the
 -- handover of the other kinds of node (node/member, raft/admin).
 
+local call = require("lunode.raft.driver.requests").call
 local collections = require "lunode.collections"
+local iterate = require("lunode.raft.storage.pieces").iterate
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local machine_backup = require "lunode.node.custom.machine_backup"
@@ -9,6 +11,7 @@ local membership = require "lunode.node.custom.membership"
 local places = require "lunode.node.member"
 local ports = require "lunode.node.custom.ports"
 local store_format = require "lunode.node.custom.store_format"
+local suggest = require "lunode.options.suggest"
 
 local M = {}
 
@@ -39,6 +42,57 @@ local function follow_config(member, driver)
   end, driver:heartbeat())
 end
 
+local function is_function(value)
+  return type(value) == "function"
+end
+
+local function integer(min, max)
+  return function(value)
+    return type(value) == "number" and value % 1 == 0 and value >= min and value <= (max or math.maxinteger)
+  end
+end
+
+local SIZES, ENGINES = { cache = true, limit = true, overlay = true }, { leveldb = true, rocksdb = true }
+
+local function is_store_options(given)
+  if type(given) ~= "table" or getmetatable(given) then
+    return false
+  end
+  for name, value in pairs(given) do -- in any order
+    if not (SIZES[name] and integer(1)(value) or name == "engine" and ENGINES[value]) then
+      return false
+    end
+  end
+  return true
+end
+
+local MACHINE = { apply = true, attach = true, forward = true, restore = true, snapshot = true }
+local OPTIONS = {
+  on_role = is_function, on_room = is_function, on_link = is_function, on_told = is_function, on_answer = is_function,
+  on_failure = is_function, format = integer(1, 255), oldest_format = integer(1, 255), snapshot_bytes = integer(1),
+  log_keep = integer(0), segment_size = integer(4096, 1 << 30), store = is_store_options,
+}
+local OF_NODE = " address cluster dir election_timeout heartbeat id join listen members secret self_repair tls "
+
+-- Earlier releases ignored all other fields, and scripts keep their own data there. So a field that is not a valid
+-- option is only reported.
+local function driver_options(machine)
+  local options = { machine = {} }
+  for _, name in ipairs(suggest.names(machine)) do
+    local value = machine[name]
+    if MACHINE[name] then
+      options.machine[name] = value
+    elseif OPTIONS[name] and OPTIONS[name](value) then
+      options[name] = type(value) == "table" and collections.merge({}, value) or math.tointeger(value) or value
+    else
+      logger.warn("replicate ignores '%s': %s", name, OPTIONS[name] and "the value is not valid for this option"
+        or OF_NODE:find(" " .. name .. " ", 1, true) and "the node's own options set it (see --help)"
+        or "it is not an option" .. suggest.hint(name, suggest.names(collections.merge({ forward = true }, OPTIONS))))
+    end
+  end
+  return options
+end
+
 ---@param member lunode.node.custom.member
 ---@param machine lunode.node.machine
 ---@return lunode.node.custom.replicated? replicated
@@ -58,10 +112,15 @@ function M.open(member, machine)
   if fault then
     return nil, fault
   end
-  local driver, err = places.open(given, {
+  local own = driver_options(ports.forward(self))
+  local on_failure = own.on_failure
+  local driver, err = places.open(given, collections.merge(own, {
     id = options.id, cluster = member.name, dir = options.dir .. "/raft", listen = given.listen,
-    machine = ports.forward(self), on_failure = options.on_failure,
-  })
+    on_failure = function(...)
+      call(on_failure, ...)
+      options.on_failure((...))
+    end,
+  }))
   if not driver then
     return nil, err
   end
@@ -71,25 +130,13 @@ function M.open(member, machine)
   return self
 end
 
-local function snapshot_of(self)
-  self.driver:finish_reading_snapshot()
-  local snapshot, pieces = self.callbacks.snapshot(), {}
-  if type(snapshot) == "string" then
-    return { snapshot }
-  end
-  for piece in snapshot do
-    pieces[#pieces + 1] = piece
-  end
-  return pieces
-end
-
 ---Takes a snapshot of the running machine, because its state may be in variables that a reload replaces.
 ---@return string[]? pieces  nil for a machine whose state is a store
 function methods:save()
   if self.callbacks.attach then
     return nil
   end
-  local ok, pieces = pcall(snapshot_of, self)
+  local ok, pieces = pcall(self.driver.read_snapshot, self.driver)
   if not ok then
     logger.warn("the new state machine has only what is in self.state, because snapshot fails: %s", tostring(pieces))
   end
@@ -104,11 +151,7 @@ function methods:load(machine, pieces)
     local ok, err = machine.attach(self.driver.store)
     return ok or error("attach has refused the store: " .. tostring(err), 0)
   elseif pieces then
-    local at = 0
-    machine.restore(function()
-      at = at + 1
-      return pieces[at]
-    end)
+    machine.restore(iterate(pieces))
   end
 end
 

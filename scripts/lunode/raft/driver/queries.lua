@@ -140,11 +140,10 @@ function M:log()
   return self.storage.log
 end
 
----Internal: call it before taking a snapshot of the state machine, which need not support two at a time.
-function M:finish_reading_snapshot()
-  if not self.closed and self.state.read_ahead then
-    self.state:read_ahead()
-  end
+---Internal: see `read_all` in pieces.lua.
+---@return string[] parts
+function M:read_snapshot()
+  return self.state:read_all()
 end
 
 ---Internal: reads a snapshot of a machine that is not a store; see `collect` in pieces.lua.

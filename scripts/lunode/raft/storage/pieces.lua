@@ -97,7 +97,7 @@ function methods:scrub()
   if code == "EIO" then -- it may be transient, so the old chunks stay until new ones are durable
     self.is_stale = true
   elseif damage then
-    self:read_ahead()
+    self:read_ahead(true)
     driver.snapshots:tick(0)
     if driver.closed then
       return
@@ -124,6 +124,35 @@ function methods:close()
 end
 
 -- ---------------------------------------------------------------- made
+
+-- Takes a snapshot of a machine, and returns an iterator over its parts. Both raise the machine's errors.
+local function read(machine)
+  local given = machine.snapshot()
+  if type(given) == "string" then
+    return M.iterate { given }
+  end
+  return type(given) == "function" and given or error(WRONG_TYPE, 0)
+end
+
+-- Finishes an iterator. Without a list, its parts are dropped.
+local function drain(parts, list)
+  for part in parts do
+    if list then
+      list[#list + 1] = part
+    end
+  end
+  return list
+end
+
+---@param list string[]
+---@return fun(): string?
+function M.iterate(list)
+  local at = 0
+  return function()
+    at = at + 1
+    return list[at]
+  end
+end
 
 ---Splits a snapshot into chunks of equal size, except for the last. Members of every release refuse larger ones.
 ---@param given string|fun(): string?  the snapshot, or an iterator over its parts
@@ -203,11 +232,8 @@ function methods:make()
     or driver.applied == previous.index and not self.is_stale then
     return false
   end
-  local given = driver:ask_machine(driver.machine.snapshot)
+  local given = driver:ask_machine(read, driver.machine)
   if driver.closed then
-    return false
-  elseif type(given) ~= "string" and type(given) ~= "function" then
-    driver:fail(WRONG_TYPE)
     return false
   end
   self.making = { next = M.split(given), meta = driver.applier:describe(storage.new_name(driver)), previous = previous }
@@ -230,49 +256,42 @@ end
 ---@param fn fun(chunks: string[]?, err: string?)
 function methods:collect(fn)
   assert(not self.making, "invariant: snapshots do not overlap")
-  local chunks, making, next_chunk, failure = {}, {}, nil, nil
-  local function read()
-    if not next_chunk then
-      local given = self.driver.machine.snapshot()
-      next_chunk = M.split((type(given) == "string" or type(given) == "function") and given or error(WRONG_TYPE, 0))
-    end
-    return next_chunk()
+  local is_taken, parts = pcall(read, self.driver.machine)
+  if not is_taken then
+    return fn(nil, tostring(parts))
   end
-  function making.next()
-    local ok, chunk = pcall(read)
-    failure = not ok and tostring(chunk) or nil
-    return ok and chunk or nil
-  end
+  local chunks, making = {}, { next = M.split(parts) }
   local function step()
     if self.making ~= making then
       return fn(nil, "the member has stopped")
     end
-    local chunk = making.next()
-    if chunk then
+    local ok, chunk = pcall(making.next)
+    if ok and chunk then
       chunks[#chunks + 1] = chunk
       return loop.defer(step)
     end
     self.making = nil
-    fn(not failure and chunks or nil, failure)
+    fn(ok and chunks or nil, not ok and tostring(chunk) or nil)
   end
   self.making = making
   step()
 end
 
----Reads the rest of the snapshot that is being made into memory, so that the machine's iterator is finished.
-function methods:read_ahead()
-  local making, rest, at = self.making, {}, 0
-  if not making then
-    return
+---Finishes the machine's iterator, if a snapshot is being read. Its reader gets the rest, or the error, from memory.
+---@param is_obsolete? boolean  one that is being made will not be stored, so only a backup needs its chunks
+function methods:read_ahead(is_obsolete)
+  local making = self.making
+  if making then
+    local ok, rest = pcall(drain, making.next, not (is_obsolete and making.meta) and {})
+    making.next = ok and M.iterate(rest or {}) or function() error(rest, 0) end
   end
-  repeat
-    local piece = self.driver:ask_machine(making.next)
-    rest[#rest + 1] = piece
-  until not piece
-  function making.next()
-    at = at + 1
-    return rest[at]
-  end
+end
+
+---Reads a whole snapshot at once. Raises the machine's errors.
+---@return string[] parts  as the machine has produced them
+function methods:read_all()
+  self:read_ahead() -- a machine need not support two at a time
+  return drain(read(self.driver.machine), {})
 end
 
 -- ---------------------------------------------------------------- sent
@@ -388,7 +407,7 @@ end
 ---@return boolean ok
 function methods:installed(meta)
   self.durable, self.is_stale = meta.index, false
-  self:read_ahead() -- the iterator may refer to the state that is replaced
+  self:read_ahead(true) -- the iterator may refer to the state that is replaced
   return self:restore(meta)
 end
 
