@@ -194,8 +194,8 @@ local bugs = {
   {
     name = "the log is cut behind what the store has on the disk", module = "lunode.raft.storage.data",
     scenario = cuts, violation = CORRUPT,
-    from = "math.min(self.durable, self.driver.applier.told_applied,",
-    to = "math.min(self.driver.applier.told_applied,",
+    from = "math.min(self.durable, self.applier.told_applied,",
+    to = "math.min(self.applier.told_applied,",
   },
   {
     name = "a restart takes what was applied for new", module = "lunode.raft.storage.data",
@@ -212,7 +212,7 @@ local bugs = {
     name = "a view is taken for what the store is now", module = "lunode.raft.storage.store_snapshots",
     scenario = copies, violation = STUCK,
     from = "    meta = view.meta,\n",
-    to = "    meta = setmetatable({ index = self.data.driver.applied }, { __index = view.meta }),\n",
+    to = "    meta = setmetatable({ index = self.data.applier.applied }, { __index = view.meta }),\n",
   },
   {
     name = "founders do not wait until all know", module = "lunode.raft.admin.founding",

@@ -170,6 +170,13 @@ local function member(state, options)
       os.exit(1)
     end,
   }
+  -- Crashes alone damage nothing, so a repair would hide a bug.
+  local said = table.concat(state.log, "\n")
+  local has_repaired = said:find "%*%.damaged" or said:find "restoring the metadata"
+  if node and not options.expects_damage and (has_repaired or node:get_health().needs_repair) then
+    node:close()
+    node, err, code = nil, "damaged", "ECORRUPT"
+  end
   state.refused = err and code
   if not node then
     return
@@ -198,7 +205,7 @@ end
 
 ---@param world lunode.sim.world
 ---@param count integer
----@param options? table  of the driver: snapshot_bytes, election_timeout, secret, join, tls; cluster
+---@param options? table  of the driver: snapshot_bytes, election_timeout, secret, join, tls; cluster, expects_damage
 function M.cluster(world, count, options)
   local self = setmetatable({ world = world, options = options or {}, state = {}, names = {}, all = {},
     digests = {} }, metatable)

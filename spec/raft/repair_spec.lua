@@ -13,6 +13,7 @@ end
 
 -- Each member has the first writes in its stored state, and the last one in its log.
 local function start(world, options, count)
+  options.expects_damage = true
   local cluster = kit.cluster(world, count or 3, options)
   for i = 1, 20 do
     cluster:write("k", i .. ("v"):rep(100))

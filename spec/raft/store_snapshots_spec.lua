@@ -12,14 +12,14 @@ local CONFIG = "voter n1 -\n"
 -- What a copy needs of its owner; the other directory is made anew each time.
 local function owner(dir, handle)
   local self = { store = handle, name = "data-0", bytes = 0, opened = 0 }
-  self.driver = {
-    id = "n1", applied = handle and handle:applied() or 0, closed = false,
-    storage = { log = { first = function() return 1 end } },
-    describe = function(driver, name)
-      return { name = name, index = driver.applied, term = 1, config = CONFIG, time = 0, chunks = 0 }
-    end,
-    fail = function(_, err)
-      error(err)
+  self.storage = {
+    log = { first = function() return 1 end }, fail = error,
+    new_name = function(_, index) return index .. tostring {} end,
+  }
+  self.applier = {
+    applied = handle and handle:applied() or 0,
+    describe = function(applier, name)
+      return { name = name, index = applier.applied, term = 1, config = CONFIG, time = 0, chunks = 0 }
     end,
   }
   function self.remove_other()
@@ -123,7 +123,7 @@ describe("a copy of a store", function()
       handle:put("later" .. index, "x")
       handle:delete(before[1 + 2 * rng:int(0, #before // 2 - 1)])
       handle:advance(index)
-      from.driver.applied = index
+      from.applier.applied = index
       return index % 3 == 0 -- and it goes on with the same view
     end)
     assert.is_true(index > 8)

@@ -23,16 +23,16 @@ end
 
 -- A member cannot know whether its copy of a row is the last right one, so it must keep any that a repair makes wrong.
 local function check_repair(self, state)
-  local wrong, storage = self.wrong, state.driver.storage
+  local wrong, storage = self.wrong, state.storage
   local old = state.copies.receiving.store:get(wrong.row) == wrong.value and state.store:get(wrong.row)
-  if old and old ~= wrong.value and not storage:note "set aside" and not self.has_kept[state.driver.id] then
+  if old and old ~= wrong.value and not storage:note "set aside" and not self.has_kept[state.options.id] then
     self.violation = "a repair has copied a wrong row, and deleted the right one"
   end
-  self.has_kept[state.driver.id] = self.has_kept[state.driver.id] or storage:note "set aside"
+  self.has_kept[state.options.id] = self.has_kept[state.options.id] or storage:note "set aside"
 end
 
 local function observe(self, state)
-  local driver, was_applied, installed = state.driver, state.was_applied, state.installed
+  local driver, was_applied, installed = state.applier.driver, state.was_applied, state.installed
   function state.was_applied(_, entry)
     if driver.health.member then -- a restored backup starts another history
       check_entry(self, driver, entry)
@@ -55,10 +55,10 @@ function M.watch(world)
   world:on_load(function(node, name, module)
     local open = name == "lunode.raft.storage.data" and module.open
     if open then
-      function module.open(driver)
-        local state, err, code, reason = open(driver)
+      function module.open(parts)
+        local state, err, code, reason = open(parts)
         if state then
-          self.drivers[node.name] = driver
+          self.drivers[node.name] = parts.applier.driver
           observe(self, state)
         end
         return state, err, code, reason

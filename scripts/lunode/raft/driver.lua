@@ -288,7 +288,7 @@ end
 local function make_repair(self)
   return repair.new {
     options = self.options, core = self.core, health = self.health, storage = self.storage, state = self.state,
-    snapshots = self.snapshots, position = self, admin = self.admin, fail = self.storage.on_failure,
+    snapshots = self.snapshots, applier = self.applier, admin = self.admin,
     step = function(event) self:step(event) end,
     resume = function() self:go_on() end,
     is_older = function(id) return self:format_of(id) < self.options.format end,
@@ -319,6 +319,7 @@ local function make_core(self)
     return self:fail(made)
   end
   self.core, self.space.core, self.peers.core = made, made, made
+  self.snapshots:start(made, self.peers)
   self.repair = make_repair(self)
   self.admin:start(made, self.repair)
   self.applier:start {
@@ -343,7 +344,14 @@ end
 local function open_state(self)
   local kind = self.machine.attach and data or pieces
   local err, code, reason
-  self.state, err, code, reason = kind.open(self)
+  self.state, err, code, reason = kind.open {
+    options = self.options, storage = self.storage, health = self.health, applier = self.applier,
+    compact = function(index) self:compact(index) end,
+    halt = function(failure) self:halt(failure) end,
+    failure = function() return self.failed end,
+    on_room = function() self:store_has_room() end,
+    abort_transfers = function() self.snapshots:abort_all() end,
+  }
   if not self.state then
     return nil, err, code, reason
   end
@@ -362,7 +370,10 @@ local function open_parts(self)
     state = self.state,
   }
   self.requests, self.reads = requests.new(self, self.space, self.clock), reads.new(self, self.health)
-  self.snapshots = snapshots.new(self)
+  self.snapshots = snapshots.new {
+    storage = self.storage, state = self.state, health = self.health, applier = self.applier, patience = self.patience,
+    step = function(event) self:step(event) end,
+  }
   local err, code, reason
   self.peers, err, code, reason = peers.open {
     driver = self, options = self.options, patience = self.patience, health = self.health, storage = self.storage,
@@ -408,14 +419,20 @@ function M.open(options)
   o.log_keep = options.log_keep or buggify.value("raft log_keep", 64 << 20, 1, 300, 3000)
   o.format = options.format or 1
   o.oldest_format = math.min(options.oldest_format or 1, o.format)
+  local self ---@type lunode.raft.driver
   local disk, err, code, reason = storage.open {
     dir = options.dir, cluster = options.cluster, id = options.id, founders = founders,
     segment_size = options.segment_size,
+    fail = function(failure) self:fail(failure) end,
+    on_damage = function(from, damage)
+      self.health:set("log", damage)
+      return self.core ~= nil and from <= self.core.applied -- a peer gets a snapshot instead
+    end,
   }
   if not disk then
     return nil, err, code, reason
   end
-  local self = setmetatable({
+  self = setmetatable({
     id = options.id, options = o, machine = options.machine, storage = disk,
     patience = math.max(LEAST_PATIENCE, 3 * o.election_timeout),
     store = nil, applied = 0, time = 0, closed = false, failed = nil,
@@ -432,13 +449,6 @@ function M.open(options)
     return not self.closed and self.store or nil
   end)
   repair.recall_health(self.health, disk, o)
-  function disk.on_failure(failure)
-    self:fail(failure)
-  end
-  function disk.on_damage(from, damage)
-    self.health:set("log", damage)
-    return self.core ~= nil and from <= self.core.applied -- a peer gets a snapshot instead
-  end
   self.health:watch("full", function()
     return self.core and self:is_full() and health.FULL
   end)

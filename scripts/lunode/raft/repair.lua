@@ -45,11 +45,10 @@ local INCOMPARABLE = "ERR lunode cannot compare the members of a custom node, wh
 ---@field storage lunode.raft.storage
 ---@field state lunode.raft.state
 ---@field snapshots lunode.raft.snapshots
----@field position lunode.raft.position
+---@field applier lunode.raft.applier
 ---@field admin lunode.raft.admin  carries the requests
 ---@field step fun(event: table)
 ---@field resume fun()  applies the entries that have waited
----@field fail fun(err: string)
 ---@field callers fun(): string[]  the servers that are connected to this one, and were not removed
 ---@field is_older fun(id: string): boolean  whether a member lacks the newest payload format
 
@@ -107,7 +106,7 @@ function M.new(parts)
     reports = {}, verify_at = 0, is_unconfirmed = false, is_doubtful = false, logged = nil, is_closed = false,
   }, parts), metatable)
   self.rebuild = rebuild.new(parts.core, parts.snapshots, function(source) -- no snapshot exists of entry 0
-    ask(self, source, ignore, "snapshot", math.max(parts.position.applied, 1), parts.storage.snapshot.name)
+    ask(self, source, ignore, "snapshot", math.max(parts.applier.applied, 1), parts.storage.snapshot.name)
   end, parts.resume)
   self.integrity = parts.options.machine.canonical_rows
     and integrity.new(parts, function(...) ask(self, ...) end, function(...) self:report(...) end)
@@ -131,7 +130,7 @@ end
 ---@param reason string
 ---@param rows? any[]  row, its value here, the majority's value; and so on
 function methods:report(reason, rows)
-  local lines = { ("time %d, entry %d: %s"):format(loop.time() // 1, self.position.applied, reason) }
+  local lines = { ("time %d, entry %d: %s"):format(loop.time() // 1, self.applier.applied, reason) }
   rows = rows or {}
   for i = 1, #rows, 3 do
     lines[#lines + 1] = ("row %s\n  here      %s\n  majority  %s"):format(quote(rows[i]), quote(rows[i + 1]),
@@ -178,13 +177,13 @@ local function ask_to_resend(self, leader, answers)
     successor = own.id ~= leader and not own.problem and self.core.config:is_voter(own.id) and own.id or successor
   end
   self.lost_term = nil
-  self.storage:sync(function()
+  self.storage.metadata:sync(self.storage:when_durable(function()
     ask(self, leader, function(is_done)
       if is_done == false and successor then
         self.admin:ask(leader, TIMEOUT, ignore, "change", { kind = "transfer", id = successor })
       end
     end, "resend")
-  end)
+  end))
 end
 
 ---@return lunode.raft.config  the current one, as far as the answers show
@@ -406,7 +405,7 @@ function methods:begin_rebuild(id, source, fn)
   if not core.config.members[id] then
     refusal = ("%s is not a member"):format(id)
   elseif chosen and chosen.voter then -- the operator's choice overrules a verdict, which would keep it from leading
-    ask(self, chosen.id, ignore, "verdict", self.position.applied, false)
+    ask(self, chosen.id, ignore, "verdict", self.applier.applied, false)
     self.admin:change({ kind = "transfer", id = chosen.id }, ignore)
     refusal, passing = ("%s has to become the leader first, which it cannot while it is damaged"):format(source), true
   elseif core.role ~= "leader" or source and source ~= core.id then
@@ -439,7 +438,7 @@ local function lead(self, now)
     self.step { type = "transfer", to = best }
   elseif self.stuck_since and now > self.stuck_since + STUCK * timeout then
     -- Nobody can serve or repair. The failure may be transient, and a restart applies the entry again.
-    self.fail(health.causes.halted .. "; no member is sound, so restart this one, or restore a backup")
+    self.storage.fail(health.causes.halted .. "; no member is sound, so restart this one, or restore a backup")
   end
 end
 
@@ -459,7 +458,7 @@ local function act(self)
   self.since = health.needs_repair and not is_rebuilding and (self.since or now) or nil
   self.stuck_since = leads and health.is_halted and (self.stuck_since or now) or nil
   if health.is_halted and not health.member then
-    return self.fail(health:advise(health.causes.blank or health.causes.halted))
+    return self.storage.fail(health:advise(health.causes.blank or health.causes.halted))
   elseif not health.needs_repair then
     self.is_unconfirmed = false
     health.obstacle = self.options.self_repair == false and healths.OFF or nil

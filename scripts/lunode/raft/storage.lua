@@ -46,18 +46,36 @@ local DAMAGE = { ECORRUPT = true, ENOENT = true }
 ---@field data string?    the directory of the state, where that is an ordered store: see data.lua
 ---@field current_term integer?  of a checkpoint: the member's term when the entry was applied, or a later one
 
----How far the state machine is.
----@class lunode.raft.position
----@field applied integer
----@field store lunode.store_handle?
+---What either kind of state gets from the driver.
+---@class lunode.raft.state_parts
+---@field options lunode.raft.driver_options
+---@field storage lunode.raft.storage
+---@field health lunode.raft.health
+---@field applier lunode.raft.applier
+---@field compact fun(index: integer)  drops the log up to there
+---@field halt fun(reason: string)  the store is in an unknown state
+---@field failure fun(): string?  why the member has stopped
+---@field on_room fun()  the store takes writes again
+---@field abort_transfers fun()
+
+---@class lunode.raft.storage_options
+---@field dir string
+---@field cluster string
+---@field id string
+---@field founders lunode.raft.config  without members for a server that waits to be added
+---@field segment_size? integer
+---@field is_inspection? boolean  a damaged log is not replaced
+---@field fail? fun(err: string)  stops the member (default: raises)
+---@field on_damage? fun(from: integer, err: string): boolean  whether the member can do without entries from there on
 
 ---@alias lunode.raft.state lunode.raft.data|lunode.raft.pieces
 
 ---@class lunode.raft.storage
 ---@field log lunode.log_handle
 ---@field metadata lunode.raft.metadata
----@field on_failure fun(err: string)  a write without a callback has failed
----@field on_damage? fun(from: integer, err: string): boolean  whether the member can do without entries from there on
+---@field fail fun(err: string)
+---@field on_damage? fun(from: integer, err: string): boolean
+---@field is_closed boolean
 ---@field disk string
 ---@field group string  the cluster's number; "" while this server waits to be added
 ---@field founded table<string, string>?  the founders' disks; nil: the cluster is not founded yet, or was before this
@@ -100,23 +118,19 @@ local function write_and_sync(self, change, fn)
   end)
 end
 
--- The callback of a write that the member cannot do without.
-local function when_durable(self, fn)
+---Makes the callback of a write that the member cannot do without: it fails the member, or calls `fn` if that is open.
+---@param fn? fun()
+---@return fun(err: string?)
+function methods:when_durable(fn)
   return function(err)
     if self.is_closed then
       return
     elseif err then
-      self.on_failure(err)
+      self.fail(err)
     elseif fn then
       fn()
     end
   end
-end
-
----Calls `fn` when all rows that were written so far are durable.
----@param fn fun()
-function methods:sync(fn)
-  self.metadata:sync(when_durable(self, fn))
 end
 
 -- Writes the rows that differ, as one atomic step; false deletes a row.
@@ -130,7 +144,7 @@ local function update_rows(self, rows)
     for row, text in pairs(rows) do -- the store orders them
       self.metadata:set(row, text or nil)
     end
-  end, when_durable(self))
+  end, self:when_durable())
 end
 
 ---A full disk is no failure: there is room again, some time.
@@ -140,11 +154,11 @@ function M.is_full(code)
   return FULL[code] == true
 end
 
----A name for what a driver's machine has come to.
----@param driver lunode.raft.driver
+---A unique name for a snapshot.
+---@param index integer
 ---@return string
-function M.new_name(driver)
-  return ("%d-%s-%x"):format(driver.applied, driver.id, loop.random(0, math.maxinteger))
+function methods:new_name(index)
+  return ("%d-%s-%x"):format(index, self.identity.id, loop.random(0, math.maxinteger))
 end
 
 ---@param meta any  as a peer sent it, or as it was stored
@@ -336,8 +350,7 @@ local function open_log(self, options)
   return guarded_log.open(dir, given, "expected")
 end
 
----@param options { dir: string, cluster: string, id: string, founders: lunode.raft.config, is_inspection: boolean? }
----  founders: without members for a server that waits to be added. is_inspection: a damaged log is not replaced
+---@param options lunode.raft.storage_options
 ---@return lunode.raft.storage?
 ---@return string? err, lunode.code? code  "EFOREIGN": the directory is another's; else as log.open and store.open
 ---@return string? reason  of EFOREIGN: "founders" are others, or its "data" are no member's. "files": the store or the
@@ -345,7 +358,7 @@ end
 function M.open(options)
   local self = setmetatable({
     log = nil, metadata = nil, identity = nil, disk = nil, group = nil, founded = nil, snapshot = nil,
-    receiving = nil, read_failure = nil, on_damage = nil, on_failure = error, is_closed = false,
+    receiving = nil, read_failure = nil, on_damage = options.on_damage, fail = options.fail or error, is_closed = false,
   }, metatable)
   local err, code, ok, reason
   self.metadata, err, code = metadata.open(options.dir, options)

@@ -1,5 +1,5 @@
 -- Applies committed entries to the state machine, and knows where that stands. It alone writes the driver's public
--- fields `applied` and `time`.
+-- fields `applied`, `time` and `store`.
 
 local collections = require "lunode.collections"
 local core = require "lunode.raft.core"
@@ -22,6 +22,8 @@ M.LATER = setmetatable({}, { __name = "lunode.raft.later" })
 ---@field requests lunode.raft.requests
 ---@field integrity lunode.raft.integrity?
 ---@field on_config fun()
+---@field applied integer
+---@field store lunode.store_handle?
 ---@field term integer  of the last applied entry
 ---@field config string  the last one applied, encoded
 ---@field format integer  the newest one of an applied entry
@@ -43,13 +45,30 @@ function M.new(driver, options, health)
   return setmetatable({
     driver = driver, options = options, health = health, term = 0, config = "", format = 1, told_applied = 0,
     to_apply = {}, is_in_apply = false, applies_on = false, after_entry = nil, commit_at_apply = 0, failures_before = 0,
-    machine = options.machine,
+    machine = options.machine, applied = 0, store = nil,
   }, metatable)
 end
 
 ---@param parts table  those that exist only after the state is open
 function methods:start(parts)
   collections.merge(self, parts)
+end
+
+---@param store lunode.store_handle  holds the state from now on
+function methods:set_store(store)
+  self.driver.store, self.store = store, store
+end
+
+---Calls the state machine. An error stops the member, because the machine's state is unknown then.
+---@param fn function
+---@param ... any
+---@return any
+function methods:call(fn, ...)
+  local ok, result = xpcall(fn, debug.traceback, ...)
+  if ok then
+    return result
+  end
+  self.driver:fail(result)
 end
 
 ---Where the state machine stands now.
@@ -68,7 +87,7 @@ function methods:stand_at(meta)
   local driver = self.driver
   driver.applied, self.term, self.config = meta.index, meta.term, meta.config
   driver.time, self.told_applied, self.to_apply = meta.time, meta.index, {}
-  self.applies_on = false
+  self.applied, self.applies_on = meta.index, false
 end
 
 ---Stands behind an entry: all that is known of the state but the state itself.
@@ -81,7 +100,7 @@ function methods:note_applied(entry)
   elseif entry.type == core.CONFIG then
     self.config = entry.payload
   end
-  driver.applied, self.term = entry.index, entry.term
+  driver.applied, self.applied, self.term = entry.index, entry.index, entry.term
 end
 
 -- The payload is cut out when it is asked for: who reads it where it lies saves a copy of what may be megabytes.

@@ -18,29 +18,11 @@ local traceback = debug.traceback
 
 -- ---------------------------------------------------------------- the state machine
 
----Calls the state machine. What it raises is the end: nobody knows what state it is in.
----@param fn function
----@param ... any
----@return any
-function M:ask_machine(fn, ...)
-  local ok, result = xpcall(fn, debug.traceback, ...)
-  if ok then
-    return result
-  end
-  self:fail(result)
-end
-
 ---Makes the callback of a write that the member cannot do without: it fails the member, or calls `fn` if that is open.
 ---@param fn? fun()
 ---@return fun(err: string?)
 function M:when_durable(fn)
-  return function(err)
-    if err then
-      self:fail(err)
-    elseif fn and not self.closed then
-      fn()
-    end
-  end
+  return self.storage:when_durable(fn)
 end
 
 ---Drops the log's entries up to an index, which a durable snapshot covers. On a full disk a later call does it.

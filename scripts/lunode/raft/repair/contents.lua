@@ -33,7 +33,7 @@ M.PAUSE = 0.001 -- seconds between two slices
 ---  which alone is compared
 
 ---@class lunode.raft.contents: lunode.raft.canonical_rows
----@field private position lunode.raft.position
+---@field private applier lunode.raft.applier
 ---@field private health lunode.raft.health
 ---@field private storage lunode.raft.storage
 ---@field pin? { run: string, index: integer, used: number, view: lunode.snapshot?, reply: function? }
@@ -46,14 +46,14 @@ local function walk_all(view, from, visit)
   end
 end
 
----@param position lunode.raft.position
+---@param applier lunode.raft.applier
 ---@param health lunode.raft.health
 ---@param storage lunode.raft.storage
 ---@param rows lunode.raft.canonical_rows
 ---@return lunode.raft.contents
-function M.new(position, health, storage, rows)
+function M.new(applier, health, storage, rows)
   return setmetatable({
-    position = position, health = health, storage = storage, walk = rows.walk or walk_all,
+    applier = applier, health = health, storage = storage, walk = rows.walk or walk_all,
     essence = rows.essence or function() end, pin = nil,
   }, metatable)
 end
@@ -88,13 +88,13 @@ end
 
 ---Takes the view if the store has reached the index. To be called after each entry.
 function methods:advance()
-  local pin, applied = self.pin, self.position.applied
+  local pin, applied = self.pin, self.applier.applied
   if not pin or pin.view or applied < pin.index then
     return
   elseif applied > pin.index then
     return self:release(("it had already applied entry %d"):format(applied))
   end
-  local view, err = self.position.store:snapshot()
+  local view, err = self.applier.store:snapshot()
   if not view then
     return self:release(err)
   end

@@ -37,7 +37,7 @@ local KEPT_RUNS = 4
 ---@field private core lunode.raft
 ---@field private health lunode.raft.health
 ---@field private storage lunode.raft.storage
----@field private position lunode.raft.position
+---@field private applier lunode.raft.applier
 ---@field private is_older fun(id: string): boolean
 ---@field private ask fun(id: string, fn: function, ...: any)
 ---@field private report fun(reason: string, rows: any[])
@@ -61,9 +61,9 @@ local function ignore() end
 
 -- A member without peers does not pay for hashing.
 local function start_digests(self)
-  local position = self.position
+  local applier = self.applier
   if self.core.config.ids[2] then
-    self.digests, self.checked = digests.new(position.store, position.applied), position.applied
+    self.digests, self.checked = digests.new(applier.store, applier.applied), applier.applied
   end
 end
 
@@ -72,12 +72,12 @@ end
 ---@param report fun(reason: string, rows: any[])  records the rows in which this member was outvoted
 ---@return lunode.raft.integrity
 function M.new(parts, ask, report)
-  local health, storage, position = parts.health, parts.storage, parts.position
+  local health, storage, applier = parts.health, parts.storage, parts.applier
   local self = setmetatable({
-    core = parts.core, health = health, storage = storage, position = position, is_older = parts.is_older, ask = ask,
-    report = report, contents = contents.new(position, health, storage, parts.options.machine.canonical_rows),
+    core = parts.core, health = health, storage = storage, applier = applier, is_older = parts.is_older, ask = ask,
+    report = report, contents = contents.new(applier, health, storage, parts.options.machine.canonical_rows),
     digests = nil, checked = 0, check_at = 0, check_index = 0, asking = false, recheck_at = 0, mismatches = 0,
-    suspect = storage:note "source" and position.applied, wanted = false, verify_at = 0, runs = {}, task = nil,
+    suspect = storage:note "source" and applier.applied, wanted = false, verify_at = 0, runs = {}, task = nil,
     logged = nil,
   }, metatable)
   start_digests(self)
@@ -101,7 +101,7 @@ function methods:was_applied(entry)
     start_digests(self)
   end
   if compare_replicas and entry.type == entry_types.COMMAND then
-    compare_replicas(self.position.store, entry)
+    compare_replicas(self.applier.store, entry)
   end
   if self.contents.pin then
     self.contents:advance()
@@ -115,7 +115,7 @@ function methods:was_replaced(is_confirmed)
   start_digests(self)
   self.contents:release "it has installed a snapshot"
   local causes = self.health.causes
-  self.suspect = self.storage:note "source" and self.position.applied or self.suspect
+  self.suspect = self.storage:note "source" and self.applier.applied or self.suspect
   self.health:set("disputed", not is_confirmed and (causes.outvoted or causes.disputed))
   self.health:set("outvoted", nil)
   self.storage:keep_causes(causes)
@@ -146,7 +146,7 @@ local function report_to_leader(self, leader)
   if to <= from and not self.suspect then
     return
   end
-  self.asking, self.check_at, self.check_index = true, loop.now() + INTERVAL, self.position.applied + digests.STEP
+  self.asking, self.check_at, self.check_index = true, loop.now() + INTERVAL, self.applier.applied + digests.STEP
   self.ask(leader, function(answer)
     self.asking = false
     if own and own == self.digests and type(answer) == "table" then
@@ -249,14 +249,14 @@ function methods:tick(is_sending)
   local core, now = self.core, loop.now()
   self.contents:tick()
   if self.health:is_diverged() and now >= self.recheck_at then
-    self.suspect = self.suspect or self.position.applied
+    self.suspect = self.suspect or self.applier.applied
   end
   if core.role ~= "leader" or is_sending then
     self.verify_at = math.max(self.verify_at, now + SETTLE)
   elseif (self.wanted or self.suspect) and not self.task and now >= self.verify_at then
     begin(self, true)
   end
-  local is_due = now >= self.check_at or self.position.applied >= self.check_index
+  local is_due = now >= self.check_at or self.applier.applied >= self.check_index
   if is_due and core.leader and core.leader ~= self.core.id and not self.asking then
     report_to_leader(self, core.leader)
   end

@@ -6,7 +6,9 @@
 -- lag. What a log that is cut no longer tells of the last entry that went (its term, its time, the configuration
 -- as of it) is in the row "snapshot" of storage.lua, durably, before the log is cut.
 
+local collections = require "lunode.collections"
 local copies = require "lunode.raft.storage.store_snapshots"
+local core = require "lunode.raft.core"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local store_repair = require "lunode.raft.store_repair" --[[@as lunode.raft.store_repair]]
@@ -24,8 +26,7 @@ local LOST = { ECORRUPT = true, EIO = true, ENOENT = true }
 local UNRECOGNIZED = { EFOREIGN = true, EVERSION = true, EENGINE = true, ENOSYS = true }
 local OVERHEAD = 64 -- bytes of an entry beside its payload, about
 
----@class lunode.raft.data
----@field driver lunode.raft.driver
+---@class lunode.raft.data: lunode.raft.state_parts
 ---@field store lunode.store_handle
 ---@field durable integer  up to here the store is on disk
 ---@field flushing number|false  when the flush began that is to make room
@@ -40,23 +41,22 @@ local metatable = { __index = methods, __name = "lunode.raft.data" }
 
 -- Under load the driver is ahead of every flush, so the checkpoint is where it stood at the flush before.
 local function keep_checkpoint(self)
-  local driver = self.driver
-  local latest = driver.applier:describe ""
-  latest.current_term = driver.storage.log:state()
+  local latest = self.applier:describe ""
+  latest.current_term = self.storage.log:state()
   local due = latest.index <= self.durable and latest or self.checkpoint
   if due and due.index <= self.durable then
-    driver.storage:put_checkpoint(due)
+    self.storage:put_checkpoint(due)
   end
   self.checkpoint = latest
 end
 
 local function open_store(self, name, create, on_room)
-  local driver, handle, err, code = self.driver
-  local o = driver.options.store or {}
+  local handle, err, code
+  local o = self.options.store or {}
   handle, err, code = stores.open(self.dir .. "/" .. name, {
     create = create, cache = o.cache, engine = o.engine, overlay = o.overlay, limit = o.limit,
     on_flushed = function(failure, failure_code, index)
-      if driver.closed then
+      if self.storage.is_closed then
         return
       elseif failure then
         self:store_failed(handle, failure, failure_code)
@@ -67,10 +67,10 @@ local function open_store(self, name, create, on_room)
       end
     end,
     on_room = function()
-      if driver.closed then
+      if self.storage.is_closed then
         return
       elseif self.store == handle then
-        driver:store_has_room()
+        self.on_room()
       elseif on_room then
         on_room()
       end
@@ -85,10 +85,10 @@ end
 ---@param code string?
 function methods:store_failed(store, err, code)
   if store == self.store and code == "ECORRUPT" then
-    return self.driver:halt(err)
+    return self.halt(err)
   end
-  self.driver.health:flush_failed(function()
-    self.driver:fail(err)
+  self.health:flush_failed(function()
+    self.storage.fail(err)
   end)
 end
 
@@ -108,7 +108,7 @@ local function set_aside(self)
     logger.warn("raft: the old store is kept in %s until another one replaces it; read it with `lunode dump %s`, "
       .. "and delete it when it is no longer needed", kept, kept)
   end
-  self.driver.storage:keep_note("set aside", nil)
+  self.storage:keep_note("set aside", nil)
   return true
 end
 
@@ -116,7 +116,7 @@ end
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function methods:remove_other()
-  if self.driver.storage:note "set aside" == other(self.name) then
+  if self.storage:note "set aside" == other(self.name) then
     return set_aside(self)
   end
   local ok, err, code = stores.remove(self.dir .. "/" .. other(self.name))
@@ -135,7 +135,7 @@ function methods:open_other(on_room)
 end
 
 local function add_mark(self)
-  local mark = self.driver.applier:describe ""
+  local mark = self.applier:describe ""
   mark.data, mark.bytes = self.name, self.bytes
   self.marks[#self.marks + 1] = mark
 end
@@ -151,17 +151,17 @@ end
 
 -- Brings the driver to where the store is: the log tells what has come to pass since the mark it was cut at.
 local function roll_forward(self)
-  local driver, disk = self.driver, self.driver.storage
-  driver.applier:stand_at(disk.snapshot)
+  local disk = self.storage
+  self.applier:stand_at(disk.snapshot)
   for index, payload, kind, term in disk.log:entries(disk.snapshot.index + 1, self.store:applied()) do
-    driver.applier:note_applied { index = index, term = term, type = kind, payload = payload }
+    self.applier:note_applied { index = index, term = term, type = kind, payload = payload }
     count(self, payload)
   end
-  driver.applier.told_applied = driver.applied
+  self.applier.told_applied = self.applier.applied
 end
 
 local function check_place(self, path)
-  local disk, applied = self.driver.storage, self.store:applied()
+  local disk, applied = self.storage, self.store:applied()
   if applied < disk.snapshot.index or applied > disk.log:last() then
     return nil, ("the data in %s is at entry %d, but the log covers %d to %d, so one of them has lost data; "
       .. "remove this member from the cluster, and add it again with an empty directory"):format(path, applied,
@@ -173,8 +173,7 @@ end
 -- A member that others can rebuild starts although its store is damaged or missing: with an empty one in memory, which
 -- nobody is served from. The directory stays until a snapshot has taken its place.
 local function stand_in(self, err, code)
-  local driver = self.driver
-  if not driver.storage:knows_peers() then
+  if not self.storage:knows_peers() then
     return nil, err, code, "files"
   elseif UNRECOGNIZED[code] then
     return nil, ("%s; if that is due to damage, delete %s/%s, and this member is rebuilt from the others"):format(err,
@@ -186,27 +185,27 @@ local function stand_in(self, err, code)
     self.store:close()
   end
   self.store, self.marks = assert(stores.open(nil, { engine = "memory" })), {}
-  driver.health:set("blank", err)
-  driver.applier:stand_at(driver.storage.snapshot)
+  self.health:set("blank", err)
+  self.applier:stand_at(self.storage.snapshot)
   return self
 end
 
 ---Opens the store in force, and brings the driver to where it stands.
----@param driver lunode.raft.driver
+---@param parts lunode.raft.state_parts
 ---@return lunode.raft.data?
 ---@return string? err, lunode.code? code, string? reason  as storage.open
-function M.open(driver)
-  local meta, keep = driver.storage.snapshot, driver.options.log_keep
-  local self = setmetatable({
-    driver = driver, dir = driver.options.dir, store = nil, name = meta.data or NAMES[1], durable = 0,
+function M.open(parts)
+  local meta, keep = parts.storage.snapshot, parts.options.log_keep
+  local self = setmetatable(collections.merge({
+    dir = parts.options.dir, store = nil, name = meta.data or NAMES[1], durable = 0,
     marks = {}, bytes = 0, first_bytes = 0, keep = keep, step = math.max(1, keep // STEPS), cutting = false,
     copies = nil, installing = false, flushing = false, checkpoint = nil,
-  }, metatable)
+  }, parts), metatable)
   self.copies = copies.new(self)
   local path = self.dir .. "/" .. self.name
   if meta.chunks > 0 then
     return nil, ("%s contains the snapshot of a state machine that is not a store"):format(self.dir), "EFOREIGN"
-  elseif driver.options.store and driver.options.store.engine == "memory" then
+  elseif self.options.store and self.options.store.engine == "memory" then
     return nil, "the memory engine is not durable, and a member must retain what it has acknowledged; "
       .. "use leveldb or rocksdb", "EINVAL"
   end
@@ -222,11 +221,11 @@ function M.open(driver)
     return stand_in(self, err, code)
   end
   ok, err, code = check_place(self, path)
-  if not ok and self.store:applied() > meta.index and driver.storage:knows_peers() then
+  if not ok and self.store:applied() > meta.index and self.storage:knows_peers() then
     -- Only the lost entries could tell the term and the configuration of such a store.
     local reason = ("the store in %s is ahead of the log, which has lost entries"):format(path)
-    if driver.storage:causes().outdated or driver.storage:set_outdated(reason) then
-      driver.health:set("outdated", driver.storage:causes().outdated)
+    if self.storage:causes().outdated or self.storage:set_outdated(reason) then
+      self.health:set("outdated", self.storage:causes().outdated)
       return stand_in(self, reason, code)
     end
   end
@@ -245,9 +244,8 @@ end
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function methods:attach()
-  local driver = self.driver
-  driver.store = self.store
-  local ok, done, err, code = xpcall(driver.machine.attach, debug.traceback, self.store)
+  self.applier:set_store(self.store)
+  local ok, done, err, code = xpcall(self.applier.machine.attach, debug.traceback, self.store)
   local failures, failure, failure_code = self.store:failures()
   if failures > 0 then -- whatever the machine has made of it
     return nil, failure, failure_code
@@ -279,11 +277,11 @@ end
 
 ---Verifies and repairs the metadata and the store's FORMAT file.
 function methods:scrub()
-  local metadata = self.driver.storage.metadata
+  local metadata = self.storage.metadata
   local damage = metadata:scrub()
   if damage then
     local ok, err = metadata:reset(damage)
-    return not ok and self.driver:fail(err) or nil
+    return not ok and self.storage.fail(err) or nil
   elseif stores.inspect(self.dir) then
     store_repair.mend(self.dir .. "/" .. self.name)
   end
@@ -293,10 +291,10 @@ end
 -- that fails, the log has it.
 function methods:close()
   self.copies:close()
-  if not (self.driver.failed or self.driver.health.is_halted) and self.store:commit(true) then
+  if not (self.failure() or self.health.is_halted) and self.store:commit(true) then
     self.durable = self.store:applied()
     keep_checkpoint(self)
-    self.driver.storage.metadata.store:commit(true)
+    self.storage.metadata.store:commit(true)
   end
   self.store:close()
 end
@@ -307,7 +305,7 @@ end
 local function flush(self, keep)
   self.flushing = self.flushing or self.store:flush(function()
     self.flushing = false
-    if keep and not self.driver.closed then
+    if keep and not self.storage.is_closed then
       self:cut_log(keep)
     end
   end) ~= nil and loop.now()
@@ -355,23 +353,23 @@ end
 ---@param index integer
 ---@return lunode.raft.snapshot_meta
 function methods:describe_at(index)
-  local disk = self.driver.storage
-  local from, past = disk.snapshot, setmetatable({}, { __index = self.driver })
+  local from = self.storage.snapshot
   for _, mark in ipairs(self.marks) do
     from = mark.index <= index and mark or from
   end
-  past:stand_at(from)
-  for at, payload, kind, term in disk.log:entries(from.index + 1, index) do
-    past:note_applied { index = at, term = term, type = kind, payload = payload }
+  local meta = { name = "", index = from.index, term = from.term, config = from.config, time = from.time, chunks = 0 }
+  for at, payload, kind, term in self.storage.log:entries(from.index + 1, index) do
+    meta.index, meta.term, meta.config = at, term, kind == core.CONFIG and payload or meta.config
+    meta.time = kind == core.COMMAND and math.max(meta.time, (core.HEAD:unpack(payload))) or meta.time
   end
-  assert(past.applied == index, "the log does not reach a snapshot's entry")
-  return past:describe ""
+  assert(meta.index == index, "the log does not reach a snapshot's entry")
+  return meta
 end
 
 -- The last place behind which all that the log is to keep lies. `keep`: bytes.
 local function place_to_cut(self, keep)
   local found
-  local to = math.min(self.durable, self.driver.applier.told_applied, self.copies:holds(HELD * self.keep))
+  local to = math.min(self.durable, self.applier.told_applied, self.copies:holds(HELD * self.keep))
   for i, mark in ipairs(self.marks) do
     if mark.index > to or self.bytes - mark.bytes < keep then
       break
@@ -388,22 +386,22 @@ function methods:cut_log(keep)
   if not at then
     return
   end
-  local driver, disk, mark = self.driver, self.driver.storage, self.marks[at]
+  local disk, mark = self.storage, self.marks[at]
   self.marks, self.first_bytes = table.move(self.marks, at + 1, #self.marks, 1, {}), mark.bytes
   self.cutting = true -- one at a time
   mark.bytes = nil
   disk:put_snapshot(mark, function(err)
     self.cutting = self.installing
-    if driver.closed then
+    if self.storage.is_closed then
       return
     elseif err then
-      return driver:fail(err)
+      return self.storage.fail(err)
     elseif self.installing or mark.index < disk.log:first() then
       return -- what comes takes the place of the log
     end
-    driver:compact(mark.index)
+    self.compact(mark.index)
     loop.defer(function()
-      if not driver.closed then
+      if not self.storage.is_closed then
         self:cut_log()
       end
     end)
@@ -494,7 +492,7 @@ function methods:installed(meta)
     ok, err = self:remove_other()
   end
   if not ok then
-    self.driver:fail(err)
+    self.storage.fail(err)
   end
   return ok == true
 end

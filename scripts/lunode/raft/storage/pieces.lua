@@ -8,7 +8,6 @@ local buggify = require "lunode.buggify"
 local collections = require "lunode.collections"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local storage = require "lunode.raft.storage"
 
 local M = {}
 
@@ -18,8 +17,8 @@ local FLUSH = buggify.value("raft chunks per flush", 32, 1, 3)
 local AGAIN = 0.05 -- seconds until a store without room is asked again
 local WRONG_TYPE = "the state machine's snapshot is neither a string nor a function that returns strings"
 
----@class lunode.raft.pieces
----@field driver lunode.raft.driver
+---@class lunode.raft.pieces: lunode.raft.state_parts
+---@field private installing boolean
 ---@field making table?  the snapshot that is being made or collected
 ---@field grown integer  bytes applied since the last one
 ---@field private durable integer  the index of the last snapshot that is on disk
@@ -29,29 +28,29 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.pieces" }
 
 ---Brings the driver to the snapshot that is stored, and the machine, too.
----@param driver lunode.raft.driver
+---@param parts lunode.raft.state_parts
 ---@return lunode.raft.pieces?
 ---@return string? err, lunode.code? code, string? reason  as storage.open
-function M.open(driver)
-  local meta = driver.storage.snapshot
+function M.open(parts)
+  local meta = parts.storage.snapshot
   if meta.data then
-    return nil, ("%s contains the data of a state machine that is a store"):format(driver.options.dir), "EFOREIGN"
+    return nil, ("%s contains the data of a state machine that is a store"):format(parts.options.dir), "EFOREIGN"
   end
-  local self = setmetatable({
-    driver = driver, making = nil, grown = 0, received = 0, durable = meta.index, is_stale = false,
-  }, metatable)
-  driver.applier:stand_at(meta)
-  local damage = driver.storage:check_chunks() -- first, so that the machine never gets a part of a snapshot
-  if damage and not driver.storage:knows_peers() then
+  local self = setmetatable(collections.merge({
+    installing = false, making = nil, grown = 0, received = 0, durable = meta.index, is_stale = false,
+  }, parts), metatable)
+  self.applier:stand_at(meta)
+  local damage = self.storage:check_chunks() -- first, so that the machine never gets a part of a snapshot
+  if damage and not self.storage:knows_peers() then
     return nil, damage, "ECORRUPT", "files"
   elseif damage then
-    driver.health:set("blank", damage)
-    if select(3, driver.storage.metadata.store:failures()) == "ECORRUPT" then -- a compaction would fail on it
-      local ok, err, code = driver.storage.metadata:reset(damage)
+    self.health:set("blank", damage)
+    if select(3, self.storage.metadata.store:failures()) == "ECORRUPT" then -- a compaction would fail on it
+      local ok, err, code = self.storage.metadata:reset(damage)
       return ok and self or nil, err, code
     end
   elseif not self:restore(meta) then
-    return nil, driver.failed, "ECALLBACK"
+    return nil, self.failure(), "ECALLBACK"
   end
   return self
 end
@@ -60,19 +59,18 @@ end
 ---@param meta lunode.raft.snapshot_meta
 ---@return boolean ok
 function methods:restore(meta)
-  local driver = self.driver
   if meta.index > 0 then
-    driver:ask_machine(driver.machine.restore, driver.storage:chunks(meta))
+    self.applier:call(self.applier.machine.restore, self.storage:chunks(meta))
   end
   self.grown = 0
-  return not driver.failed
+  return not self.failure()
 end
 
 ---An entry was applied.
 ---@param entry lunode.raft.entry
 function methods:was_applied(entry)
   self.grown = self.grown + #entry.payload
-  if self.grown >= self.driver.options.snapshot_bytes and self:make() then
+  if self.grown >= self.options.snapshot_bytes and self:make() then
     self.grown = 0
   end
 end
@@ -92,30 +90,29 @@ end
 
 ---Verifies and repairs the metadata and the stored snapshot. The machine has the state, so that needs no peer.
 function methods:scrub()
-  local driver = self.driver
-  local damage, code = driver.storage.metadata:scrub()
+  local damage, code = self.storage.metadata:scrub()
   if code == "EIO" then -- it may be transient, so the old chunks stay until new ones are durable
     self.is_stale = true
   elseif damage then
     self:read_ahead(true)
-    driver.snapshots:tick(0)
-    if driver.closed then
+    self.abort_transfers()
+    if self.storage.is_closed then
       return
     end
-    driver.snapshots.incoming, self.received, self.is_stale = nil, 0, true
+    self.received, self.is_stale = 0, true
     self.making = self.making and not self.making.meta and self.making or nil -- a backup stores no chunks
-    local ok, err = driver.storage.metadata:reset(damage)
-    return not ok and driver:fail(err) or nil
+    local ok, err = self.storage.metadata:reset(damage)
+    return not ok and self.storage.fail(err) or nil
   end
 end
 
 ---Cuts the log, or makes the snapshot that a later call needs for that.
 ---@param index integer  an applied entry that is to go too
 function methods:drop_log(index)
-  if self.driver.storage.snapshot.index < index then
+  if self.storage.snapshot.index < index then
     self:request()
-  elseif self.durable >= index and not self.driver.core.installing then
-    self.driver:compact(index)
+  elseif self.durable >= index and not self.installing then
+    self.compact(index)
   end
 end
 
@@ -179,44 +176,43 @@ end
 
 -- The log is cut where the snapshot before ended: who lags by less needs no snapshot.
 local function finish(self, making)
-  local driver = self.driver
-  local disk, cut = driver.storage, driver.storage.snapshot.index
+  local disk, cut = self.storage, self.storage.snapshot.index
   self.making = nil
   if disk.snapshot ~= making.previous then -- one was installed meanwhile
     local ok, err = disk:drop(making.meta.name)
-    return not ok and driver:fail(err) or nil
+    return not ok and self.storage.fail(err) or nil
   end
   self.is_stale = false
-  disk:put_snapshot(making.meta, driver:when_durable(function()
+  disk:put_snapshot(making.meta, self.storage:when_durable(function()
     self.durable = making.meta.index
     disk:put_checkpoint(collections.merge({ current_term = (disk.log:state()) }, making.meta))
     logger.info("raft: created a snapshot up to entry %d, in %d chunks", making.meta.index, making.meta.chunks)
     if cut >= disk.log:first() then
-      driver:compact(cut)
+      self.compact(cut)
     end
   end))
 end
 
 -- A piece a turn: others have their say in between.
 local function make_more(self, making)
-  if self.driver.closed or self.making ~= making then
+  if self.storage.is_closed or self.making ~= making then
     return
-  elseif not self.driver.storage.metadata.store:room() or buggify "raft snapshot waits for room" then
+  elseif not self.storage.metadata.store:room() or buggify "raft snapshot waits for room" then
     loop.timer(AGAIN, function()
       make_more(self, making)
     end)
     return
   end
-  local piece = self.driver:ask_machine(making.next)
-  if self.driver.closed then
+  local piece = self.applier:call(making.next)
+  if self.storage.is_closed then
     return
   elseif piece == nil then
     return finish(self, making)
   end
   making.meta.chunks = making.meta.chunks + 1
-  local ok, err = self.driver.storage:put_chunk(making.meta.name, making.meta.chunks, piece)
+  local ok, err = self.storage:put_chunk(making.meta.name, making.meta.chunks, piece)
   if not ok then
-    return self.driver:fail(err)
+    return self.storage.fail(err)
   end
   loop.defer(function()
     make_more(self, making)
@@ -226,17 +222,17 @@ end
 ---Makes one of the state machine as it is now, unless that is under way.
 ---@return boolean begun
 function methods:make()
-  local driver = self.driver
-  local previous = driver.storage.snapshot
-  if self.making or driver.health.is_halted or driver:is_installing() or driver.applied == 0
-    or driver.applied == previous.index and not self.is_stale then
+  local previous = self.storage.snapshot
+  if self.making or self.health.is_halted or self.installing or self.applier.applied == 0
+    or self.applier.applied == previous.index and not self.is_stale then
     return false
   end
-  local given = driver:ask_machine(read, driver.machine)
-  if driver.closed then
+  local given = self.applier:call(read, self.applier.machine)
+  if self.storage.is_closed then
     return false
   end
-  self.making = { next = M.split(given), meta = driver.applier:describe(storage.new_name(driver)), previous = previous }
+  local meta = self.applier:describe(self.storage:new_name(self.applier.applied))
+  self.making = { next = M.split(given), meta = meta, previous = previous }
   make_more(self, self.making)
   return true
 end
@@ -244,8 +240,8 @@ end
 ---As `make`. Within an entry the state belongs to no index, so the snapshot is made once that entry is applied.
 ---@return boolean begun
 function methods:request()
-  if not self.making and (self.driver.applier.is_in_apply or self.driver.applier.applies_on) then
-    self.grown = math.max(self.grown, self.driver.options.snapshot_bytes)
+  if not self.making and (self.applier.is_in_apply or self.applier.applies_on) then
+    self.grown = math.max(self.grown, self.options.snapshot_bytes)
     return true
   end
   return self:make()
@@ -256,7 +252,7 @@ end
 ---@param fn fun(chunks: string[]?, err: string?)
 function methods:collect(fn)
   assert(not self.making, "invariant: snapshots do not overlap")
-  local is_taken, parts = pcall(read, self.driver.machine)
+  local is_taken, parts = pcall(read, self.applier.machine)
   if not is_taken then
     return fn(nil, tostring(parts))
   end
@@ -291,7 +287,7 @@ end
 ---@return string[] parts  as the machine has produced them
 function methods:read_all()
   self:read_ahead() -- a machine need not support two at a time
-  return drain(read(self.driver.machine), {})
+  return drain(read(self.applier.machine), {})
 end
 
 -- ---------------------------------------------------------------- sent
@@ -301,7 +297,7 @@ end
 ---@param name any
 ---@return boolean is_ready
 function methods:prepare_source(index, name)
-  local meta = self.driver.storage.snapshot
+  local meta = self.storage.snapshot
   self.is_stale = self.is_stale or meta.index < index or meta.name == name
   return not self.is_stale
 end
@@ -310,7 +306,7 @@ end
 ---@return lunode.raft.source?
 ---@return string? err
 function methods:source()
-  local disk = self.driver.storage
+  local disk = self.storage
   local meta = disk.snapshot
   if meta.index == 0 then
     return nil, "there is no snapshot yet"
@@ -343,13 +339,13 @@ end
 ---@return { n: integer, done: boolean }? have
 ---@return string? err
 function methods:begin_receiving(meta)
-  local disk = self.driver.storage
+  local disk = self.storage
   if meta.name == disk.snapshot.name then
     return { n = meta.chunks, done = true } -- core will say that it is here
   end
   local n, err = disk:begin_receiving(meta)
   if not n then
-    self.driver:fail(err)
+    self.storage.fail(err)
     return nil, err
   end
   self.received = n
@@ -358,10 +354,9 @@ end
 
 -- Asks for more when what has come is on its way to the disk.
 local function acknowledge(self, meta, have, fn)
-  local driver = self.driver
-  if driver.closed or driver.storage.receiving ~= meta then
+  if self.storage.is_closed or self.storage.receiving ~= meta then
     return
-  elseif driver.storage.metadata.store:room() then
+  elseif self.storage.metadata.store:room() then
     return fn(have)
   end
   loop.timer(AGAIN, function()
@@ -376,7 +371,7 @@ end
 ---@return boolean? ok
 ---@return string? err  nothing that a peer should send
 function methods:put(bytes, _, fn)
-  local disk = self.driver.storage
+  local disk = self.storage
   local meta, n = disk.receiving, self.received + 1
   if not meta then
     return nil, "the log has already caught up with the snapshot"
@@ -386,7 +381,7 @@ function methods:put(bytes, _, fn)
   self.received = n
   local ok, err = disk:put_chunk(meta.name, n, bytes)
   if not ok then
-    self.driver:fail(err)
+    self.storage.fail(err)
     return true
   elseif n % FLUSH == 0 then
     disk.metadata.store:flush()
@@ -398,7 +393,7 @@ end
 ---The snapshot of which all pieces are here.
 ---@return lunode.raft.snapshot_meta?
 function methods:complete()
-  local meta = self.driver.storage.receiving
+  local meta = self.storage.receiving
   return meta and self.received == meta.chunks and meta or nil
 end
 
@@ -406,7 +401,7 @@ end
 ---@param meta lunode.raft.snapshot_meta
 ---@return boolean ok
 function methods:installed(meta)
-  self.durable, self.is_stale = meta.index, false
+  self.durable, self.is_stale, self.installing = meta.index, false, false
   self:read_ahead(true) -- the iterator may refer to the state that is replaced
   return self:restore(meta)
 end
@@ -414,7 +409,8 @@ end
 ---What the row "snapshot" is to be.
 ---@param meta lunode.raft.snapshot_meta
 ---@return lunode.raft.snapshot_meta
-function methods.begin_install(_, meta)
+function methods:begin_install(meta)
+  self.installing = true
   return meta
 end
 

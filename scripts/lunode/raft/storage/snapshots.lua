@@ -8,6 +8,7 @@
 -- A number is of one transfer: what belongs to an earlier one is not heard.
 
 local buggify = require "lunode.buggify"
+local collections = require "lunode.collections"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -19,8 +20,17 @@ local M = {}
 local WINDOW = buggify.value("raft snapshot window", 16, 1, 2) -- chunks in flight to a peer
 local AT_ONCE = 2 -- pieces sent in one turn
 
----@class lunode.raft.snapshots
----@field driver lunode.raft.driver
+---@class lunode.raft.snapshots_parts
+---@field storage lunode.raft.storage
+---@field state lunode.raft.state
+---@field health lunode.raft.health
+---@field applier lunode.raft.applier
+---@field patience number  seconds after which a transfer counts as slow, and a silent one as lost
+---@field step fun(event: table)
+
+---@class lunode.raft.snapshots: lunode.raft.snapshots_parts
+---@field private core lunode.raft
+---@field private peers lunode.raft.peers
 ---@field transfers table<string, table>  by peer
 ---@field incoming table?  { from, number, n, meta, since }: the transfer to here
 ---@field is_rebuilding boolean  no entry is applied until a snapshot has replaced the state: see repair/rebuild.lua
@@ -29,13 +39,19 @@ local AT_ONCE = 2 -- pieces sent in one turn
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.snapshots" }
 
----@param driver lunode.raft.driver
+---@param parts lunode.raft.snapshots_parts
 ---@return lunode.raft.snapshots
-function M.new(driver)
-  return setmetatable({
-    driver = driver, transfers = {}, incoming = nil, refusal = nil, last_number = loop.random(0, 1 << 40),
-    is_rebuilding = false,
-  }, metatable)
+function M.new(parts)
+  return setmetatable(collections.merge({
+    transfers = {}, incoming = nil, refusal = nil, last_number = loop.random(0, 1 << 40), is_rebuilding = false,
+  }, parts), metatable)
+end
+
+---Nothing is sent or received before Raft has started.
+---@param core lunode.raft
+---@param peers lunode.raft.peers
+function methods:start(core, peers)
+  self.core, self.peers = core, peers
 end
 
 -- ---------------------------------------------------------------- sent
@@ -44,30 +60,30 @@ local function end_transfer(self, transfer, ok)
   if self.transfers[transfer.to] == transfer then
     self.transfers[transfer.to] = nil
     transfer.source:close()
-    self.driver:step { type = "snapshot_sent", peer = transfer.to, session = transfer.message.session, ok = ok }
+    self.step { type = "snapshot_sent", peer = transfer.to, session = transfer.message.session, ok = ok }
   end
 end
 
 ---Sends what the message asks for, and then the message.
 ---@param message table  core's, of type "snapshot"
 function methods:send(message)
-  local driver, to = self.driver, message.to
+  local to = message.to
   if self.transfers[to] then -- if the core were told, it would take that for the end of the new transfer
     self.transfers[to].source:close()
     self.transfers[to] = nil
   end
   local source, err
-  if driver.health.is_wrong then
-    err = "this member is " .. driver.health.state
-  elseif driver.transport:is_ready(to) then
-    source, err = driver.state:source()
+  if self.health.is_wrong then
+    err = "this member is " .. self.health.state
+  elseif self.peers.transport:is_ready(to) then
+    source, err = self.state:source()
   end
   if not source then
     if err and err ~= self.refusal then -- the core asks again with each heartbeat
       self.refusal = err
       logger.warn("raft: no snapshot can be sent to %s: %s", to, err)
     end
-    return driver:step { type = "snapshot_sent", peer = to, session = message.session, ok = false }
+    return self.step { type = "snapshot_sent", peer = to, session = message.session, ok = false }
   end
   local meta = source.meta
   self.refusal = nil
@@ -78,7 +94,7 @@ function methods:send(message)
     started = false, ended = false, pumping = false,
     sent = 0, acknowledged = 0, -- pieces
   }
-  driver.transport:send(to, { "snapshot", self.last_number, meta })
+  self.peers.transport:send(to, { "snapshot", self.last_number, meta })
 end
 
 ---Sends a snapshot to a member that is being rebuilt. The member asks again if that is not possible yet.
@@ -86,20 +102,20 @@ end
 ---@param index integer  the last entry that the member has applied
 ---@param name any  of the snapshot that it has stored
 function methods:send_for_rebuild(to, index, name)
-  local driver = self.driver
-  local peer = driver.core.peers[to]
-  if driver.applier.applies_on then -- a busy leader is within an entry at nearly every request
-    driver.applier.after_entry = function()
+  local peer = self.core.peers[to]
+  if self.applier.applies_on then -- a busy leader is within an entry at nearly every request
+    self.applier.after_entry = function()
       self:send_for_rebuild(to, index, name)
     end
-  elseif peer and driver.applied >= index and not self.transfers[to] and driver.state:prepare_source(index, name) then
-    self:send { type = "snapshot", from = driver.id, to = to, term = driver.core.term, session = peer.session }
+  elseif peer and self.applier.applied >= index and not self.transfers[to]
+    and self.state:prepare_source(index, name) then
+    self:send { type = "snapshot", from = self.core.id, to = to, term = self.core.term, session = peer.session }
   end
 end
 
 -- Sends as many pieces as may be under way, few a turn: others have their say in between.
 local function pump(self, transfer)
-  local driver, count = self.driver, 0
+  local count = 0
   while count < AT_ONCE and not transfer.ended and transfer.sent < transfer.acknowledged + WINDOW do
     local bytes, last, err = transfer.source:next()
     if not bytes then
@@ -111,7 +127,7 @@ local function pump(self, transfer)
     end
     count, transfer.sent, transfer.ended = count + 1, transfer.sent + 1, last
     local frame = { "chunk", transfer.number, transfer.sent, last, msgpack.bin(bytes) }
-    if not driver.transport:send(transfer.to, frame) then
+    if not self.peers.transport:send(transfer.to, frame) then
       return end_transfer(self, transfer, false)
     end
   end
@@ -119,7 +135,7 @@ local function pump(self, transfer)
     transfer.pumping = true
     loop.defer(function()
       transfer.pumping = false
-      if not driver.closed and self.transfers[transfer.to] == transfer then
+      if not self.storage.is_closed and self.transfers[transfer.to] == transfer then
         pump(self, transfer)
       end
     end)
@@ -137,7 +153,7 @@ function methods:on_have(from, frame)
   end
   transfer.moved = loop.now()
   if done == true then
-    self.driver.peers:send_message(transfer.message, transfer.source.meta.name)
+    self.peers:send_message(transfer.message, transfer.source.meta.name)
     return end_transfer(self, transfer, true)
   elseif not transfer.started then
     transfer.started, transfer.sent, transfer.acknowledged = true, n, n
@@ -171,6 +187,12 @@ function methods:abort(to)
   end
 end
 
+---Ends all transfers, in both directions.
+function methods:abort_all()
+  self.incoming = nil
+  self:tick(0)
+end
+
 function methods:close()
   for _, transfer in pairs(self.transfers) do -- nothing of it can be seen
     transfer.source:close()
@@ -183,7 +205,7 @@ end
 ---The index up to which a snapshot is of no use. A rebuild also takes one at the very index that the state has.
 ---@return integer
 function methods:covered()
-  return self.driver.applied - (self.is_rebuilding and 1 or 0)
+  return self.applier.applied - (self.is_rebuilding and 1 or 0)
 end
 
 local function answer(incoming, have, reply)
@@ -194,22 +216,22 @@ end
 ---@param frame any[]
 ---@param reply fun(frame: any[])
 function methods:on_offer(from, frame, reply)
-  local number, meta, driver = frame[2], frame[3], self.driver
+  local number, meta = frame[2], frame[3]
   if not storage.is_meta(meta) or meta.index == 0 or math.type(number) ~= "integer" then
     return logger.debug("raft: %s offered an invalid snapshot", from)
-  elseif driver.core.installing or driver.core.leader and driver.core.leader ~= from then
+  elseif self.core.installing or self.core.leader and self.core.leader ~= from then
     return -- a leader that is new may offer one before it has said that it leads
-  elseif (meta.data ~= nil) ~= (driver.machine.attach ~= nil) then
+  elseif (meta.data ~= nil) ~= (self.applier.machine.attach ~= nil) then
     return logger.warn("raft: %s offered a snapshot of another kind of state machine", from)
   end
   local have, err = { n = 0, done = true }, nil ---@type table?, string?
   if meta.index > self:covered() then -- otherwise core will say that it is here
-    have, err = driver.state:begin_receiving(meta)
+    have, err = self.state:begin_receiving(meta)
   end
   if have then
     self.incoming = { from = from, number = number, n = have.n, meta = meta, since = loop.now() }
     answer(self.incoming, have, reply)
-  elseif not driver.closed then
+  elseif not self.storage.is_closed then
     logger.warn("raft: no snapshot can be received: %s", err)
   end
 end
@@ -218,17 +240,17 @@ end
 ---@param frame any[]
 ---@param reply fun(frame: any[])
 function methods:on_chunk(from, frame, reply)
-  local incoming, driver = self.incoming, self.driver
+  local incoming = self.incoming
   local _, number, n, last, bytes = table.unpack(frame, 1, 5)
-  if not incoming or driver.core.installing or incoming.from ~= from or incoming.number ~= number
+  if not incoming or self.core.installing or incoming.from ~= from or incoming.number ~= number
     or n ~= incoming.n + 1 or type(bytes) ~= "string" then
     return -- of another transfer
   end
   incoming.n = n
-  if loop.now() - incoming.since > driver.patience then -- who asks here need not wait to its end
-    driver.peers.behind_at = loop.now()
+  if loop.now() - incoming.since > self.patience then -- who asks here need not wait to its end
+    self.peers.behind_at = loop.now()
   end
-  local ok, err = driver.state:put(bytes, last == true, function(have)
+  local ok, err = self.state:put(bytes, last == true, function(have)
     if self.incoming == incoming then
       answer(incoming, have, reply)
     end
@@ -245,13 +267,13 @@ end
 ---@param name any
 ---@return boolean
 function methods:is_complete(message, name)
-  local state = self.driver.state
+  local state = self.state
   local meta = state:complete()
   local is_here = meta ~= nil and meta.name == name and meta.index == message.index and meta.term == message.log_term
     and meta.config == message.config
   message.rebuild = is_here and self.is_rebuilding and meta.index > self:covered() or nil
-  return is_here or self.driver.storage.snapshot.name == name and name ~= ""
-    or message.index <= self.driver.applied -- core will say that it has all of it
+  return is_here or self.storage.snapshot.name == name and name ~= ""
+    or message.index <= self.applier.applied -- core will say that it has all of it
 end
 
 return M

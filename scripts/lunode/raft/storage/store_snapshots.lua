@@ -11,7 +11,6 @@
 local buggify = require "lunode.buggify"
 local loop = require "lunode.loop"
 local logger = require "lunode.logger"
-local storage = require "lunode.raft.storage"
 
 local M = {}
 
@@ -54,23 +53,23 @@ end
 
 -- One that is there already serves, if the log has what follows it.
 local function take_view(self)
-  local driver, view = self.data.driver, self.view
-  if view and view.meta.index + 1 < driver.storage.log:first() then
+  local view = self.view
+  if view and view.meta.index + 1 < self.data.storage.log:first() then
     let_go(self, view)
     view = nil
   end
   if not view then
     -- A half-applied entry may wait for a commit, and that commit for the very member that needs the snapshot.
-    local store, is_between = self.data.store, not driver.applier.applies_on
+    local store, is_between = self.data.store, not self.data.applier.applies_on
     local rows, err = (is_between and store.snapshot or store.sealed_snapshot)(store)
     if not rows then
       return nil, err
-    elseif is_between and rows:applied() ~= driver.applied then
+    elseif is_between and rows:applied() ~= self.data.applier.applied then
       rows:close()
-      return nil, ("the store is as of entry %d, and not %d"):format(rows:applied(), driver.applied)
+      return nil, ("the store is as of entry %d, and not %d"):format(rows:applied(), self.data.applier.applied)
     end
-    local meta = is_between and driver.applier:describe "" or self.data:describe_at(rows:applied())
-    meta.name, meta.data = storage.new_name(driver), self.data.name
+    local meta = is_between and self.data.applier:describe "" or self.data:describe_at(rows:applied())
+    meta.name, meta.data = self.data.storage:new_name(self.data.applier.applied), self.data.name
     view = { rows = rows, meta = meta, users = 0, used = loop.now(), bytes = self.data.bytes }
     self.view = view
   end
@@ -243,7 +242,6 @@ end
 
 -- All rows are there: what they are the state of, and the disk.
 local function finish(self, receiving, fn)
-  local driver = self.data.driver
   receiving.tell = fn
   if receiving.finishing then
     return -- it was asked for over another connection, too
@@ -252,17 +250,17 @@ local function finish(self, receiving, fn)
   local ok, err = receiving.store:advance(receiving.meta.index)
   if ok then
     ok, err = receiving.store:flush(function(failure)
-      if driver.closed or self.receiving ~= receiving then
+      if self.data.storage.is_closed or self.receiving ~= receiving then
         return
       elseif failure then
-        return driver:fail(failure)
+        return self.data.storage.fail(failure)
       end
       receiving.complete = true
       receiving.tell { n = receiving.n, done = true }
     end)
   end
   if not ok then
-    driver:fail(err)
+    self.data.storage.fail(err)
   end
 end
 
