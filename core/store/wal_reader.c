@@ -73,6 +73,18 @@ static int read_block(struct ln_wal_reader *r) {
     return LN_OK;
 }
 
+/* The checksum does not cover the length. Returns the length for which it is right, or `stated`. */
+static size_t true_length(struct ln_wal_reader *r, const char *type, size_t left, uint32_t crc,
+                          size_t stated) {
+    uint32_t c = UINT32_MAX;
+    for (size_t len = 0; len <= left; len++) {
+        c = c >> 8 ^ r->crc[0][(c ^ (uint8_t)type[len]) & 0xff];
+        if (masked(~c) == crc)
+            return len;
+    }
+    return stated;
+}
+
 static int next_fragment(struct ln_wal_reader *r, struct fragment *f) {
     while (r->len - r->at < HEADER) {
         if (r->len < LN_WAL_BLOCK && r->base + r->len > 0)
@@ -92,8 +104,9 @@ static int next_fragment(struct ln_wal_reader *r, struct fragment *f) {
     size_t left = r->len - r->at - HEADER;
     bool whole = f->len <= left && f->type >= WHOLE && f->type <= LAST;
     bool right = whole && masked(crc_of(r->crc, header + 6, f->len + 1)) == le32toh(crc);
-    /* The length may be wrong, too; then what is found there is not right either. */
-    r->at = whole ? r->at + HEADER + f->len : r->len;
+    if (!right) /* the fragments after this one can prove that it had been synced */
+        f->len = true_length(r, header + 6, left, le32toh(crc), f->len);
+    r->at = f->len <= left && (whole || f->len > 0) ? r->at + HEADER + f->len : r->len;
     if (right)
         return LN_OK;
     return f->len > left && r->len < LN_WAL_BLOCK ? LN_EOF : LN_ECORRUPT;
