@@ -88,6 +88,15 @@ for _, sync in ipairs { "no", "always" } do
       assert.same({}, logged)
     end)
 
+    it("refuses an assignment to ctx.db, which would store nothing", function()
+      define("C.ASSIGN", function(ctx, part)
+        return select(2, pcall(function() (ctx.db[part] or ctx.db).key = "value" end))
+      end)
+      for _, part in ipairs { "itself", "store", "collections" } do
+        assert.matches("an assignment stores nothing", call { "C.ASSIGN", part })
+      end
+    end)
+
     it("passes floats to ctx:call without losing digits", function()
       define("C.FLOATS", function(ctx)
         ctx:call("ZADD", "z", 1798449298.123456, "b", 1798449298.123457, "a")

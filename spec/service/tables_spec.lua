@@ -23,6 +23,7 @@ local FIELDS = [[
         ctx.tables.people:insert { id = ("%%03d"):format(i), email = i .. "@x", team = "t" .. i %% 3, age = 50 - i }
       end
     end,
+    assign = function(ctx, what) (ctx[what] or ctx.tables.people).name = {} end,
     caught = function(ctx, record) return select(2, pcall(ctx.tables.people.put, ctx.tables.people, record)) end,
   },
   read = {
@@ -252,6 +253,9 @@ describe("a table", function()
     end
     assert.matches("a `read` operation or the prompt cannot write", select(2, people.try "try").message)
     assert.matches("script.lua:%d+: there is no table peple; did you mean people", select(2, people.try "typo").message)
+    for _, what in ipairs { "store", "tables", "people" } do
+      assert.matches("script.lua:%d+: an assignment stores nothing", select(2, people.try("assign", what)).message)
+    end
     people.try("raw", "k", "put", "\xFF\xFF", 1)
     assert.same({ "people/001", "\xFF\xFF" }, people.try "rows")
     assert.same({ "\xFF\xFF", "people/001" }, people.try("rows", { reverse = true }))

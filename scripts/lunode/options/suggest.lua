@@ -126,4 +126,16 @@ function M.check(what, given, known, level)
   end
 end
 
+---The `__newindex` of a store, on which `store[key] = value` would look like a write. A script may still add methods.
+---@param instead string  the call that writes
+---@return fun(object: table, key: any, value: any)
+function M.no_assignment(instead)
+  return function(object, key, value)
+    if type(value) ~= "function" then
+      error("an assignment stores nothing; use " .. instead, 2)
+    end
+    rawset(object, key, value)
+  end
+end
+
 return M

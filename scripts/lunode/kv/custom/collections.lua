@@ -3,8 +3,12 @@
 -- within such a collection, because the node keeps state in memory about all others.
 local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
+local suggest = require "lunode.options.suggest"
 
 local M = {}
+
+M.no_assignment = suggest.no_assignment "ctx.db:set(key, value) or ctx:call"
+local FACADE = { __newindex = M.no_assignment }
 
 local PREFIX_BYTES = #keys.element_prefix(0, 0)
 local OPENING = { read = true, open = true, create = true, replace = true, make = true }
@@ -78,7 +82,7 @@ function M.facades(db, opened, perform)
       return db.store[name](db.store, ...)
     end
   end
-  return { collections = collections, store = store }
+  return { collections = setmetatable(collections, FACADE), store = setmetatable(store, FACADE) }
 end
 
 local function refuse()
@@ -87,7 +91,7 @@ end
 
 -- A view of an object in which some methods are replaced.
 local function overriding(object, methods)
-  return setmetatable(methods, { __index = function(_, name)
+  return setmetatable(methods, { __newindex = M.no_assignment, __index = function(_, name)
     local value = object[name]
     return type(value) == "function" and function(_, ...)
       return value(object, ...)

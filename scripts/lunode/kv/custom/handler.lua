@@ -260,7 +260,7 @@ local db_metatable = { __name = "lunode.kv.db", __index = function(self, name)
   return type(value) == "function" and function(_, ...)
     return value(db, ...)
   end or value
-end }
+end, __newindex = collections.no_assignment }
 
 local ctx_metatable = { __name = "lunode.kv.ctx", __index = function(self, name)
   if name == "db" then

@@ -14,6 +14,7 @@ local STORAGE = {} -- the only field, which no key of the script can collide wit
 ---@class lunode.node.store
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.store", __inspect = function() return {} end }
+metatable.__newindex = suggest.no_assignment "self.store:put(key, value)"
 
 ---@return string
 local function row_of(self, key, what)

@@ -244,7 +244,7 @@ function M.viewer(machine, key)
     end
     return M.viewer(machine, text)
   end
-  return setmetatable({}, { __index = viewer, __name = "lunode.service.store" })
+  return setmetatable({}, { __index = viewer, __newindex = rows.metatable.__newindex, __name = "lunode.service.store" })
 end
 
 return M

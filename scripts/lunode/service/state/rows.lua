@@ -53,6 +53,7 @@ local is_migrating = false -- it changes only between two time slices
 ---@class lunode.service.store
 local methods = {}
 M.metatable = { __index = methods, __name = "lunode.service.store", __metatable = false }
+M.metatable.__newindex = suggest.no_assignment "ctx.store:put(key, value) in a `write` operation"
 
 -- The slow path of each method: reports what is wrong, or returns the prefix of a store from ctx:at.
 local function prefix_of(self, key, what)

@@ -127,13 +127,16 @@ function M.compile(given, metatable)
       require_that(not schema.indexes[index.tag], "%s: two indexes have the fields of %s", path, index.name)
       schema.indexes[index.tag] = index
     end
-    schema.tables[name] = setmetatable(self, metatable)
+    schema.tables[name] = setmetatable({}, { -- empty, so that an id such as "name" is refused too
+      __index = setmetatable(self, metatable), __name = metatable.__name,
+      __newindex = suggest.no_assignment(("ctx.tables.%s:put(record)"):format(name)),
+    })
   end
   schema.tags = suggest.names(schema.indexes)
   schema.fingerprint = schema.tags[1] and hash.of(0, table.concat(schema.tags)) >> 24 | 1 or 0
   setmetatable(schema.tables, { __index = function(_, name)
     error(("there is no table %s%s"):format(tostring(name), suggest.hint(tostring(name), names)), 2)
-  end })
+  end, __newindex = suggest.no_assignment "ctx.tables.NAME:put(record)" })
   return schema
 end
 
