@@ -48,8 +48,6 @@ local FULL = { ENOSPC = true, EDQUOT = true }
 -- Seconds that a sync may take with "everysec" before writes wait for it: what is lost in a power cut stays bounded.
 local SLOW_SYNC = 2
 
-local STALL = 5 -- seconds of one sync, after which the disk counts as hung
-
 -- Bytes of log after which the store is flushed, even if the entries have changed too few rows to cause a flush.
 local UNFLUSHED = 64 << 20
 
@@ -125,7 +123,7 @@ end
 local function is_custom_nodes(rows)
   local identity = msgpack.decode(rows:get "identity" or "")
   return type(identity) == "table" and #identity == 3 and math.type(identity[1]) ~= nil
-    and (rows:applied() == 0 or identity[1] == 3 and type(identity[3]) == "string")
+    and type(identity[2]) == "string" and type(identity[3]) == "string"
 end
 
 local OPTIONS = {
@@ -199,7 +197,8 @@ function M.open_accepted(options, accept)
   local guard, reason
   guard, err, code, reason = accept(self.store)
   if guard then
-    self.log, err, code = guarded_log.open(options.dir .. "/log", { segment_size = options.segment }, guard)
+    self.log, err, code = guarded_log.open(options.dir .. "/log",
+      { segment_size = options.segment, create = guard ~= "expected" }, guard)
   end
   if not self.log then
     self.store:close()
@@ -529,8 +528,7 @@ function methods:watch(full)
     return not self.closed and (self.log:stats().full or self.store:stats().full) and (full or healths.FULL)
   end)
   health:watch("stalled", function()
-    return loop.now() > self.sync_due - SLOW_SYNC + STALL
-      and ("a sync of the log has taken more than %g s"):format(STALL)
+    return healths.stalled_sync(self.sync_due - SLOW_SYNC)
   end)
   function health.on_change()
     self.refusal = health.causes.deleted

@@ -70,6 +70,16 @@ describe("the data of a custom node", function()
     end
   end)
 
+  it("does not outlast the process with the memory engine", function()
+    for _ = 1, 2 do
+      local member, address = start("", "--engine", "memory")
+      assert.is_nil(call(address, "get", "k"))
+      call(address, "put", "k", 1)
+      assert.equal(1, call(address, "get", "k"))
+      stop(member)
+    end
+  end)
+
   it("is reported as damaged if a value is malformed or a restore was interrupted", function()
     stop((start ""))
     local handle = assert(store.open(dir .. "/data/store"))

@@ -117,7 +117,78 @@ describe("a slow sync", function()
   end)
 end)
 
+describe("a slow sync of a Raft leader's own store", function()
+  local function leader_with_slow_disk(seconds)
+    local world, cluster = start([[local state = self.state
+      state.raft = self:replicate { restore = print, snapshot = function() return "" end,
+        apply = function() state.has_entry = true end }
+      loop.timer(0.1, function()
+        if state.is_due then
+          state.is_due = self.store:put("k", 1)
+          state.raft:propose("k is stored", function() end)
+        end
+      end, 0.1)]], 3)
+    world:run(5)
+    local id = cluster:get "n1".state.raft:status().leader
+    local other = cluster:get(id == "n1" and "n2" or "n1").state
+    world:fault { kind = "disk_stall", nodes = { id }, duration = seconds }
+    cluster:get(id).state.is_due = true
+    return world, other, other.raft:status().term
+  end
+
+  it("holds its entries, but not its heartbeats", function()
+    local world, other, term = leader_with_slow_disk(4)
+    world:run(3.9)
+    assert.is_nil(other.has_entry)
+    world:run(2)
+    assert.same({ true, term }, { other.has_entry, other.raft:status().term })
+  end)
+
+  it("lets another member lead if it lasts", function()
+    local world, other, term = leader_with_slow_disk(100)
+    world:run(12)
+    assert.is_true(other.raft:status().term > term)
+  end)
+end)
+
 describe("a custom node's store", function()
+  it("syncs a delete before it is acknowledged", function()
+    local world, cluster = start [[self.state.found = self.store:get "k" or self.store:put("k", 1)
+      self:listen { decoder = "line", on_message = function() self.store:delete "k" return "ok" end }]]
+    slow_disk(world, 0.2)
+    local got = client(world, "go\n")
+    assert(world:run_until(function() return got.text:find "ok" end, 5))
+    world:crash "n1"
+    world:restart "n1"
+    world:run(10)
+    assert.is_nil(cluster:get "n1".state.found)
+  end)
+
+  for _, size in ipairs { 1, 256 << 10, 17 << 20 } do
+    it(("keeps a finished iteration of %d bytes when the process dies during a sync"):format(size), function()
+      local world, cluster = start(([[self:listen { decoder = "line", on_message = task.handler(function()
+        for i = 1, 2 do
+          self.store:put("k" .. i, ("x"):rep(%d))
+          task.yield() task.yield()
+        end
+        os.exit(0)
+      end) }]]):format(size))
+      slow_disk(world, 0.2)
+      client(world, "go\n")
+      assert(world:run_until(function() return world:get "n1".exit_code end, 5))
+      world:restart "n1"
+      world:run(10)
+      assert.equal(size, #cluster:get "n1".store:get "k2")
+    end)
+  end
+
+  it("refuses an assignment, which would store nothing", function()
+    local _, cluster = start "function self.store.own_method() end"
+    for _, key in ipairs { "k", "handle", "get", 1 } do
+      assert.error_matches(function() cluster:get "n1".store[key] = {} end, "use self.store:put")
+    end
+  end)
+
   sim_it("keeps the writes of an iteration together", { seeds = 6 }, function(world)
     local _, cluster = start([[
       self.state.found = { self.store:get "timer", self.store:get "hook" }

@@ -76,11 +76,11 @@ local function console(member)
     return require("lunode.repl.rows").list({ member.store, member.cluster and member.cluster.store }, prefix)
   end
   local function reload()
-    local done = task.event()
+    local done, await_writes = task.event(), member.storage:track_writes()
     loop.defer(function()
       done:resolve(member:reload() or false)
     end)
-    local err = done:wait()
+    local err = done:wait() or await_writes()
     if err then
       return nil, ("%s: %s"):format(member.id, err)
     end

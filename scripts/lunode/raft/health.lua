@@ -13,6 +13,7 @@ local M = {}
 ---The scrub reads `bytes` every `interval` seconds. Between passes it rests `rest` times as long as the last one took.
 M.scrub = { bytes = 64 << 10, interval = 0.1, rest = 10, min_rest = 10, max_rest = 86400 }
 
+M.STALL = 5 -- seconds
 M.FULL = "the disk is full: writes are refused until there is space again"
 M.OFF = "self-repair is off (--self-repair)"
 M.OLD_LEADER = "the leader runs a release that cannot rebuild this member; upgrade it"
@@ -188,6 +189,15 @@ function M.new(dir, store)
     scrub_at = loop.now() + 1, look_at = 0, directory_at = loop.now() + DIRECTORY_INTERVAL, stop = nil,
     always_refuses = false, lacks_voters = false,
   }, metatable)
+end
+
+---The reason for the cause "stalled", if there is one.
+---@param began number?  when the oldest unfinished sync of the log began
+---@param limit? number  seconds (default M.STALL)
+---@return string?
+function M.stalled_sync(began, limit)
+  limit = limit or M.STALL
+  return began and loop.now() > began + limit and ("a sync of the log has taken more than %g s"):format(limit) or nil
 end
 
 -- The store and the log advise as if they belonged to a standalone node.

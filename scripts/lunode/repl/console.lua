@@ -33,6 +33,7 @@ local PIECE = 64 * 1024 -- bytes of output in one notification
 ---@class lunode.repl.console
 ---@field path string
 ---@field private listener lunode.server
+---@field private track_writes function?
 ---@field private objects table
 ---@field private options lunode.repl.console_options
 ---@field private clients table<lunode.rpc.connection, table>
@@ -164,7 +165,12 @@ local function eval(self, ctx, code, wanted)
   for name, value in next, client.session.env do
     before[name] = value
   end
+  local await_writes = self.track_writes and self.track_writes()
   local outcome = client.session:eval(code, format)
+  local unsynced = await_writes and await_writes()
+  if unsynced then
+    outcome.status, outcome.text = "error", (outcome.text and outcome.text .. "\n" or "") .. unsynced
+  end
   logger.info("console: %s: %s after %.1f ms", client.who, outcome.status, (loop.time() - started) * 1000)
   local dropped = client.dropped
   client.dropped = 0
@@ -259,6 +265,13 @@ function M.listen(path, objects, options)
     return nil, err, code
   end
   return self
+end
+
+---Answers although lunode.barrier holds the output of the process. An evaluation waits for its own writes instead.
+---@param track_writes fun(): fun(): string?  see node/custom/storage.lua
+function methods:ignore_barrier(track_writes)
+  self.track_writes = track_writes
+  self.listener:ignore_barrier()
 end
 
 ---Closes the console and its clients' connections.

@@ -80,7 +80,11 @@ function M.module(node)
 
   ---Only the simulated module has this: it stands for `os.rename` on the directory of a closed store.
   function module.rename(from, to)
-    node.disk:rename(from, to)
+    for _, name in ipairs { "", "/log (log)" } do
+      if node.disk:find(from .. name) then
+        node.disk:rename(from .. name, to .. name)
+      end
+    end
     return true
   end
 

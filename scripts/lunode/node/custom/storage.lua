@@ -14,12 +14,16 @@ local msgpack = require "lunode.msgpack"
 local replicas = require "lunode.replica"
 local store_repair = require "lunode.raft.store_repair" --[[@as lunode.raft.store_repair]]
 local stores = require "lunode.store"
+local task = require "lunode.task"
+
+local rename = stores["rename"] or os.rename -- the first only in the simulator
 
 local M = {}
 
 local MAX_ENTRY = 16 << 20 -- bytes; the loop waits while a larger batch is written to the engine
-local TICK = 0.1 -- seconds
-local DAMAGE = { ECORRUPT = true, EIO = true }
+local TICK, POLL = 0.1, 0.002 -- seconds
+local DAMAGE = { ECORRUPT = true, EIO = true, ENOENT = true }
+local UNRECOGNIZED = { EFOREIGN = true, EVERSION = true, EINVAL = true, ENOSYS = true } -- as after a flip in FORMAT
 local FULL = "the disk is full: the node exits when a write cannot be stored"
 local REMEDY = "self.store has no second copy: to continue with an empty one, move %s away and restart the member"
 
@@ -58,6 +62,7 @@ local function usage_text(self, usage)
   return ("1 %s %s %s\n"):format(usage, self.name, self.options.id)
 end
 
+-- Writes of files complete in the order of the calls, so "empty" cannot overwrite a later "used".
 local function write_usage(self, usage, fn)
   file_io.write(self.options.dir .. "/USAGE", usage_text(self, usage), tonumber("600", 8), fn)
 end
@@ -127,6 +132,21 @@ local function end_iteration(self)
   replica:record(self --[[@as lunode.batch]], math.floor(loop.time() * 1000), 0)
   local ok, err = replica.log:flush() -- now, so that the entry survives the death of the process
   return ok or replica:fail(err)
+end
+
+---For output that does not wait behind the barrier.
+---@return fun(): string?  waits in a task until the writes since this call are durable, or returns why they are not
+function methods:track_writes()
+  local mark, writes, count = self.mark, self.writes, #self.writes
+  return function()
+    local last = (self.mark > mark or #writes > count) and self.mark
+    while last and (self.synced < last or self.usage == "changing") do
+      if self.health.causes.stalled then
+        return "the writes to self.store are not on disk yet: " .. self.health.causes.stalled
+      end
+      task.sleep(POLL)
+    end
+  end
 end
 
 ---Makes backups. They contain whole iterations, and so every write that was acknowledged.
@@ -205,9 +225,14 @@ local function open(self, engine)
 end
 
 local function replace(self, reason)
-  logger.warn("replacing self.store, which has no rows: %s", reason:match "^[^;]*")
-  store_repair.mend(self.path)
-  stores.remove(self.path, true) -- opening reports what this cannot remove
+  local kept = self.path .. ".damaged"
+  store_repair.mend(kept)
+  stores.remove(kept)
+  if not rename(self.path, kept) then -- the previous one was not recognized as a store
+    kept = ("%s-%d"):format(kept, loop.time() // 1)
+    rename(self.path, kept) -- opening reports what is still in the way
+  end
+  logger.warn("replacing self.store, which has no rows: %s; what is left of it is in %s", reason:match "^[^;]*", kept)
   return open(self, self.options.engine)
 end
 
@@ -253,12 +278,13 @@ function M.open(options, name)
   self.usage = file_io.read_now(dir .. "/USAGE", 4096) == usage_text(self, "empty") and "empty" or "used"
   function self.end_iteration() end_iteration(self) end
   store_repair.mend(path) -- opening reports what this cannot repair
-  local found = (stores.inspect(path) or {}).engine
-  if found == "memory" and (options.engine or found) == found then -- its log counts entries that are gone
-    stores.remove(path, true)
+  local engine = options.engine
+  if (stores.inspect(path) or {}).engine == "memory" and (engine or "memory") == "memory" then
+    engine = "memory"
+    stores.remove(path, true) -- its log counts entries that are gone
   end
-  local err, code = open(self, options.engine or found)
-  if DAMAGE[code] and self.usage == "empty" then
+  local err, code = open(self, engine)
+  if (DAMAGE[code] or UNRECOGNIZED[code]) and self.usage == "empty" then
     err, code = replace(self, err)
   end
   if DAMAGE[code] then

@@ -157,6 +157,8 @@ local function open_console(kind, node, settings)
     local say = settings.console and M.complain or logger.warn
     say(("cannot open the console: %s (--console PATH, --no-console)"):format(err))
     return not settings.console
+  elseif node.storage then
+    console:ignore_barrier(function() return node.storage:track_writes() end)
   end
   close_with(node, console)
   return true
