@@ -12,6 +12,13 @@ return {
     violation = "^a write is lost",
   },
   {
+    name = "a backup without the writes that are only in the log",
+    module = "lunode.node.custom.store_format",
+    from = "rows:snapshot()",
+    to = "rows:sealed_snapshot()",
+    violation = "^a backup lacks the write",
+  },
+  {
     name = "a deadlock of nested calls, when a receiver limits its running handlers",
     module = "lunode.node.custom.links",
     from = "  concurrency = link.MAX_CALLS * link.NESTED_FACTOR,",
@@ -27,8 +34,8 @@ return {
   },
   {
     name = "a reload that takes a snapshot while the driver reads another",
-    module = "lunode.node.custom.replicated",
-    from = "self.driver:finish_reading_snapshot()",
+    module = "lunode.raft.storage.pieces",
+    from = "self:read_ahead() -- a machine need not support two at a time",
     to = "",
     violation = "an outdated snapshot is read",
   },

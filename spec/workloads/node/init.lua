@@ -3,9 +3,11 @@
 --
 -- - the register is linearizable, and the journal has each acknowledged entry once, at its place;
 -- - each local write that was acknowledged, or made during a graceful shutdown, is on its member's disk;
+-- - each backup can be restored, with all that was acknowledged before it;
 -- - after the faults, bursts of nested calls and bulk transfers succeed, one version of the script runs in each member,
 --   and all members know and reach each other.
 
+local backups = require "spec.workloads.node.backups"
 local clients = require "spec.workloads.node.clients"
 
 local M = {}
@@ -34,7 +36,7 @@ end
 
 -- ---------------------------------------------------------------- the operator
 
-local actions = {}
+local actions = { backup = backups.make }
 
 function actions.reload(run)
   local ok, err = run.cluster:reload(nil, run.rng:chance(0.5) and { id = run.rng:pick(CORE) } or nil)
@@ -91,7 +93,7 @@ end
 
 local function operate(run)
   local world, rng, names = run.world, run.rng, {}
-  for _, name in ipairs { "reload", "failed_reload", "restart", "change_members" } do
+  for _, name in ipairs { "reload", "failed_reload", "restart", "change_members", "backup" } do
     for _ = 1, rng:pick { 0, 1, 1, 3 } do
       names[#names + 1] = name
     end
@@ -188,6 +190,7 @@ local function check_journal(run)
     assert(not (entry.is_refused and ends[entry.name]), "a refused entry is in the journal: " .. entry.name)
   end
   retry(run, "the journal takes no entry", function() return call(run, run.rng:pick(CORE), "append", "end") end)
+  return journal
 end
 
 ---@param world lunode.sim.world
@@ -195,7 +198,7 @@ function M.run(world)
   local rng = world:stream "workload"
   local run = {
     world = world, rng = rng, core = CORE, machine = rng:pick { "none", "store", "snapshot" },
-    pause = rng:pick { 0.01, 0.05 }, tokens = 0, marks = {}, entries = {}, jobs = {}, retired = {},
+    pause = rng:pick { 0.01, 0.05 }, tokens = 0, marks = {}, entries = {}, jobs = {}, retired = {}, backups = {},
   }
   local strikes = rng:integer(0, 3)
   function run.on_mark(name, id)
@@ -225,9 +228,7 @@ function M.run(world)
     assert(run.cluster:get(mark.id).store:get("mark/" .. mark.name),
       ("a write is lost: %s on %s"):format(mark.name, mark.id))
   end
-  if run.machine ~= "none" then
-    check_journal(run)
-  end
+  backups.check(run, run.machine ~= "none" and check_journal(run) or nil)
   assert(#run.marks > 0, "no local write was acknowledged")
 end
 

@@ -1,5 +1,6 @@
 -- A seed that finds each bug. LUNODE_REPIN=1 rewrites this file: see ../common.lua.
 return {
+  ["a backup without the writes that are only in the log"] = 6,
   ["a deadlock of nested calls, when a receiver limits its running handlers"] = 3,
   ["a reload that takes a snapshot while the driver reads another"] = 98,
   ["a reloaded state machine that does not get its store"] = 64,

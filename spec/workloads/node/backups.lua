@@ -1,0 +1,69 @@
+-- Backups in the workload of custom nodes. Members make them during the faults, and each is restored at the end.
+
+local M = {}
+
+local function back_up(run, node, member, backup)
+  local _, is_stale = node:require("lunode.node.following").catch_up { driver = member.cluster }
+  local copies = not member.closed and member.storage:backups(member.replicated)
+  if copies and not copies:is_busy() then
+    copies:start(backup.name, function(err)
+      backup.journal, backup.entries = not err and node.disk:find(backup.name), is_stale and 0 or backup.entries
+      node.disk:remove(backup.name) -- to other media, where the member's faults do not reach it
+      run.backups[#run.backups + 1] = backup.journal and backup or nil
+    end)
+  end
+end
+
+---Starts a backup of a member, as `lunode backup` does. A fault may end it.
+function M.make(run)
+  local node = run.world:get(run.rng:pick(run.core))
+  if run.cluster:get(node.name) then
+    local member = node.member
+    local backup = { id = node.name, name = "backup" .. run.world.now, marks = #run.marks, entries = #run.entries }
+    node.loop:complete(function()
+      node:require("lunode.task").spawn(back_up, run, node, member, backup)
+    end)
+  end
+end
+
+-- The main chunk of a node that runs from a backup, as the only member of a new cluster.
+local function restored(given, machine, found)
+  require("lunode.logger").sink = function() end
+  local member = assert(require("lunode.node.custom.member").start {
+    file = given.file, read = given.read, id = given.id, dir = ".", listen = "127.0.0.1:7000", on_failure = error,
+    cluster = { listen = "127.0.0.1:7001", init = { [given.id] = "127.0.0.1:7001" } },
+    settings = require("lunode.node.settings").given({ machine = machine }, function() end),
+  })
+  require("lunode.task").spawn(function()
+    local peer <close> = require("lunode.rpc").peer "127.0.0.1:7000"
+    while member.cluster and not found.journal do
+      require("lunode.task").sleep(0.5)
+      found.journal = peer:call "journal"
+    end
+    found.store = member.store
+  end)
+end
+
+---Each backup has all that was acknowledged before it began, and its journal is a prefix of the final one.
+---@param journal string?
+function M.check(run, journal)
+  local world = run.world
+  for number, backup in ipairs(run.backups) do
+    local found = {}
+    local node = world:node("restored" .. number, restored, { run.cluster.configs[backup.id], run.machine, found })
+    node.disk:restore { { name = "./store", journal = backup.journal, records = backup.journal.records, corrupt = {} } }
+    assert(world:run_until(function() return found.store end, 30), "a restored backup does not start")
+    for i = 1, backup.marks do
+      local mark = run.marks[i]
+      assert(mark.id ~= backup.id or found.store:get("mark/" .. mark.name), "a backup lacks the write " .. mark.name)
+    end
+    assert(not journal or journal:sub(1, #found.journal) == found.journal, "a backup has another journal")
+    for i = 1, backup.entries do
+      assert((run.entries[i].length or 0) <= #found.journal, "a backup lacks the entry " .. run.entries[i].name)
+    end
+    world:sometimes("a restored backup", true)
+    world:kill(node.name)
+  end
+end
+
+return M
