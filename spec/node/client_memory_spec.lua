@@ -29,7 +29,7 @@ for name, protocol in pairs(PROTOCOLS) do
     local world, peak, received, closed = sim.new(), 0, 0, 0
     world:node("server", function()
       local client_memory = require "lunode.node.client_memory"
-      client_memory.DEFAULT = 3 * MIB
+      client_memory.WAIT_ABOVE = 3 * MIB
       local budget = client_memory.new()
       function budget.on_close(count) closed = closed + count end
       budget:add(protocol[2](require, function(message) received = received + (message and #message or 0) end))

@@ -3,7 +3,7 @@
 -- With a limit (--maxmemory-clients), the largest clients are closed after each loop iteration. One iteration can queue
 -- far more, as when many clients ask for a large value at once, so each listener also has a cap that writes check.
 --
--- Without one, a client that keeps sending or reading is never closed. Above DEFAULT the node reads from only the
+-- Without one, a client that keeps sending or reading is never closed. Above WAIT_ABOVE the node reads from only the
 -- largest of its large clients, so that they finish one after the other, and it closes those that have stalled.
 
 local logger = require "lunode.logger"
@@ -11,7 +11,8 @@ local loop = require "lunode.loop"
 
 local M = {}
 
-M.DEFAULT = 1 << 30 -- bytes
+M.DEFAULT = 1 << 30 -- bytes: the limit of kv
+M.WAIT_ABOVE = 768 << 20 -- bytes; in Lua's heap they take about as much as DEFAULT
 
 local MIN_LIMIT = 128 << 10 -- as in Redis: with less, no client could correct the setting
 local MIN_HEADROOM = 8 << 20 -- bytes between the limit and the cap; at least a sixteenth
@@ -43,7 +44,7 @@ end
 function M.new(limit)
   return setmetatable({
     limit = limit, on_close = function() end, name = address_of, servers = {},
-    exempt = setmetatable({}, WEAK_KEYS), progress = setmetatable({}, WEAK_KEYS), timer = nil, threshold = M.DEFAULT,
+    exempt = setmetatable({}, WEAK_KEYS), progress = setmetatable({}, WEAK_KEYS), timer = nil, threshold = M.WAIT_ABOVE,
   }, metatable)
 end
 
@@ -124,15 +125,15 @@ end
 
 local function throttle(self)
   local list, total = rank(self)
-  local is_over = total > M.DEFAULT and not self.limit
+  local is_over = total > M.WAIT_ABOVE and not self.limit
   for i, client in ipairs(list) do
     local is_large = is_over and client.bytes >= LARGE
     client.conn:throttle(is_large and i > 1)
-    if is_large and total > M.DEFAULT and has_stalled(self, client.conn, i > 1) then
+    if is_large and total > M.WAIT_ABOVE and has_stalled(self, client.conn, i > 1) then
       total = close(self, client, total, ("and it has stalled for %d s; see --maxmemory-clients"):format(STALL))
     end
   end
-  self.threshold = is_over and total + STEP or M.DEFAULT
+  self.threshold = is_over and total + STEP or M.WAIT_ABOVE
   if is_over then
     self.timer = self.timer or loop.timer(INTERVAL, function() throttle(self) end, INTERVAL)
   elseif self.timer then

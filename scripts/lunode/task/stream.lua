@@ -392,6 +392,9 @@ end
 
 -- With what the decoder has said.
 local function receive(self, kind, ...)
+  if self.held then
+    hold(self, self.decoder:kept())
+  end
   if kind then
     return ...
   elseif ... then
