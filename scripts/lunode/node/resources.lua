@@ -1,18 +1,16 @@
 -- Tracks the listeners, connections, timers and tasks that a script opens, so that the node can close them.
--- node/wrappers adds them to a set.
+-- node/wrappers adds them to the set that node/ownership chooses.
 --
 -- A set ends in three steps. It is retired: its listeners, timers and background tasks stop. It drains: the handlers
 -- that are running finish, with its outgoing connections and with the timers and tasks that they have started. It is
 -- closed: whatever its code still starts is stopped at once.
---
--- An object belongs to the code whose handler has opened it. That need not be the code that has defined the calling
--- function: an object in `self.state` keeps its methods, and their modules, through a reload. See `for_caller`.
 
 local file_io = require "lunode.file_io"
 local hash = require "lunode.hash"
 local listeners = require "lunode.node.listeners"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local ownership = require "lunode.node.ownership"
 local rpc_handlers = require "lunode.rpc.handlers"
 local scheduler = require "lunode.task.scheduler"
 local task = require "lunode.task"
@@ -40,6 +38,7 @@ local MAX_NOTED = 256 -- files
 ---@field prune_at integer
 ---@field compact_at integer
 ---@field taken lunode.node.listener[]  of older code, until the handover is committed
+---@field versions { running: lunode.node.resources? }  shared by the versions of a script
 ---@field on_take_over fun()[]
 ---@field files table<string, integer|false>  hashes of the files that the code has read outside of handlers, by path
 ---@field file_count integer
@@ -57,21 +56,18 @@ local MAX_NOTED = 256 -- files
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.resources" }
 
-local owners = setmetatable({}, WEAK_KEYS) ---@type table<table, lunode.node.resources>  of tasks and RPC requests
-local heirs = setmetatable({}, WEAK_KEYS) ---@type table<any, lunode.node.resources>  of objects that have changed sets
-local calling = setmetatable({}, WEAK_KEYS) ---@type table<lunode.task|false, lunode.node.resources>  see `bind`
-local latest ---@type lunode.node.resources?  of the custom node's code that runs
-local serving ---@type lunode.node.resources?  of a service's code that runs
+local caller, owners = ownership.caller, ownership.owners
 local in_use = {} ---@type lunode.node.resources[]  the sets of code that has opened something
 local used = setmetatable({}, WEAK_KEYS) ---@type table<table, lunode.node.resources[]>  by member
 
+---@param related? lunode.node.resources  of the same script
 ---@return lunode.node.resources
-function M.new()
+function M.new(related)
   return setmetatable({
     name = nil, is_loading = false, opened = {}, compact_at = MIN_PRUNED, tasks = {}, prune_at = MIN_PRUNED,
     taken = {}, files = {}, file_count = 0, is_displaced = false, listeners = {}, predecessors = {}, served = {},
     handlers = setmetatable({}, WEAK_KEYS), deadline = math.huge, is_rehearsal = false, is_retired = false,
-    is_closed = false, on_take_over = {},
+    is_closed = false, on_take_over = {}, versions = related and related.versions or {},
   }, metatable)
 end
 
@@ -84,12 +80,6 @@ local function cancel(one)
   one:cancel "the script is being replaced or stopped"
 end
 
--- An RPC server reuses its tasks, so only the request tells when a handler has ended.
-local function caller()
-  local current = task.current()
-  return current and rpc_handlers.context_of(current) or current
-end
-
 local function is_running(holder)
   if getmetatable(holder) == scheduler.metatable then
     return not (holder.cancelled or ENDED[holder:status()])
@@ -97,7 +87,7 @@ local function is_running(holder)
   return holder and holder.worker
 end
 
-M.release, M.cancel, M.caller, M.is_running = release, cancel, caller, is_running
+M.release, M.cancel, M.is_running = release, cancel, is_running
 
 ---Tracks an object, and returns it with the other results of the function that has opened it.
 ---@param stop? fun(object: any, seconds: number?)
@@ -133,13 +123,13 @@ end
 ---Takes an object from another set.
 ---@param object { close: function }
 function methods:inherit(object)
-  heirs[object] = self
+  owners[object] = self
   self:add(release, object)
 end
 
 -- The object of a resource, unless another set has inherited it.
 local function object_of(self, resource)
-  return (heirs[resource.object] or self) == self and resource.object or nil
+  return (owners[resource.object] or self) == self and resource.object or nil
 end
 
 ---The tasks that have not ended.
@@ -188,9 +178,10 @@ local function close_all(self)
   self.opened = {}
   for _, resource in ipairs(opened) do
     local object = object_of(self, resource)
-    if owners[object] == self then
+    local is_task = getmetatable(object) == scheduler.metatable
+    if is_task and owners[object] then
       cancel(object)
-    elseif object and getmetatable(object) ~= scheduler.metatable then
+    elseif object and not is_task then
       -- A connection is aborted, because a peer that does not read would keep it open.
       local finish = type(object) == "userdata" and (object --[[@as any]]).abort or object.close
       finish(object)
@@ -277,7 +268,8 @@ end
 local function cancel_tasks(self, spares_handlers)
   for _, resource in ipairs(self.opened) do
     local one = resource.object
-    if owners[one] == self and not (spares_handlers and (self.handlers[one] or is_running(resource.holder))) then
+    if owners[one] == self and getmetatable(one) == scheduler.metatable
+      and not (spares_handlers and (self.handlers[one] or is_running(resource.holder))) then
       cancel(one)
     end
   end
@@ -329,7 +321,8 @@ function methods:take_over(seconds, last)
   for _, fn in ipairs(self.on_take_over) do
     fn()
   end
-  self.predecessors, self.on_take_over, latest = {}, {}, self.is_whole and self or latest
+  self.predecessors, self.on_take_over = {}, {}
+  self.versions.running = self.is_whole and self or self.versions.running
   listeners.commit(self, M.GRACE)
   if old then
     old:close(seconds, last)
@@ -365,7 +358,11 @@ end
 ---@param upcoming? lunode.node.resources
 function M.close_unused(name, user, running, upcoming)
   if user then
-    used[user], serving = { running, upcoming }, running or serving
+    local before = used[user] and used[user][1] or running
+    used[user] = { running, upcoming }
+    if running and before then
+      running.versions, before.versions.running = before.versions, running
+    end
   end
   for i = #in_use, 1, -1 do
     if in_use[i].name == name and (name == "" or not is_used(in_use[i])) then
@@ -378,8 +375,7 @@ end
 
 ---The code will not run: closes what it has opened, and gives back the listeners that it has taken.
 function methods:discard()
-  self.name, self.is_retired, self.is_closed = "", true, true
-  calling[false] = calling[false] ~= self and calling[false] or nil -- the watchdog also aborts the cleanup of `bind`
+  self.name, self.is_loading, self.is_retired, self.is_closed = "", false, true, true
   if self.is_whole and (self.opened[1] or self.taken[1]) then
     self:close()
   end
@@ -419,52 +415,19 @@ function methods:has_stale_files()
   return false
 end
 
--- ---------------------------------------------------------------- ownership
-
-local LEAVE = setmetatable({}, { __close = function()
-  calling[scheduler.current() or false] = nil
-end })
-
----Makes a function a handler of the set: what it opens belongs to the set, whichever code's modules it uses.
----@param fn any  a value other than a function is returned as it is
----@return any
-function methods:bind(fn)
-  return type(fn) == "function" and function(...)
-    if self == latest and not self.is_retired or calling[scheduler.current() or false] then
-      return fn(...)
-    end
-    local _ <close> = LEAVE
-    calling[scheduler.current() or false] = self
-    return fn(...)
-  end or fn
-end
-
--- The callbacks of a custom node's ports are not bound, because that would slow down each message. So a caller belongs
--- to the running code unless it is known to be older.
-local function for_caller_of_retired(self)
-  local holder = caller()
-  local served = holder and holder.conn and holder.conn.methods
-  return owners[holder] or latest and (latest.served[served] or not self.served[served]) and latest or self
-end
-
 ---The set for what is opened now through the modules of this set's code.
 ---@return lunode.node.resources?  nil: it is not tracked
 function methods:for_caller()
-  local current = scheduler.current() or false
-  if self.is_whole then
-    return calling[current] or self.is_retired and for_caller_of_retired(self) or self
-  elseif not self.is_loading and (current or calling[current]) then
-    return calling[current] or owners[current]
-  elseif serving and is_used(serving) and not is_used(self) and (self.name == serving.name or self.is_retired) then
-    return serving:for_caller()
-  end
-  for _, set in ipairs(in_use) do
-    if set == self then
-      return self
+  local owner = ownership.find(self)
+  if owner and not owner.is_whole and (owner.name or owner.is_loading) then -- of a service's code, not of its `serve`
+    for _, set in ipairs(in_use) do
+      if set == owner then
+        return owner
+      end
     end
+    in_use[#in_use + 1] = owner
   end
-  in_use[#in_use + 1] = self
-  return self
+  return owner
 end
 
 return M

@@ -6,6 +6,7 @@ local collections = require "lunode.collections"
 local file_io = require "lunode.file_io"
 local listeners = require "lunode.node.listeners"
 local node_tls = require "lunode.node.tls"
+local ownership = require "lunode.node.ownership"
 local resources = require "lunode.node.resources"
 local scheduler = require "lunode.task.scheduler"
 local task = require "lunode.task"
@@ -113,7 +114,7 @@ local function bind_callbacks(set, ...)
     for name, value in next, type(given) == "table" and not getmetatable(given) and given or {} do -- into a copy
       if type(name) == "string" and (name == "callback" or name:find "^on_") then
         args[i] = args[i] == given and collections.merge({}, given) or args[i]
-        args[i][name] = set:bind(value)
+        args[i][name] = ownership.bind(set, value)
       end
     end
   end
@@ -138,12 +139,12 @@ end
 
 -- Closing a timer is not enough, because `again` restarts it, and because its callback may set the next one.
 local function timer(set, fn, delay, on_time, ...)
-  local holder, handler = resources.caller(), set:bind(on_time)
+  local holder = ownership.caller()
   local object = callback(set, fn, delay, type(on_time) == "function" and function(own)
     if set.is_closed or set.is_retired and not resources.is_running(holder) then
       return own:close()
     end
-    handler(own)
+    ownership.call(set, on_time, own)
   end or on_time, ...)
   object:on_again(function(own) -- newer code that restarts the timer becomes its owner
     local heir = (set.is_whole or set.is_retired) and set:for_caller()
@@ -151,7 +152,7 @@ local function timer(set, fn, delay, on_time, ...)
       return
     end
     local function move()
-      set, holder, handler = heir, resources.caller(), heir:bind(on_time)
+      set, holder = heir, ownership.caller()
       heir:inherit(own)
     end
     if heir.is_loading and not set.is_retired then -- if the new code fails, the old one still needs it
@@ -163,9 +164,8 @@ local function timer(set, fn, delay, on_time, ...)
 end
 
 local function defer(set, fn, deferred)
-  deferred = set:bind(deferred)
   return fn(type(deferred) == "function" and function()
-    return not set.is_closed and deferred()
+    return not set.is_closed and ownership.call(set, deferred)
   end or deferred)
 end
 
@@ -243,7 +243,7 @@ local WRAPPERS = {
       if type(options) == "table" then
         local on_connect = options.on_connect
         options = collections.merge({}, options)
-        options.on_close = set:bind(options.on_close) -- the only one that runs after the set is retired
+        options.on_close = ownership.bind(set, options.on_close) -- the only one that runs after the set is retired
         function options.on_connect(conn)
           set:add(close, conn)
           return on_connect and on_connect(conn)

@@ -2,6 +2,7 @@
 
 local blame = require "lunode.blame"
 local logger = require "lunode.logger"
+local ownership = require "lunode.node.ownership"
 local resources = require "lunode.node.resources"
 local scripts = require "lunode.node.script"
 local text_file = require "lunode.text_file"
@@ -40,6 +41,7 @@ function M.call(limit, fn, handler, ...)
   local ok, result, reason, traceback = watchdog.call("the reloaded script", handler, fn, ...)
   watchdog.stop()
   if not ok and reason then
+    ownership.leave()
     local place = (traceback or ""):match "\n\t([^\n]-:%d+):" or "the script"
     result = blame.line(("%s: aborted %s; check it for an infinite loop"):format(place, limit == true
       and "because it delays the shutdown" or ("after %g s (--operation-seconds)"):format(limit)), traceback, place)
@@ -60,16 +62,16 @@ function M.load(path, read, running, limit)
   if not text then
     return nil, find
   end
-  local opened, traceback = resources.new(), nil
+  local opened, traceback = resources.new(running and running.resources), nil
   local code = { file = path, resources = opened, modules = {} }
   opened.is_loading, opened.is_whole, opened.predecessors = true, true, { running and running.resources }
-  local ok, result = M.call(limit, opened:bind(scripts.run), function(err)
+  local ok, result = M.call(limit, ownership.bind(opened, scripts.run), function(err)
     traceback = debug.traceback()
     return tostring(err)
   end, code, text, find)
   if ok and M.is_definition(result) then
     code.name, code.settings, code.stop = result.name, result.settings, result.stop
-    code.start = opened:bind(result.start)
+    code.start = ownership.bind(opened, result.start)
     return code
   end
   opened:discard()

@@ -168,7 +168,7 @@ function methods:look()
   if not serve then
     close_previous(self)
   elseif not self.set and loop.now() >= self.starts_at and member.machine.has_write_sets then
-    self.set, self.start = resources.new(), { at = loop.now(), has_returned = false }
+    self.set, self.start = resources.new(code.resources), { at = loop.now(), has_returned = false }
     self.set.predecessors, code.served = { self.previous }, self.set
     self.set:spawn(run, self, self.set, serve)
   end
