@@ -167,3 +167,90 @@ describe("the folders of service", function()
     end
   end)
 end)
+
+-- Layers of the same depth do not require each other.
+local RAFT_DEPTH = { driver = 1, admin = 2, repair = 2, storage = 3, links = 3, health = 4, core = 5 }
+
+local function raft_sources()
+  local _, paths = process.run { "find", "scripts/lunode/raft", "-name", "*.lua" }
+  local sources = {}
+  for path, name in paths:gmatch "(scripts/lunode/raft/([^\n]+)%.lua)" do
+    sources[name] = assert(tmp.read(path)):gsub("%-%-[^\n]*", "")
+  end
+  assert(sources["driver/reads"])
+  return pairs(sources)
+end
+
+describe("the folders of raft", function()
+  it("require only themselves and the layers below", function()
+    for name, code in raft_sources() do
+      local own = name:match "^[%w_]+"
+      assert(RAFT_DEPTH[own], "raft/ has no layer for " .. name)
+      for layer in code:gmatch "require[%s(,]*[\"']lunode%.raft%.([%w_]+)" do
+        assert(layer == own or (RAFT_DEPTH[layer] or math.huge) > RAFT_DEPTH[own], name .. " requires " .. layer)
+      end
+    end
+  end)
+end)
+
+-- These checks rely on the convention that a driver is called `driver` or `node.cluster`, and on field names that
+-- nothing else has.
+local RELEASED = { id = true, store = true, applied = true, time = true, closed = true, failed = true }
+local NO_STATE = { open = true, LATER = true, try_reading = true }
+local DRIVERS = { "%f[%w_]driver%.([%w_]+)", "%f[%w_]driver%(%)%.([%w_]+)", "[%w_]%.cluster%.(storage)",
+  "node%.cluster%.([%w_]+)" }
+local DISTINCTIVE = { "core", "transport", "journal", "space", "lacks", "founding" }
+local OWN = { driver = true, ["driver/effects"] = true, ["driver/queries"] = true } -- they define its methods
+
+-- They format the replies of remote members.
+local REMOTE = { ["cli/cluster_table.lua"] = true }
+
+local function reads_of(source)
+  local code, found = source:gsub("%-%-[^\n]*", ""), {}
+  found[1] = code:match 'role%(?%)? [=~]= "leader"'
+  code = code:gsub('"[^"\n]*"', "")
+  for _, pattern in ipairs(DRIVERS) do
+    for field in code:gmatch(pattern) do
+      found[#found + 1] = not (RELEASED[field] or NO_STATE[field]) and field or nil
+    end
+  end
+  for _, field in ipairs(DISTINCTIVE) do
+    found[#found + 1] = code:match("[%w_)]%.(" .. field .. ")[.:]")
+  end
+  return found
+end
+
+describe("the state of a Raft driver", function()
+  it("counts as read through a field, an alias or a test of the role, and not through a method", function()
+    assert.same({ "options" }, reads_of "local secret = self.driver.options.secret")
+    assert.same({ "health" }, reads_of "return place:driver().health")
+    assert.same({ "core" }, reads_of "local member = node.cluster; return member.core.term")
+    assert.same({ 'role ~= "leader"' }, reads_of 'if status.role ~= "leader" then end')
+    assert.same({}, reads_of 'require "lunode.raft.core"; return driver:term(), node.cluster.id -- driver.core')
+  end)
+
+  it("is not read or written by its parts, which get their collaborators instead", function()
+    local found = {}
+    for name, code in raft_sources() do
+      for field, assigns in (OWN[name] and "" or code:gsub('"[^"\n]*"', "")):gmatch "%f[%w_]driver%.([%w_]+)( ?=? ?)" do
+        if not RELEASED[field] or assigns == " = " and name ~= "driver/applier" then
+          found[#found + 1] = ("%s uses driver.%s"):format(name, field)
+        end
+      end
+    end
+    assert.same({}, found)
+  end)
+
+  it("is not read outside raft/", function()
+    local _, paths = process.run { "find", "scripts/lunode", "-name", "*.lua" }
+    local found, count = {}, 0
+    for path in paths:gmatch "scripts/lunode/([^\n]+)" do
+      if not (path:find "^raft/" or path:find "^sim/" or REMOTE[path]) then
+        local list = reads_of(assert(tmp.read("scripts/lunode/" .. path)))
+        found[path], count = list[1] and table.concat(list, " "), count + 1
+      end
+    end
+    assert.is_true(count > 300)
+    assert.same({}, found)
+  end)
+end)

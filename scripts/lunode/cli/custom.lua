@@ -66,11 +66,7 @@ local function console(member)
     return require("lunode.node.member").administer(member.replicated.admin, ...)
   end
   local function backup(ctx, request)
-    local copies = member.storage:backups(member.replicated) -- before the wait, so that a shutdown closes it
-    local complete_to, is_stale = following.catch_up { driver = member.cluster }
-    local result = copies:serve(ctx, request)
-    result.complete_to, result.is_stale = complete_to, is_stale
-    return result
+    return following.backup({ driver = member.cluster }, member.storage:backups(member.replicated), ctx, request)
   end
   local function rows(prefix)
     return require("lunode.repl.rows").list({ member.store, member.cluster and member.cluster.store }, prefix)
@@ -97,9 +93,7 @@ local function collect(member, writer)
     clients = clients + port.object:connections()
   end
   parts.store(writer, member.storage.handle:stats())
-  if member.cluster then
-    parts.raft(writer, member.cluster)
-  else
+  if not member.cluster then
     parts.log(writer, member.storage.replica.log:stats())
   end
   writer:put("lunode_node_clients", "gauge", "Open client connections", clients)

@@ -8,7 +8,6 @@ local cors = require "lunode.http.cors"
 local figures = require "lunode.service.protocols.figures"
 local file_io = require "lunode.file_io"
 local followed = require "lunode.service.backup.followed"
-local http = require "lunode.node.process.http"
 local members = require "lunode.service.member"
 local node_options = require "lunode.node.process.options"
 local nodes = require "lunode.node.process"
@@ -300,7 +299,7 @@ local CALLS = {
 }
 
 local function collect(member, writer)
-  http.collect_member(member.driver)(writer)
+  require("lunode.metrics.parts").store(writer, member.driver.store:stats())
   local of_member, own = figures.of_member(member), figures.of_service(member)
   local prefix = of_member.service:gsub("-", "_")
   for _, calls in ipairs(CALLS) do

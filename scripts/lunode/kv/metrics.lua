@@ -133,9 +133,6 @@ function M.collect(node, writer)
     scripts and scripts.cache.state:memory() or 0)
   parts.log(writer, node.replica.log:stats())
   parts.store(writer, node.replica.store:stats())
-  if node.cluster then
-    parts.raft(writer, node.cluster)
-  end
 end
 
 return M

@@ -21,7 +21,6 @@ local M = {}
 ---@field retain? fun(index: integer, seconds: number)  keeps the log behind it for so long
 ---@field translate? fun(entry: lunode.log_entry, time: integer): table, integer  how a follower has an entry, and its
 ---  time; given that of the entry before
----@field tell fun(span: { since: number, to: number })  receives what the backup covers, in seconds since the epoch
 
 M.HEAD = 16 -- bytes at the start of an entry that no other one has: see lunode.replica
 M.FRAME = ">I8I1I4" -- index, type and length of an entry, in front of its bytes; index 0: a sign of life
@@ -96,16 +95,30 @@ function M.retain(source, index)
   return last
 end
 
----Waits until the node has every acknowledged write, before a copy is made. Runs in a task.
+---Makes a backup once the node has every acknowledged write. Runs in a task.
 ---@param source { driver: lunode.raft.driver? }
----@return integer time  milliseconds since the epoch: the node has every write that was acknowledged before
----@return boolean is_stale  the member is partitioned or behind, and the time is that of its last entry
-function M.catch_up(source)
-  local time = now_ms()
-  if source.driver and not readiness.confirm(source.driver, CONFIRM) then
-    return source.driver.time, true
-  end
-  return time, false
+---@param copies lunode.node.copies
+---@param ... any  as for `copies:serve`
+---@return table result  with every write before `complete_to`, in milliseconds since the epoch. If it `is_stale`, the
+---  member is partitioned or behind, and that is the time of its last entry
+function M.backup(source, copies, ...)
+  local time, driver = now_ms(), source.driver
+  local is_stale = driver ~= nil and not readiness.confirm(driver, CONFIRM)
+  time = is_stale and driver.time or time
+  local result = copies:serve(...)
+  result.complete_to, result.is_stale = time, is_stale
+  return result
+end
+
+---@param driver lunode.raft.driver
+---@param translate fun(entry: lunode.log_entry, time: integer): table, integer
+---@return lunode.node.followed
+function M.of_member(driver, translate)
+  return {
+    driver = driver, translate = translate,
+    log = function() return driver:log() end,
+    last = function() return driver.applied end,
+  }
 end
 
 ---Identifies the entry that a copy ends with, so that `follow` can tell this log from that of another node.
@@ -117,15 +130,15 @@ function M.head(source, index)
   return has_entry and read(source, index - 1, 0)[1].payload:sub(1, M.HEAD) or ("\0"):rep(M.HEAD)
 end
 
----Records what a continuous backup has on its disk, for the page and the metrics.
----@param source lunode.node.followed
+---What a continuous backup has on its disk, for the page and the metrics.
 ---@param since integer  milliseconds since the epoch
 ---@param to integer
-function M.acknowledge(source, since, to)
+---@return { since: number, to: number }  in seconds
+function M.span(since, to)
   if math.type(since) ~= "integer" or math.type(to) ~= "integer" then
     refuse("EINVAL", "backed_up: two times in milliseconds are needed")
   end
-  source.tell { since = since / 1000, to = to / 1000 }
+  return { since = since / 1000, to = to / 1000 }
 end
 
 -- Returns a function that is called with the index of the last entry sent, and returns the watermark that is due or "".

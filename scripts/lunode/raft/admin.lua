@@ -24,12 +24,16 @@ local M = {}
 local STATUS_PATIENCE = 1 -- seconds that members have to answer
 local CHANGE_PATIENCE = 10
 
+---What a kind of node knows about its members.
+---@class lunode.raft.node
+---@field client_of? fun(id: string): string?  where clients reach a member
+---@field is_busy? fun(): boolean  whether this one waits for the outcome of writes that it has forwarded by itself
+---@field code? fun(): lunode.code_report
+
 ---@class lunode.raft.admin
 ---@field questions lunode.raft.questions
 ---@field page string?  "HOST:PORT" of the status page; without a host, the one at which the members reach it
 ---@field departure lunode.raft.departure
----@field client_of fun(id: string): string?  where clients reach a member; set by the owner
----@field code (fun(): lunode.code_report)?  set by a node that runs a script
 ---@field on_propose fun(payload: any, reply: function)?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.admin" }
@@ -62,16 +66,19 @@ end
 ---@param health lunode.raft.health
 ---@param transport lunode.raft.transport
 ---@param mail lunode.raft.mail
+---@param node lunode.raft.node
 ---@return lunode.raft.admin
-function M.new(driver, health, transport, mail)
+function M.new(driver, health, transport, mail, node)
   local self = setmetatable({
-    driver = driver, health = health, transport = transport, client_of = function() end, core = nil, repair = nil,
+    driver = driver, health = health, transport = transport, node = node, core = nil, repair = nil,
   }, metatable)
   self.questions = questions.new(mail, "admin", function(...)
     self:answer(...)
   end)
   mail:listen(self.questions, "admin")
-  self.departure = departure.new(self.questions, driver, health)
+  self.departure = departure.new(self.questions, driver, health, node.is_busy or function()
+    return self.questions.count > 0 -- forwarded proposals are among them
+  end)
   return self
 end
 
@@ -102,7 +109,8 @@ local function own_status(admin)
     id = driver.id, role = status.role, term = status.term or 0, leader = status.leader or "",
     commit = status.commit or 0, applied = status.applied or 0, first = status.first or 0, last = status.last or 0,
     version = version, git_commit = GIT_COMMIT, peers = {}, last_term = admin.core and admin.core.log.last_term,
-    page = admin.page, rebuild = admin.repair.rebuild.state, unreached = {}, code = admin.code and admin.code(),
+    page = admin.page, rebuild = admin.repair.rebuild.state, unreached = {},
+    code = admin.node.code and admin.node.code(),
     state = health.state, problem = problem, full = health.causes.full ~= nil,
     outdated = health.causes.outdated ~= nil, -- `state` shows only the most serious cause
     diverged = health:is_diverged() or health.needs_repair, -- older releases have no other word for data that are bad
@@ -299,7 +307,7 @@ local function member_row(admin, id, answers, leader, commit, map)
   local code = own and type(own.code) == "table" and own.code or {}
   return map {
     "id", id, "voter", member.voter and "yes" or "no", "role", member.voter and role or "learner",
-    "address", member.address or "", "client", admin.client_of(id) or "",
+    "address", member.address or "", "client", admin.node.client_of and admin.node.client_of(id) or "",
     "term", own and integer(own.term) or 0, "applied", applied, "lag", lag,
     "last-contact-ms", leads and 0 or peer and math.floor((tonumber(peer.silent_for) or 0) * 1000) or -1,
     "state", unlinked and "partitioned" or state, "version", own and tostring(own.version) or "",

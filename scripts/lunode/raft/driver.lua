@@ -122,7 +122,7 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---@field protocol? integer  newest version of the member protocol to use (default: the latest)
 ---@field segment_size? integer  size of a log segment in bytes
 ---@field self_repair? boolean  rebuild a damaged state from the leader automatically (default true)
----@field tells_admin? boolean  internal: the owner tells no list that begins with "admin"; see links/mail.lua
+---@field node? lunode.raft.node  internal: the owner is a node, and not a script
 
 ---Other modules may read only the fields id, store, applied, time, closed and failed. queries.lua has the rest.
 ---@class lunode.raft.driver
@@ -254,8 +254,8 @@ end
 
 local OPTIONS = {
   "address", "cluster", "dir", "election_timeout", "format", "heartbeat", "id", "join", "listen", "log_keep", "machine",
-  "members", "oldest_format", "on_answer", "on_failure", "on_link", "on_role", "on_room", "on_told", "protocol",
-  "secret", "segment_size", "self_repair", "snapshot_bytes", "store", "tells_admin", "tls",
+  "members", "node", "oldest_format", "on_answer", "on_failure", "on_link", "on_role", "on_room", "on_told",
+  "protocol", "secret", "segment_size", "self_repair", "snapshot_bytes", "store", "tls",
 }
 
 local function check(options)
@@ -383,7 +383,7 @@ local function open_parts(self)
     return nil, err, code, reason or "cluster_listen"
   end
   self.transport = self.peers.transport
-  self.admin = admin.new(self, self.health, self.transport, self.peers.admin_mail)
+  self.admin = admin.new(self, self.health, self.transport, self.peers.admin_mail, self.options.node or {})
   return true
 end
 

@@ -89,7 +89,7 @@ end
 ---@param storage lunode.raft.storage
 ---@param options lunode.raft.driver_options
 function M.recall_health(health, storage, options)
-  health.member, health.is_bare = storage:knows_peers() and options.id or nil, not options.tells_admin
+  health.member, health.is_bare = storage:knows_peers() and options.id or nil, not options.node
   health.obstacle = options.self_repair == false and healths.OFF or nil
   local kept = storage:causes()
   for _, name in ipairs { "forked", "outdated", "outvoted", "disputed" } do
@@ -426,7 +426,7 @@ end
 
 -- ---------------------------------------------------------------- the leadership
 
--- A full disk alone is left to requests.lua, which also counts the majority that a new leader would need.
+-- A full disk alone is left to driver/space.lua, which also counts the majority that a new leader would need.
 local function lead(self, now)
   local health = self.health
   local timeout = self.options.election_timeout

@@ -233,11 +233,6 @@ end
 
 -- ---------------------------------------------------------------- opening
 
-local function lose_attempts(self, reason, concerns)
-  local err = errors.indefinite("EUNKNOWN", reason .. ": it may have been executed, or may still be")
-  self.forwarding:lose(err, concerns)
-end
-
 local function retry_now(self)
   self.calls:retry_now()
   self.pump:wake()
@@ -252,7 +247,7 @@ local function role_changed(self, term, leader)
   end
   self.upgrades:look() -- before anything else is proposed
   if leader then
-    lose_attempts(self, "another member has become the leader", function(to, sent_in)
+    self.forwarding:lose("another member has become the leader", function(to, sent_in)
       return to ~= leader or sent_in ~= term
     end)
   end
@@ -268,7 +263,7 @@ function methods:link_changed(id, up)
   if up then
     return retry_now(self)
   end
-  lose_attempts(self, ("the connection to %s was lost"):format(id), function(to)
+  self.forwarding:lose(("the connection to %s was lost"):format(id), function(to)
     return to == id
   end)
 end
@@ -306,6 +301,11 @@ local function open_driver(self, name, options)
       apply = function(entry)
         return self.pump:apply(entry)
       end,
+    },
+    node = {
+      client_of = function(of) return self.upgrades:client_of(of) end,
+      is_busy = function() return next(self.forwarding.asked) ~= nil or self.forwarding.answered[1] ~= nil end,
+      code = function() return self.upgrades:report() end,
     },
     on_role = function(role, term, leader)
       if options.cluster then
@@ -520,21 +520,12 @@ function M.start(read_code, options)
   watch_health(self)
   use_password(self, options.requirepass)
   self.admin = self.driver:get_admin()
-  function self.admin.client_of(id)
-    return self.upgrades:client_of(id)
-  end
-  function self.admin.departure.is_busy()
-    return next(self.forwarding.asked) ~= nil or self.forwarding.answered[1] ~= nil
-  end
   self.copies = copies.new(function()
     return self.driver.store
   end, function()
     return 0
   end, self.health)
   self.upgrades = upgrades.new(self, read_code, source, own)
-  function self.admin.code()
-    return self.upgrades:report()
-  end
   self.driver:listen(self.upgrades, "code", "deploy", "reload")
   self.driver:listen(self.forwarding, "calls")
   self.driver:listen(self.waiting, "unwait")
@@ -648,7 +639,7 @@ function methods:close()
   self.gate:close()
   local err = errors.definite("ECLOSING", "this member has stopped; try another one")
   self.writer:close(err)
-  lose_attempts(self, "this member has stopped", function()
+  self.forwarding:lose("this member has stopped", function()
     return true
   end)
   self.forwarding:flush()

@@ -2,6 +2,7 @@
 -- a node by itself: each includes the outcomes that the cluster logged after it, so that it can be replayed alone.
 local batch = require "lunode.batch"
 local core = require "lunode.raft.core"
+local following = require "lunode.node.following"
 local handler = require "lunode.kv.custom.handler"
 local keys_format = require "lunode.kv.path.keys_format"
 local log_commands = require "lunode.kv.log_commands"
@@ -108,24 +109,12 @@ end
 ---@param node lunode.kv.node
 ---@return lunode.node.followed
 function M.new(node)
-  local function tell(span)
-    node.followed = span
-  end
   if node.cluster then
     local find_outcomes = outcome_finder(node.cluster)
     local switches = {} -- the index of the earliest entry so far, by format; a repeated switch does nothing
-    return {
-      log = function()
-        return node.cluster:log()
-      end,
-      last = function()
-        return node.cluster.applied
-      end,
-      translate = function(entry, time)
-        return translate(node.cluster, find_outcomes, switches, entry, time)
-      end,
-      driver = node.cluster, tell = tell,
-    }
+    return following.of_member(node.cluster, function(entry, time)
+      return translate(node.cluster, find_outcomes, switches, entry, time)
+    end)
   end
   return {
     log = function()
@@ -137,7 +126,6 @@ function M.new(node)
     retain = function(index, seconds)
       node.replica:retain(index, seconds)
     end,
-    tell = tell,
   }
 end
 

@@ -134,6 +134,10 @@ function M.open(node, options, open_groups)
         return node.writes.applier:apply(entry) and entry.index or node.cluster.LATER
       end,
     },
+    node = {
+      client_of = function(id) return node.db.store:get(members.row(id)) end,
+      is_busy = function() return node.writes:count_waiting() > 0 end,
+    },
     on_role = function(role, term, leader)
       on_role(node, role, term, leader)
     end,
@@ -160,13 +164,6 @@ function M.open(node, options, open_groups)
     end
   end
   node.admin = node.cluster:get_admin()
-  function node.admin.client_of(id)
-    local host, port = members.client_address(node, id)
-    return host and ("%s:%d"):format(host, port)
-  end
-  function node.admin.departure.is_busy()
-    return node.writes:count_waiting() > 0
-  end
   watch_health(node)
   node.cluster:listen(node.writes.proposals, "forward", "refused")
   node.cluster:listen(node.writes.vocabulary, "commands")

@@ -37,7 +37,7 @@ log_commands.add("recording", function() end, { variadic = true, touches = false
 
 ---@class lunode.kv.recordings
 ---@field private node lunode.kv.node
----@field private driver table  lunode.raft.driver, with the methods of raft.effects
+---@field private driver lunode.raft.driver
 ---@field private looked integer  the last index that was searched; recordings are logged in the order of their commands
 ---@field private index integer  the entry that `ahead` and `nested` belong to
 ---@field ahead table<integer, any[]>  the recorded unit of each of its later custom commands, by ordinal

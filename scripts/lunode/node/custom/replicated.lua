@@ -136,7 +136,7 @@ function methods:save()
   if self.callbacks.attach then
     return nil
   end
-  local ok, pieces = pcall(self.driver.read_snapshot, self.driver)
+  local ok, pieces = pcall(function() return self.driver:read_snapshot() end)
   if not ok then
     logger.warn("the new state machine has only what is in self.state, because snapshot fails: %s", tostring(pieces))
   end

@@ -39,15 +39,4 @@ function M.open(address, tls, node, ending, ready, collect, view)
   return true
 end
 
----The figures of a member that has no others.
----@param driver lunode.raft.driver
----@return fun(writer: lunode.metrics.writer)
-function M.collect_member(driver)
-  return function(writer)
-    local parts = require "lunode.metrics.parts"
-    parts.raft(writer, driver)
-    parts.store(writer, driver.store:stats())
-  end
-end
-
 return M

@@ -117,9 +117,7 @@ local function add_backups(node, given)
   local source = given.followed
   given.followed = nil
   function given.methods.backup(ctx, request)
-    local complete_to, is_stale = following.catch_up(source)
-    local result = node.copies:serve(ctx, request)
-    result.complete_to, result.is_stale = complete_to, is_stale
+    local result = following.backup(source, node.copies, ctx, request)
     result.head = following.head(source, result.index)
     return result
   end
@@ -131,7 +129,7 @@ local function add_backups(node, given)
   end
   given.frequent = { backed_up = true }
   function given.methods.backed_up(_, since, to)
-    following.acknowledge(source, since, to)
+    node.followed = following.span(since, to)
   end
 end
 
@@ -180,6 +178,9 @@ local function open_http(kind, node, settings)
   end
   local ok, err = http.open(settings.http, settings.http_tls, node, "close", ready, function(writer)
     kind.collect(node, writer)
+    if node.cluster or node.driver then
+      require("lunode.metrics.parts").raft(writer, node.cluster or node.driver)
+    end
     if node.health then
       require("lunode.metrics.parts").health(writer, node.health)
     end

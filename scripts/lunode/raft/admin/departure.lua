@@ -16,7 +16,7 @@ local LEAVING = "this member is being removed from the cluster"
 local LAST_HEALTHY = "%s is the only healthy voter; repair or add another one first (see `lunode cluster status`)"
 
 ---@class lunode.raft.departure
----@field is_busy fun(): boolean  whether this member waits for the outcome of its clients' writes; set by the owner
+---@field is_busy fun(): boolean  whether this member waits for the outcome of its clients' writes
 ---@field private questions lunode.raft.questions
 ---@field private driver lunode.raft.driver
 ---@field core table  once Raft has started
@@ -28,10 +28,11 @@ local metatable = { __index = methods, __name = "lunode.raft.departure" }
 ---@param questions lunode.raft.questions
 ---@param driver lunode.raft.driver
 ---@param health lunode.raft.health
+---@param is_busy fun(): boolean
 ---@return lunode.raft.departure
-function M.new(questions, driver, health)
+function M.new(questions, driver, health, is_busy)
   local self = setmetatable({
-    questions = questions, driver = driver, health = health, lapses_at = 0, is_busy = function() return false end,
+    questions = questions, driver = driver, health = health, lapses_at = 0, is_busy = is_busy,
   }, metatable)
   self.health:watch("leaving", function()
     return loop.now() < self.lapses_at and LEAVING

@@ -60,9 +60,6 @@ function M.new(driver, direct, admin, timeout)
   function admin.on_propose(payload, reply)
     answer(driver, direct, payload, reply)
   end
-  function admin.departure.is_busy()
-    return admin.questions.count > 0
-  end
   return setmetatable({
     driver = driver, direct = direct, admin = admin, timeout = timeout, waiting = {}, bytes = 0,
   }, metatable)

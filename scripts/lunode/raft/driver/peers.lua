@@ -305,7 +305,7 @@ function M.open(parts)
   end
   self.transport, self.lacks, self.lacks_since, self.behind_at = links, 0, -math.huge, -math.huge
   self.mail = mail.new(links, "told", self.options)
-  self.admin_mail = self.options.tells_admin and self.mail or mail.new(links, "admin", {})
+  self.admin_mail = self.options.node and self.mail or mail.new(links, "admin", {})
   self.founding = founding.new(self.driver, self.storage, links)
   self.joiner = join.new(self.driver, self.storage, links)
   return self

@@ -4,6 +4,7 @@
 -- machine.lua has there. What was no command only marks a place, with a clock and a seed alone.
 
 local core = require "lunode.raft.core"
+local following = require "lunode.node.following"
 local groups = require "lunode.service.sharding.groups"
 local machines = require "lunode.service.state.machine"
 local msgpack = require "lunode.msgpack"
@@ -26,19 +27,7 @@ end
 ---@param member lunode.service.member
 ---@return lunode.node.followed
 function M.new(member)
-  return {
-    log = function()
-      return member.driver:log()
-    end,
-    last = function()
-      return member.driver.applied
-    end,
-    driver = member.driver,
-    translate = translate,
-    tell = function(span)
-      member.followed = span
-    end,
-  }
+  return following.of_member(member.driver, translate)
 end
 
 ---Whether a log is a service's from its beginning: its first command brings the code.

@@ -114,9 +114,10 @@ function methods:was_answered(_, what)
 end
 
 ---Ends attempts whose answer may never come.
----@param err lunode.rpc.error
+---@param reason string
 ---@param concerns fun(to: string, term: integer): boolean
-function methods:lose(err, concerns)
+function methods:lose(reason, concerns)
+  local err = errors.indefinite("EUNKNOWN", reason .. ": it may have been executed, or may still be")
   for _, number in ipairs(sorted.keys(self.asked)) do
     if concerns(self.asked[number].to, self.asked[number].term) then
       settle(self, number, err)
