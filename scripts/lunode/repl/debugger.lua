@@ -233,7 +233,9 @@ local function changing_line(self, fn, at)
   local text
   local function look(file, line)
     local now = text_now()
-    found = now and now ~= text and previous or found
+    if now and now ~= text then -- a value that has only become visible, as after `start`, was set by an unknown line
+      found = text and previous or nil
+    end
     text, previous = now, file and { file = file, line = line, node = timeline.world.current.name }
   end
   local _ <close> = timeline:watch(look)
