@@ -49,7 +49,7 @@ return service.define {
 local SPEC = [[
 local service = require "lunode.service"
 
-sim_it("NAME adds each number once, whatever fails", { seeds = 10 }, function(world)
+sim_it("NAME adds each number once, whatever fails", { seeds = 10, strict = true }, function(world)
   local addresses, added = service.simulate(world, "NAME.lua"), 0
   world:node("client", function()
     local client, task = require("lunode.service").connect(addresses, { timeout = 60 }), require "lunode.task"
@@ -124,7 +124,7 @@ return node.define {
 ]]
 
 NODE["NAME_spec.lua"] = [[
-sim_it("NAME is linearizable, whatever fails", { seeds = 10 }, function(world)
+sim_it("NAME is linearizable, whatever fails", { seeds = 10, strict = true }, function(world)
   local cluster = world:cluster("NAME.lua", 3)
   local workload = cluster:workload "register"
   world:explore { duration = 5 }

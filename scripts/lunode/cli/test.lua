@@ -29,7 +29,8 @@ options:
   --keep ID,…        sim_it: inject only these of a seed's faults; "none" injects no faults
   --repl             sim_it: open the first test that fails under --seed at a prompt, where help() lists the commands
   --trace            sim_it: print the whole transcript
-  --trace-html FILE  sim_it: write the transcript as an HTML page
+  --trace-html FILE  sim_it: write the transcript as an HTML page; with --for, that of the failure
+  --strict           sim_it: make warnings fail their test
   --rewrite          update the golden files
   --tap              print results in the Test Anything Protocol
   --junit FILE       also write results as JUnit XML
@@ -119,6 +120,7 @@ local OPTIONS = {
   random = { flag = true },
   ["for"] = { parse = duration, accepts = "a duration such as 60s, 30m or 2h, at most 1000h" },
   keep = { parse = ids, accepts = 'fault numbers such as 1,4,7, or "none"' },
+  strict = { flag = true },
   trace = { flag = true },
   ["trace-html"] = { parse = path, accepts = "a file name" },
   rewrite = { flag = true },
@@ -129,7 +131,7 @@ local OPTIONS = {
 
 local EXCLUSIVE = {
   { "seed", "seeds" }, { "seed", "random" }, { "seed", "for" }, { "for", "coverage" }, { "for", "trace" },
-  { "for", "trace-html" }, { "for", "rewrite" }, { "repl", "trace" }, { "repl", "trace-html" }, { "repl", "tap" },
+  { "for", "rewrite" }, { "repl", "trace" }, { "repl", "trace-html" }, { "repl", "tap" },
   { "repl", "junit" }, { "repl", "coverage" }, { "repl", "rewrite" }, { "repl", "shuffle" }, { "repl", "jobs" },
 }
 
@@ -218,7 +220,7 @@ local function run(settings, paths)
   elseif settings.repl then
     return require("lunode.test.debug").run(files, {
       filter = settings.filter, tags = settings.tags, exclude_tags = settings["exclude-tags"], seed = settings.seed,
-      keep = settings.keep,
+      keep = settings.keep, strict = settings.strict,
     })
   end
   local shuffle = settings.shuffle
@@ -240,6 +242,7 @@ local function run(settings, paths)
     first_seed = settings.random and require("lunode.loop").random(1, 1 << 40) or range.first,
     search = settings["for"],
     keep = settings.keep,
+    strict = settings.strict,
     trace = settings.trace,
     trace_html = settings["trace-html"],
     coverage = settings.coverage ~= nil,

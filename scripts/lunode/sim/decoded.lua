@@ -126,4 +126,56 @@ function M.text(bytes)
   end
 end
 
+-- ---------------------------------------------------------------- kinds
+
+local LINK_UPKEEP = { hello = true, challenge = true, proof = true, welcome = true, ping = true, pong = true }
+
+-- Protocols name a message in its first element or in a field. Otherwise its fields tell it from others.
+local function tag_of(value)
+  if type(value) ~= "table" then
+    return type(value) == "string" and value:match "^[%a_]+" or nil
+  end
+  local tag, names = value.type or value.kind or value.op or value[1], {}
+  if type(tag) == "string" then
+    return tag_of(tag)
+  end
+  for key in next, value do
+    names[#names + 1] = type(key) == "string" and key:match "^[%a_]+$" or nil
+  end
+  table.sort(names)
+  return names[1] and table.concat(names, " ", 1, math.min(#names, MOST_VALUES))
+end
+
+local function msgpack_kind(message)
+  local head = message[1]
+  local method = head == 0 and message[3] or head == 2 and message[2]
+  if type(method) == "string" then
+    return not method:find "^%$/" and method or nil
+  elseif head == 1 and #message == 4 then
+    return "reply"
+  end
+  return (head == "data" or head == "message") and tag_of(message[2])
+    or not LINK_UPKEEP[head or false] and (tag_of(message) or "bytes") or nil
+end
+
+---The kind of the first message in the bytes: an RPC method, "reply", a type or a first word, or else "bytes".
+---@param bytes string
+---@return string?  nil for the handshakes and keepalives of lunode's own connections
+function M.kind(bytes)
+  local position = 1 ---@type any
+  while bytes:find("^[\x80-\x9f]", position) do
+    local message, after = msgpack.decode(bytes, position)
+    if type(message) ~= "table" then
+      break
+    end
+    local kind = msgpack_kind(message)
+    if kind or after > #bytes then
+      return kind
+    end
+    position = after
+  end
+  local start = bytes:sub(1, 200)
+  return start:match '"type": ?"([%a_]+)' or start:match "^[%c%p%d ]*([%a_][%a_][%a_]+)" or "bytes"
+end
+
 return M

@@ -2,6 +2,7 @@
 -- of faults. The faults of a series have one kind, similar durations and the same trigger (explore/triggers.lua): most
 -- bugs need the same thing to go wrong several times, and a mix of everything hides them (Groce et al., "Swarm
 -- Testing", 2012). In some seeds, the main series follows the coordinator instead (explore/chase.lua).
+-- Such storms leave a cluster little time to work, so the other seeds are calm (explore/tactics.lua).
 --
 -- Each fault has its id and its own random numbers from the start, so leaving one out does not redraw the others.
 
@@ -11,7 +12,9 @@ local conditions = require "lunode.sim.explore.conditions"
 local fields = require "lunode.sim.fields"
 local futures = require "lunode.sim.explore.futures"
 local random = require "lunode.sim.random"
+local sorted = require "lunode.sorted"
 local swarm = require "lunode.sim.swarm"
+local tactics = require "lunode.sim.explore.tactics"
 local traffic = require "lunode.sim.explore.traffic"
 local triggers = require "lunode.sim.explore.triggers"
 
@@ -27,6 +30,11 @@ local M = {}
 ---@field to number  when the last fault ends
 ---@field has_members boolean?  the kinds of OF_MEMBERS apply by default
 ---@field keep table<integer, true>?
+---@field requested table<string, boolean>  the kinds that the options name, and whether this seed must have them
+---@field is_calm boolean?
+---@field max_down integer?
+local methods = {}
+local metatable = { __index = methods }
 
 -- Kinds and their weights.
 local DEFAULT = {
@@ -53,6 +61,10 @@ local SEVERAL = {
   half_open = "connections of %s become half-open", reload = "%s reloaded", terminate = "%s stopped by SIGTERM",
 }
 local STOPS = fields.set "crash kill"
+-- A node may exit after an error of its disk.
+local TAKES_DOWN = fields.set("crash kill pause terminate host_lost disk_lost disk_rollback file_cut file_lost "
+  .. "disk_eio disk_enospc read_error")
+local CALM_SHARES = { latencies = 0, late_timers = 0, split_writes = 0 } -- of the conditions
 local AT_ONCE = fields.set "reset half_open bit_rot reload idle_reload host_lost"
 -- Each needs time for recovery.
 local LASTING = fields.set "bit_rot disk_lost disk_rollback file_cut file_lost host_lost idle_reload"
@@ -106,6 +118,7 @@ local function describe(plan, series, entry, subject, cause)
   end
   entry.text = cause and ("%s, after %s %s"):format(text, subject.name, cause) or text
   options.kind, options.id, options.text, options.duration = entry.kind, entry.id, entry.text, entry.duration
+  options.part_of = series.part_of
   return options
 end
 
@@ -115,15 +128,57 @@ local function restart_early(node, boot)
   end
 end
 
-local function begin(world, options)
+-- Returns those of the nodes that can go down within `max_down`.
+local function within_limit(plan, nodes)
+  local is_down, left, list = {}, plan.max_down, {}
+  for _, fault in ipairs(plan.world.faults) do
+    collections.merge(is_down, TAKES_DOWN[fault.kind] and collections.set_of(fault.nodes) or {})
+  end
+  for _, node in ipairs(plan.nodes) do
+    is_down[node] = is_down[node] or node.state ~= "up" or node.disk.failed
+    left = left - (is_down[node] and 1 or 0)
+  end
+  for _, node in ipairs(nodes) do
+    if is_down[node] or left > 0 then
+      list[#list + 1], left = node, left - (is_down[node] and 0 or 1)
+    end
+  end
+  return list
+end
+
+local function note_request(plan, kind, has_fired)
+  if plan.requested[kind] ~= nil then
+    local exercised, warning = plan.world.exercised, ("the requested fault %s did not fire"):format(kind)
+    exercised[warning] = exercised[warning] or has_fired
+  end
+end
+
+---Starts a fault, as far as `max_down` allows.
+---@param plan lunode.sim.plan
+---@param options table  of world:fault, or of a kind of OF_MEMBERS
+---@return lunode.sim.fault?
+function methods.begin(plan, options)
+  local world = plan.world
+  if plan.max_down and TAKES_DOWN[options.kind] then
+    local nodes = within_limit(plan, options.nodes)
+    if not nodes[1] then
+      return nil
+    end
+    options.nodes, options.text = nodes, #nodes == #options.nodes and options.text or nil
+  end
+  note_request(plan, options.part_of or options.kind, options.kind ~= "idle_reload")
+  options.part_of = nil
   if options.kind == "clock_step" then
     if options.restarts then
-      world:fault { kind = "kill", nodes = options.nodes, id = options.id, duration = math.min(options.duration, 0.01) }
+      plan:begin { kind = "kill", nodes = options.nodes, id = options.id, duration = math.min(options.duration, 0.01) }
     end
     options.kind, options.restarts = "clock_jump", nil
   elseif options.kind == "idle_reload" then
     options.kind = "reload"
-    return world.traffic.when_idle and world.traffic.when_idle(function() world:fault(options) end)
+    return world.traffic.when_idle and world.traffic.when_idle(function()
+      note_request(plan, "idle_reload", true)
+      world:fault(options)
+    end)
   end
   local fault = world:fault(options)
   if STOPS[options.kind] and #fault.nodes > 1 then -- hosts do not all return at once
@@ -138,21 +193,25 @@ local function begin(world, options)
       world:jump_clock(fault.nodes[1], -options.seconds)
     end)
   end
+  return fault
 end
 
 local function arm(plan, series, entry, delay)
   triggers.arm(series.trigger, entry.id, function(node, at, cause)
     if at + delay < plan.to then
       entry.at = at + delay
-      plan.world:at(entry.at, begin, plan.world, describe(plan, series, entry, node, cause))
+      plan.world:at(entry.at, plan.begin, plan, describe(plan, series, entry, node, cause))
     end
   end)
 end
 
 -- ---------------------------------------------------------------- the schedule
 
--- Returns whether the world's option `keep` allows the entry.
-local function enlist(plan, entry)
+---Adds an entry to the schedule, and returns whether the world's option `keep` allows it.
+---@param plan lunode.sim.plan
+---@param entry table
+---@return boolean
+function methods.enlist(plan, entry)
   swarm.add(plan.world, entry)
   return not plan.keep or plan.keep[entry.id] or false
 end
@@ -161,7 +220,7 @@ local function add_conditions(plan, list)
   for _, condition in ipairs(list) do
     local entry, rng = { at = plan.world.now, kind = condition.kind }, plan.world:stream("explore " .. condition.kind)
     entry.text = condition.text
-    if rng:chance(condition.share) and enlist(plan, entry) then
+    if rng:chance(condition.share) and plan:enlist(entry) then
       condition.apply(plan, rng, entry)
     end
   end
@@ -170,10 +229,10 @@ end
 local function add_fault(plan, series, at, duration, delay)
   local world, kind = plan.world, series.kind
   local entry = { at = at, kind = kind, duration = not AT_ONCE[kind] and math.min(duration, plan.to - at) or nil }
-  local is_kept = enlist(plan, entry)
+  local is_kept = plan:enlist(entry)
   if not series.trigger then
     local options = describe(plan, series, entry)
-    return is_kept and world:at(at, begin, world, options)
+    return is_kept and world:at(at, plan.begin, plan, options)
   end
   entry.text = ("%s, which waited for an event that did not come"):format((kind:gsub("_", " ")))
   return is_kept and world:at(at, function()
@@ -206,6 +265,7 @@ end
 local function add_outage(plan, rng)
   local span, trigger = plan.to - plan.from, triggers.draw_rare_send(rng)
   local series, at = { kind = rng:pick { "kill", "crash" }, trigger = trigger, several = 0 }, plan.from
+  series.part_of = "outage"
   for _ = 1, math.max(1, #plan.nodes - rng:pick { 1, 1, 1, 2 }) do
     at = at + span * rng:between(0, 0.25 / #plan.nodes)
     add_fault(plan, series, at, (plan.to - at) * rng:between(0.9, 1), 0)
@@ -231,6 +291,24 @@ local function add_series(plan, rng, kind)
     add_fault(plan, series, at, longest * rng:between(0.1, 1), delay * rng:float())
   end
   return series.trigger
+end
+
+-- Adds one fault of each kind that this seed must have and has not drawn. A series of each would stop all work.
+local function add_requested(plan, waiting)
+  local drawn, span = {}, plan.to - plan.from
+  for _, entry in ipairs(plan.world.schedule) do
+    drawn[entry.kind] = true
+  end
+  for _, kind in ipairs(sorted.keys(plan.requested)) do
+    local rng = plan.world:stream("explore requested " .. kind)
+    note_request(plan, kind, false)
+    if plan.requested[kind] and kind == "outage" then
+      waiting[#waiting + 1] = add_outage(plan, rng)
+    elseif plan.requested[kind] and not drawn[kind] then
+      local at = plan.from + span * rng:between(0.2, 0.9)
+      add_fault(plan, { kind = kind, several = 0 }, at, span * rng:spread(0.01, 0.2))
+    end
+  end
 end
 
 -- Restarts a node that ended itself after a disk error, as its supervisor would, once the disk works again.
@@ -261,7 +339,7 @@ end
 
 -- ---------------------------------------------------------------- options
 
-local OPTIONS = fields.set "duration quiet nodes kinds also"
+local OPTIONS = fields.set "duration quiet nodes kinds also max_down"
 
 local function check(options)
   fields.check("world:explore", options, OPTIONS, 4)
@@ -276,7 +354,9 @@ local function check(options)
       error(("world:explore: %s must be a list, got %s"):format(name, tostring(options[name])), 4)
     end
   end
-  if (options.quiet or 0) > (options.duration or 10) then
+  if options.max_down ~= nil and (math.type(options.max_down) ~= "integer" or options.max_down < 0) then
+    error(("world:explore: max_down must be an integer, at least 0, got %s"):format(tostring(options.max_down)), 4)
+  elseif (options.quiet or 0) > (options.duration or 10) then
     error("world:explore: quiet must not be longer than duration", 4)
   end
 end
@@ -316,7 +396,7 @@ local function draw_member_kind(plan, options)
     are_members = are_members and collections.index_of(plan.world.member_ids or {}, node.name) ~= nil
   end
   plan.has_members = are_members
-  local draw = are_members and rng:float() or math.huge
+  local draw = are_members and not plan.is_calm and rng:float() or math.huge
   for i, share in ipairs(MEMBER_SHARES) do
     draw = draw - share
     if draw < 0 then
@@ -335,16 +415,17 @@ end
 ---@field also? string[]  further kinds: "read_error", "bit_rot", "disk_lost", "disk_rollback", "file_cut",
 ---  "file_lost" and "host_lost", which hit one node; "reload"; and "idle_reload", "terminate", "clock_step" and
 ---  "outage", which are the default for the members of `world:cluster`
+---@field max_down? integer  the most nodes that faults stop, pause or give disk errors at a time (default: all)
 
 ---@param world lunode.sim.world
 ---@param options lunode.sim.explore_options
 function M.plan(world, options)
   check(options)
   local duration = options.duration or 10
-  local plan = {
+  local plan = setmetatable({
     world = world, nodes = {}, targets = {}, from = world.now, keep = swarm.kept(world),
-    to = world.now + duration - (options.quiet or duration / 4),
-  }
+    to = world.now + duration - (options.quiet or duration / 4), max_down = options.max_down, requested = {},
+  }, metatable)
   for _, which in ipairs(options.nodes or world.nodes) do
     local node = world:get(which)
     if options.nodes or not node.is_client then
@@ -356,25 +437,34 @@ function M.plan(world, options)
   end
   local kinds, rng = choose(options, #plan.nodes), world:stream "explore"
   plan.allowed = collections.set_of(kinds)
-  local is_chase = #plan.nodes > 1 and (plan.allowed.latency or plan.allowed.split) and rng:chance(0.45)
+  for _, list in ipairs { options.kinds or {}, options.also or {} } do
+    for _, kind in ipairs(list) do -- one of each two consecutive seeds, so that a few seeds have all kinds
+      plan.requested[kind] = random.new((world.seed - 1) // 2, "requested " .. kind):integer(0, 1) == world.seed % 2
+    end
+  end
+  local can_delay = #plan.nodes > 1 and (plan.allowed.latency or plan.allowed.split)
+  plan.is_calm = can_delay and world.seed % 11 >= 4 -- a prime, so that each job of a search gets both sorts
+  local is_chase = can_delay and not plan.is_calm and rng:chance(0.45)
   local member_kind, member_rng = draw_member_kind(plan, options)
-  if ALONE[member_kind or false] then
+  if plan.is_calm or ALONE[member_kind or false] then
     is_chase, kinds = false, {}
   end
   plan.victim, world.calm_at = rng:pick(plan.nodes), math.max(world.calm_at or 0, plan.to)
+  local shares = plan.is_calm and CALM_SHARES or is_chase and chase.SHARES or {}
   for _, condition in ipairs(conditions.list) do
     local entry = { at = world.now, kind = condition.kind, text = condition.text }
-    if rng:chance(is_chase and chase.SHARES[entry.kind] or condition.share) and enlist(plan, entry) then
+    if rng:chance(shares[entry.kind] or condition.share) and plan:enlist(entry) then
       condition.apply(plan, random.new(world.seed, "explore " .. entry.id), entry)
     end
   end
-  local waiting, on_send = {}, is_chase and chase.add(plan, rng, enlist, begin) or nil
+  local waiting, on_send = {}, plan.is_calm and tactics.add(plan) or is_chase and chase.add(plan, rng) or nil
   for _ = 1, #kinds > 0 and rng:pick(on_send and { 0, 0, 1 } or { 0, 1, 1, 2, 2, 2, 2, 3, 3, 5 }) or 0 do
     waiting[#waiting + 1] = add_series(plan, rng, rng:pick(kinds))
   end
   waiting[#waiting + 1] = member_kind and add_series(plan, member_rng, member_kind)
   add_conditions(plan, conditions.wall_clocks(plan))
   add_conditions(plan, traffic.conditions(plan, not options.kinds))
+  add_requested(plan, waiting)
   if #waiting > 0 or on_send then
     world.activity = triggers.listener(plan, waiting, on_send)
   end
@@ -386,8 +476,8 @@ function M.plan(world, options)
       end
     end)
   end
-  if member_kind ~= "idle_reload" then -- see ALONE
-    futures.add(plan, begin)
+  if not plan.is_calm and member_kind ~= "idle_reload" then -- see ALONE
+    futures.add(plan)
   end
   supervise(plan)
 end

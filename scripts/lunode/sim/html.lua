@@ -109,11 +109,12 @@ end
 
 local function encode_trace(world, options)
   local index, names = numbering(world.nodes)
-  local records, content = {}, 0
+  local records, content, violation = {}, 0, nil
   for i, record in ipairs(world:records()) do
     local room = content < ALL_CONTENT and CONTENT or LITTLE_CONTENT
     content = content + math.min(room, record.data and #record.data or 0)
     records[i] = encode_record(record, index, room)
+    violation = world.violation and record.t <= world.violation.at and i - 1 or violation
   end
   return object(table.pack(
     "seed", ("%d"):format(world.seed),
@@ -121,6 +122,7 @@ local function encode_trace(world, options)
     "now", world.now,
     "count", world.log.count,
     "note", options.note,
+    "violation", violation,
     "nodes", names,
     "records", records
   ))

@@ -25,6 +25,7 @@ local LOOKUP_TIME = 0.001
 ---@field connections integer so far
 ---@field udp_waiters fun()[]|false  called when the first UDP socket is bound; false after that
 ---@field package extra_latency false|fun(link: lunode.sim.link, rng: lunode.sim.random): number  set by world:explore
+---@field is_steady boolean?  latencies depend on the time alone, so one more message does not redraw all later ones
 ---@field package split false|fun(size: integer): integer  how many bytes of a write the next segment carries
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.net" }

@@ -246,12 +246,15 @@ local function merge_sort(list, less)
   end
 end
 
-local function table_library()
+local function table_library(world)
   local library = collections.merge({}, table)
   function library.sort(list, less)
     -- Lua's sort mostly raises an error for an order such as <=, which a merge sort would accept.
     if type(less) ~= "function" or type(list) ~= "table" or #list <= OWN_SORT or less(list[1], list[1]) then
       return table.sort(list, less)
+    end
+    for i = 1, world.has_unstable_sort and #list // 2 or 0 do -- the merge sort is stable, and Lua's is not
+      list[i], list[#list + 1 - i] = list[#list + 1 - i], list[i]
     end
     merge_sort(list, less)
   end
@@ -282,7 +285,7 @@ function M.new(node)
   local self = setmetatable({ node = node, bits = false, ordinals = setmetatable({ 0 }, ORDINALS) }, metatable)
   self.pairs, self.next = make_pairs(self), make_next(self)
   self.tostring, self.setmetatable = make_tostring(self), make_setmetatable(self)
-  self.string, self.table = string_library(self, self.tostring), table_library()
+  self.string, self.table = string_library(self, self.tostring), table_library(node.world)
   return self
 end
 

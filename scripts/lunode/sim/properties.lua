@@ -1,6 +1,7 @@
 -- The methods with which a spec states what must hold in a world, and reacts to its events. They use no randomness and
 -- schedule nothing by themselves, so adding a property does not change a seed's run.
 
+local decoded = require "lunode.sim.decoded"
 local fault_objects = require "lunode.sim.fault"
 local fields = require "lunode.sim.fields"
 local marks = require "lunode.sim.marks"
@@ -15,7 +16,8 @@ local methods = {}
 M.methods = methods
 
 local EVENTUALLY = 60 -- virtual seconds
-local MATCH = fields.set "kind node from to text"
+local MATCH = fields.set "kind node from to text message after"
+local IS_COMPARED = fields.set "kind node from to"
 local KINDS = fields.set("accept boot clock close connect crash deliver disk error exit failed fault invoke kill lost "
   .. "ok pause print refused resume send signal stderr unknown")
 
@@ -50,10 +52,11 @@ local function reason(why)
   return why == nil and "" or ": " .. M.show(why)
 end
 
--- Runs `fn` after each event, or at the end of the test if no event follows.
+-- Runs `fn` after each event and after time without events, or at the end of the test if no event follows.
 local function add_check(world, fn)
   local steps = world.steps
   table.insert(world.checks, fn)
+  table.insert(world.idle_checks, fn)
   table.insert(world.final_checks, function() return world.steps > steps or fn() end)
 end
 
@@ -66,8 +69,9 @@ local function verdict(ok, ...)
 end
 
 ---Checks an invariant after each event from now on. The run fails as soon as `fn` raises an error or returns false or
----nil, optionally followed by a reason. A function that returns nothing passes. It runs outside of all nodes. If no
----event follows, `sim_it` calls it once at the end of the test.
+---nil, optionally followed by a reason. A function that returns nothing passes. It runs outside of all nodes. It is
+---also called when `run` has passed time without events, and near the end of a gap of over a second between events.
+---If no event follows, `sim_it` calls it at the end of the test.
 ---@param name string
 ---@param fn fun(): any, any
 function methods:always(name, fn)
@@ -121,7 +125,7 @@ local function reach(world, name, is_true)
 end
 
 ---Declares a situation that some seed should reach, such as a change of leader. `lunode test` lists those that no seed
----of a test reached; they do not fail it. Nodes may call this too.
+---of a test reached; they fail only a strict test. Nodes may call this too.
 ---@param name string
 ---@param condition any  a value that is true if the situation is reached now, or a function that is called after each
 ---  event until it returns one
@@ -138,17 +142,19 @@ end
 
 local function matches(match, record)
   for name, value in pairs(match) do
-    if name ~= "text" and record[name] ~= value then
+    if IS_COMPARED[name] and record[name] ~= value then
       return false
     end
   end
-  return not match.text or traces.describe(record):find(match.text) ~= nil
+  return record.t >= (match.after or 0) and (not match.message or decoded.kind(record.data or "") == match.message)
+    and (not match.text or traces.describe(record):find(match.text) ~= nil)
 end
 
 ---Calls `fn(record)` once, outside of all nodes, right after the next event with a matching trace record. `kind`,
 ---`node`, `from` and `to` must equal the record's; `text` is a Lua pattern for its line in the transcript. An unknown
 ---kind is an error, and `sim_it` fails if a name belongs to no node or history process by the end of the test.
----@param match {kind: string?, node: string?, from: string?, to: string?, text: string?}
+---`message` is a kind of message: its RPC method, "reply", or its type or first word. `after` is a virtual time.
+---@param match {kind: string?, node: string?, from: string?, to: string?, text: string?, message: string?, after: any}
 ---@param fn fun(record: lunode.sim.record)
 function methods:when(match, fn)
   if type(match) ~= "table" or type(fn) ~= "function" then
@@ -156,13 +162,14 @@ function methods:when(match, fn)
   end
   fields.check("world:when", match, MATCH, 2)
   for name, value in pairs(match) do
-    if type(value) ~= "string" then
-      error(("world:when: %s must be a string, not a %s"):format(name, type(value)), 2)
+    local expected = name == "after" and "number" or "string"
+    if type(value) ~= expected then
+      error(("world:when: %s must be a %s, not a %s"):format(name, expected, type(value)), 2)
     elseif name == "kind" and not KINDS[value] then
       error(("world:when: there is no kind '%s'; there are %s"):format(value, table.concat(sorted.keys(KINDS), " ")), 2)
     elseif name == "text" and not pcall(string.find, value, value) then
       error(("world:when: text is a malformed Lua pattern: %s"):format(value), 2)
-    elseif name ~= "kind" and name ~= "text" then
+    elseif name ~= "kind" and IS_COMPARED[name] then
       table.insert(self.final_checks, function()
         return self.by_name[value] or self.processes[value] or error("world:when: no node was ever named " .. value, 0)
       end)

@@ -6,15 +6,18 @@ local code = require "lunode.sim.code"
 local collections = require "lunode.collections"
 local fields = require "lunode.sim.fields"
 local histories = require "lunode.sim.history"
+local progress = require "lunode.sim.progress"
+local random = require "lunode.sim.random"
 
 local M = {}
 
-local OPTIONS, LIMITS = fields.set "check clients protocol", fields.set "steps configurations"
+local OPTIONS, LIMITS = fields.set "check clients progress protocol", fields.set "steps configurations"
 -- The checker's time is exponential in a key's writes with an unknown outcome, so these use up the key sooner.
 local PER_KEY, UNKNOWN_WRITE = 40, 6 -- in operations
 local SUSPECT = 2 * UNKNOWN_WRITE -- fewer failed writes of a key may be chance
 local CLIENTS_PER_KEY = 6 -- it is also exponential in concurrent writes
-local RECOVERY, SETTLE = 60, 3 -- virtual seconds
+local OPEN_WRITES = 4 -- of one key by impatient clients, for the same reason
+local RECOVERY, SETTLE, READ_ONLY = 60, 3, 0.3 -- virtual seconds
 
 -- By model: the operation that writes, and the Redis commands for it and for a read.
 local MODELS = {
@@ -27,9 +30,11 @@ local MODELS = {
 ---@class lunode.sim.workload_options
 ---@field check? boolean  false if the test has checks of its own; otherwise `sim_it` fails without `workload:check`
 ---@field clients? integer  number of concurrent clients (default 3)
+---@field progress? number  fail if no write succeeds for so many seconds, in which no fault begins and a majority of
+---  the members is up and connected
 ---@field protocol? "rpc"|"redis"|fun(address: string, name: string, key: string, value: any): any, any  how a client
 ---  calls a member (default "rpc"). A function runs in a task of the client's node, and returns as for
----  `history:attempt`
+---  `history:attempt`, within 20 seconds
 
 ---@class lunode.sim.workload
 ---@field history lunode.sim.history
@@ -65,6 +70,10 @@ local function new_plan(world, addresses, model, protocol, clients)
     pause = nil, -- while the clients disconnect: see when_idle
     reads = 0, -- pipelines of final reads that have succeeded
     visits = {}, -- of those reads to each member: {address, client, is_done, error}
+    probes = nil, -- the final writes: {key, address, error}; the error is false after a success
+    is_stopped = false, is_idle = {}, -- by client: whether its last call has ended since
+    written_at = -math.huge, last_written = nil, -- the time and the key of the last successful write
+    open_writes = {}, readers = {}, -- of impatient clients
   }
   local lanes, serial = {}, 0 -- each group of clients has its own key for each position in a pipeline
   local failures = {} -- by key: writes that failed while it was readable, in operations
@@ -92,12 +101,49 @@ local function new_plan(world, addresses, model, protocol, clients)
     lanes[lane].uses, serial = lanes[lane].uses + 1, serial + 1
     return lanes[lane].key, serial
   end
+  function plan.next_serial()
+    serial = serial + 1
+    return serial
+  end
+  function plan.random_of(number, tick)
+    local rng = random.new(world.seed, ("client %d %d"):format(number, tick))
+    return function(low, high) return rng:integer(low, high) end
+  end
+  -- As next_key, and whether to write. Clients stay with the key of a slow write, to see what becomes of it. Another
+  -- write would hide that, so clients that take turns only read at first.
+  function plan.next_call(lane, is_write)
+    local current, open = lanes[lane], 0
+    for _, write in pairs(plan.open_writes) do
+      if current and write.key == current.key then
+        open = open + 1
+        is_write = is_write and not (plan.traffic.impatience == "turns" and world.now < write.at + READ_ONLY)
+      end
+    end
+    if open >= OPEN_WRITES then
+      current.uses = PER_KEY
+    elseif open > 0 and not is_write then
+      return current.key, serial, false
+    end
+    local key = plan.next_key(lane)
+    plan.open_writes[serial] = is_write and { key = key, at = world.now } or nil
+    return key, serial, is_write
+  end
+  -- A new leader knows the least in its first moment.
+  function plan.traffic.on_takeover(node)
+    local member, reader = collections.index_of(plan.members, node), plan.clients[1]
+    local is_running = reader.state == "up" and reader.waiting == "end" and not plan.is_stopped
+    if member and is_running and plan.traffic.impatience and plan.last_written then
+      reader.loop:call(plan.readers[1], member)
+    end
+  end
   function plan.count_write(lane, key, address, err)
     if not (err and plan.is_stormy()) then
       local warning = ("the writes through %s timed out"):format(node_at(world, address).name)
       world.exercised[warning] = world.exercised[warning] or not is_timeout(err)
     end
-    plan.written = plan.written + (err and 0 or 1)
+    if not err then
+      plan.written, plan.written_at, plan.last_written = plan.written + 1, world.now, key
+    end
     local weight = err and not (type(err) == "table" and err.definite) and UNKNOWN_WRITE or 0
     lanes[lane].uses = lanes[lane].uses + weight
     failures[key] = (failures[key] or 0) + (err and plan.is_readable[key] and 1 + weight or 0)
@@ -125,15 +171,40 @@ local function new_plan(world, addresses, model, protocol, clients)
       end
     end
   end
+  -- A member may refuse writes, as a follower does, unless most members accept them.
+  function plan.is_due(probe)
+    if not (probe.error and probe.address and plan.probes[1]) then
+      return probe.error ~= false and plan.probes[1] ~= nil
+    end
+    local accepted = 0
+    for _, other in ipairs(plan.probes) do
+      accepted = accepted + (other.address and other.error == false and 1 or 0)
+    end
+    return accepted > #addresses / 2 or is_timeout(probe.error)
+  end
+  -- One client makes them all, because concurrent writes may refuse each other.
+  function plan.next_probe(number)
+    for _, probe in ipairs(number == 1 and plan.probes or {}) do
+      if plan.is_due(probe) then
+        return probe
+      end
+    end
+  end
   function plan.is_reachable(address)
     return node_at(world, address).state == "up"
   end
-  -- While the test keeps a fault active or a member down, the others need not answer.
-  function plan.is_silence(address, err)
-    for _, other in ipairs(addresses) do
-      if not plan.is_reachable(other) or world.faults[1] or world.net.active[1] then
+  function plan.is_whole()
+    for _, address in ipairs(addresses) do
+      if not plan.is_reachable(address) then
         return false
       end
+    end
+    return not (world.faults[1] or world.net.active[1])
+  end
+  -- While the test keeps a fault active or a member down, the others need not answer.
+  function plan.is_silence(address, err)
+    if not plan.is_whole() then
+      return false
     end
     if not (world.net:host(node_at(world, address)).listeners[tonumber(address:match "%d+$")] or {})[1] then
       return plan.has_served[address]
@@ -168,30 +239,64 @@ local function has_read_all(plan)
   return not next(plan.unread)
 end
 
+-- Writes each key, and through each member. It follows the final reads, because it would hide lost writes from them.
+local function probe_writes(world, plan, is_wanted)
+  plan.probes = {}
+  for i, key in ipairs(is_wanted and plan.keys or {}) do
+    plan.probes[i] = { key = key }
+  end
+  for _, address in ipairs(plan.probes[1] and plan.addresses or {}) do
+    table.insert(plan.probes, { key = plan.keys[#plan.keys], address = address })
+  end
+  for probe in plan.next_probe, 1 do
+    if not world:run_until(function() return not plan.is_due(probe) end, RECOVERY) then
+      world.warnings.writes = ("no write of %q%s succeeded within %d s after the faults; its last error: %s"):format(
+        probe.key, probe.address and " through " .. node_at(world, probe.address).name or "", RECOVERY,
+        tostring(probe.error or "none, it does not return"))
+      break
+    end
+  end
+  plan.probes = {}
+end
+
+---Stops the clients, and runs the world until their calls have ended. `check` may follow, unless its option is false.
+function methods:stop()
+  local plan = self.plan
+  plan.is_stopped = true
+  for number, node in ipairs(plan.clients) do
+    assert(self.world:run_until(function() return plan.is_idle[number] or node.state ~= "up" end, 2 * RECOVERY))
+  end
+end
+
 ---Runs the world until the faults have ended, lets the clients write for another second and read every key through
 ---every member, and stops them. Raises an error if the history is not linearizable, if writes or reads do not succeed
 ---within a minute, or if a member has exited or does not answer. A member may refuse calls, or be down because of the
----test.
+---test. Last, it writes each key and through each member, and warns if that does not succeed within a minute.
 ---@param limits? { steps: integer?, configurations: integer? }  of the search, as for `history:check`
 function methods:check(limits)
   fields.check("workload:check", limits or {}, LIMITS, 2)
   local world, plan = self.world, self.plan
   if plan.unread then
     error("workload:check was called before", 2)
+  elseif plan.is_stopped and not plan.will_check then
+    error("workload:check: the clients have exited; leave out check = false to check a stopped workload", 2)
   end
   world.is_unchecked = false
   world:eventually("the faults end", function() return true end)
   local written, least = plan.written, world.now + 1
-  local writes = world:run_until(function() return plan.written > written and world.now >= least end, RECOVERY)
+  local writes = plan.is_stopped and written > 0
+    or world:run_until(function() return plan.written > written and world.now >= least end, RECOVERY)
+  plan.is_stopped = true
   plan.unread = collections.set_of(writes and plan.keys or {})
   for i, address in ipairs(plan.addresses) do
     plan.visits[i] = { address = address, is_done = not writes }
   end
-  local reads, progress
+  local reads, before
   repeat -- many keys take a slow system more than one period
-    progress = plan.reads
+    before = plan.reads
     reads = world:run_until(function() return has_read_all(plan) end, RECOVERY)
-  until reads or progress == plan.reads
+  until reads or before == plan.reads
+  probe_writes(world, plan, writes and reads and plan.is_whole() and plan.clients[1].state == "up")
   local ok, why, verdict = self.history:check(self.model, limits --[[@as table]])
   local broken = find_broken_member(world, plan)
   if verdict == "EVIOLATED" then
@@ -221,16 +326,28 @@ function M.start(world, addresses, model, options)
     error("cluster:workload: clients must be an integer from 1 to 100", 3)
   elseif protocol ~= "rpc" and protocol ~= "redis" and type(protocol) ~= "function" then
     error('cluster:workload: protocol must be "rpc", "redis" or a function', 3)
+  elseif options.progress ~= nil and not (type(options.progress) == "number" and options.progress > 0) then
+    error("cluster:workload: progress must be a positive number of seconds", 3)
   elseif world.by_name.client1 then
     error("cluster:workload: a world can have one workload, and no other node named client1", 3)
   end
   local plan = new_plan(world, addresses, model, protocol, count)
   world.traffic.port = type(protocol) == "string" and math.tointeger(addresses[1]:match "%d+$") or nil
   world.traffic.when_idle = world.traffic.port and plan.when_idle
+  world.traffic.has_clients = count > 1
+  local clients, members = {}, {}
   for i = 1, count do
-    world:node("client" .. i, client, { plan, i } --[[@as table]]).is_client = true
+    clients[i] = world:node("client" .. i, client, { plan, i } --[[@as table]])
+    clients[i].is_client = true
   end
-  world.is_unchecked = options.check ~= false
+  for i, address in ipairs(addresses) do
+    members[i] = node_at(world, address)
+  end
+  plan.members, plan.clients, plan.will_check = members, clients, options.check ~= false
+  world.is_unchecked = plan.will_check
+  if options.progress then
+    progress.require(world, plan, options.progress)
+  end
   return setmetatable({ world = world, model = model, plan = plan, history = plan.history }, metatable)
 end
 

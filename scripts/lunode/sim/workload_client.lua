@@ -6,6 +6,8 @@ return function(plan, number)
   local model, traffic = plan.model, plan.traffic
   local process, custom = plan.identify(number)
   local TIMEOUT, FINAL_TIMEOUT, REFUSALS = 2, 10, 3
+  local CUSTOM_TIMEOUT = 20 -- long, because the function may have timeouts and retries of its own
+  local TICK, SLOW, AVOID = 0.1, 0.02, 0.3 -- seconds
 
   local function connect(address, timeout)
     if plan.protocol == "rpc" then
@@ -16,7 +18,7 @@ return function(plan, number)
 
   local function call(connection, address, name, key, value)
     if custom then
-      return custom(address, name, key, value)
+      return task.with_timeout(CUSTOM_TIMEOUT, custom, address, name, key, value)
     elseif plan.protocol == "rpc" then
       return connection:call(name, { key, value })
     end
@@ -52,11 +54,15 @@ return function(plan, number)
 
   local connections, at = {}, loop.random(1, #plan.addresses)
 
+  local function value_of(serial, random)
+    return model.empty == 0 and random(1, 9) or "v" .. serial
+  end
+
   local function operate(lane, address, is_new)
     local shared_lane = plan.lane_of(number, lane)
     local key, serial = plan.next_key(shared_lane)
     local is_write = loop.random(1, 2) == 1
-    local value = is_write and (model.empty == 0 and loop.random(1, 9) or "v" .. serial) or nil ---@type any
+    local value = is_write and value_of(serial, loop.random) or nil ---@type any
     if value and model.write == "write" and traffic.value_size and plan.is_stormy() and loop.random(1, 2) == 1 then
       value = value .. ("."):rep(traffic.value_size - #value)
     end
@@ -82,6 +88,57 @@ return function(plan, number)
     end)
     -- A member that works keeps its client for a while, so that systems with a leader make progress too.
     at = (has_failed or loop.random(1, 3) == 1) and loop.random(1, #plan.addresses) or at
+  end
+
+  -- A client that waits for a held message sees nothing of what the others do meanwhile. So these bursts overlap.
+  -- Each has its own random numbers, so that a fault does not change later bursts.
+  local is_busy, avoided_until = {}, {} -- by lane; by member
+  local function call_member(member, key, value)
+    local address, lane = plan.addresses[member], 2
+    while is_busy[lane] do
+      lane = lane + 1
+    end
+    connections[address] = connections[address] or connect(address, TIMEOUT)
+    is_busy[lane], avoided_until[member] = true, plan.now() + AVOID
+    local err = attempt(lane, connections[address], address, value and model.write or "read", key, value)
+    is_busy[lane], avoided_until[member] = nil, nil
+    return err
+  end
+
+  local function run_impatient_burst(random)
+    local lane, takes_turns = plan.lane_of(number, 1), traffic.impatience == "turns"
+    task.sleep(takes_turns and TICK * (number - 1) / #plan.clients or 0)
+    for _ = 1, random(1, takes_turns and 1 or 2) do
+      local member, is_write, began = random(1, #plan.addresses), random(1, 2) == 1, plan.now()
+      if began < (avoided_until[member] or 0) or plan.is_stopped then
+        return
+      end
+      local key, serial, may_write = plan.next_call(lane, is_write)
+      local err = call_member(member, key, may_write and value_of(serial, random) or nil)
+      if may_write then
+        plan.open_writes[serial] = nil
+        plan.count_write(lane, key, plan.addresses[member], err)
+      end
+      if may_write and not err and plan.now() > began + SLOW then -- it has met a fault, and may be lost
+        return in_parallel(#plan.addresses, function(other) return avoided_until[other] or call_member(other, key) end)
+      end
+    end
+  end
+
+  plan.readers[number] = function(member) task.spawn(call_member, member, plan.last_written) end
+
+  -- Writes a key through one member, or else through one after the other, for as long as a success is due.
+  local function probe_writes(probe)
+    local tries = 0
+    while plan.is_due(probe) do
+      local address, value = probe.address or plan.addresses[at], value_of(plan.next_serial(), loop.random)
+      connections[address] = connections[address] or connect(address, FINAL_TIMEOUT)
+      probe.error = attempt(1, connections[address], address, model.write, probe.key, value) or false
+      if plan.is_due(probe) then
+        at, tries = at % #plan.addresses + 1, tries + 1
+        task.sleep(math.min(tries // #plan.addresses * TICK, 1))
+      end
+    end
   end
 
   -- Reads all keys through one member. It may refuse, as a follower does, but it must answer each whole pipeline.
@@ -126,18 +183,28 @@ return function(plan, number)
     until plan.pause ~= pause or not plan.is_stormy()
   end
 
-  task.spawn(function()
-    while not plan.unread do
+  local function run_bursts()
+    while not plan.is_stopped do
       if plan.pause and plan.is_stormy() then
         stay_away(plan.pause)
       end
       -- All clients start their bursts at about the same time, because most bugs need concurrent operations.
-      task.sleep(0.1 - plan.now() % 0.1 + loop.random(0, 1000) / 1e6)
-      for _ = 1, loop.random(1, 3) do
-        run_burst()
+      task.sleep(TICK - plan.now() % TICK + loop.random(0, 1000) / 1e6)
+      if traffic.impatience and plan.is_stormy() then
+        task.spawn(run_impatient_burst, plan.random_of(number, (plan.now() + TICK / 2) // TICK))
+      else
+        for _ = 1, loop.random(1, 3) do
+          run_burst()
+        end
       end
     end
-    -- The last reads find writes that were lost after the clients had moved on, and members that have stale data.
+    while next(is_busy) do
+      task.sleep(TICK)
+    end
+  end
+
+  -- The last reads find writes that were lost after the clients had moved on, and members that have stale data.
+  local function read_all()
     for visit in plan.next_visit, number do
       read_through(visit)
     end
@@ -148,6 +215,23 @@ return function(plan, number)
         task.sleep(0.1)
       else
         plan.unread[key] = nil
+      end
+    end
+  end
+
+  task.spawn(function()
+    run_bursts()
+    plan.is_idle[number] = true
+    while plan.will_check and not plan.unread do
+      task.sleep(TICK)
+    end
+    if plan.unread then
+      read_all()
+      while not plan.probes do
+        task.sleep(SLOW)
+      end
+      for probe in plan.next_probe, number do
+        probe_writes(probe)
       end
     end
     disconnect()

@@ -52,6 +52,7 @@ local M = {}
 ---@field member_ids string[]?  of `world:cluster`
 ---@field traffic lunode.sim.traffic  how the clients of a workload behave
 ---@field marks lunode.sim.marks?  in a search and in a future
+---@field has_unstable_sort boolean?
 ---@field last_id integer
 ---@field event table?  the agenda's latest entry
 ---@field on_thread? fun(thread: thread)  for a debugger: called with each coroutine that a node creates
@@ -123,6 +124,7 @@ function M.new(options)
     schedule = {}, -- of the swarm
     last_id = 0, -- in the schedule
     checks = {}, -- run after each event: see lunode.sim.properties
+    idle_checks = {}, -- those of them that also run when only time has passed
     final_checks = {}, -- run once at the end of a test: see lunode.sim.properties
     processes = {}, -- of histories, as a set of names
     reached = {}, -- the conditions of `sometimes`, by name
@@ -297,6 +299,7 @@ local function raise(self)
 end
 
 local WATCH = 128 -- events
+local GAP, MARGIN = 1, 0.1 -- seconds; the margin is for an event that is just in time
 
 local function spin(self, limit, predicate)
   local agenda, watch, checks = self.agenda, self.watch, self.checks
@@ -306,6 +309,10 @@ local function spin(self, limit, predicate)
       return nil
     end
     if not entry.cancelled then
+      if at > self.now + GAP then
+        self.now = at - MARGIN
+        properties.run_checks(self.idle_checks)
+      end
       self.now, self.steps, self.event = at, self.steps + 1, entry
       entry.fn(entry.a, entry.b)
       if checks[1] and not self.failure then
@@ -347,6 +354,7 @@ function methods:drive(limit, predicate)
   if not value and limit < math.huge and limit > self.now then
     self.now = limit
     self.agenda:advance(limit)
+    properties.run_checks(self.idle_checks)
   end
   return value
 end

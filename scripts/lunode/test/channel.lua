@@ -26,6 +26,11 @@ function M.open(path)
   out:setvbuf "no"
 end
 
+---@return boolean
+function M.is_open()
+  return out ~= nil
+end
+
 ---Does nothing where no one listens.
 ---@param event table
 function M.emit(event)

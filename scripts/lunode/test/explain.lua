@@ -152,6 +152,7 @@ local function replay_command(failure, name)
   if failure.keep then
     words[#words + 1] = "--keep " .. (#failure.keep > 0 and table.concat(failure.keep, ",") or "none")
   end
+  words[#words + 1] = options_of_run.strict and "--strict" or nil
   if body.timeout > DEFAULT_TIMEOUT then
     words[#words + 1] = ("--timeout %g"):format(body.timeout)
   end
@@ -164,8 +165,9 @@ end
 ---@param failure lunode.test.attempt
 ---@param drawn integer  faults before shrinking
 ---@param name string  the test's
+---@param directed? string  a test that fails in the same way
 ---@return string
-function M.failure(failure, drawn, name)
+function M.failure(failure, drawn, name, directed)
   local world = failure.world
   local parts = {
     failure.text, ("seed %d, virtual time %.6f s; %s"):format(failure.seed, world.now, faults(failure, drawn)),
@@ -175,6 +177,7 @@ function M.failure(failure, drawn, name)
   parts[#parts + 1] = hangs and waiting_tasks(world) or nil
   parts[#parts + 1] = carriers(failure)
   parts[#parts + 1] = transcript(failure)
+  parts[#parts + 1] = directed and "this directed test fails in the same way:\n  " .. directed:gsub("\n", "\n  ")
   local command = replay_command(failure, name)
   parts[#parts + 1] = ("to see it again:\n  %s\nto open it at the prompt:\n  %s --repl"):format(command, command)
   return table.concat(parts, "\n")

@@ -60,6 +60,10 @@ local function add_test(lines, file, test)
   elseif test.status == "skipped" then
     lines[#lines + 1] = ('      <skipped message="%s"/>'):format(attribute(first_line(message)))
   end
+  if test.warnings and test.warnings[1] then
+    local text = "warning: " .. table.concat(test.warnings, "\nwarning: ")
+    lines[#lines + 1] = ("      <system-err>%s</system-err>"):format(content(text))
+  end
   lines[#lines + 1] = "    </testcase>"
 end
 

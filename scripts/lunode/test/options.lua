@@ -9,6 +9,7 @@ local M = {
   keep = nil, ---@type integer[]?
   coverage = false,
   repl = false,
+  strict = false,
   trace = false,
   trace_html = nil, ---@type string?
 }

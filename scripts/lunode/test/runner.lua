@@ -30,6 +30,7 @@ local KILL_AFTER = 3
 ---@field status "passed"|"failed"|"skipped"
 ---@field seconds number
 ---@field message string?
+---@field warnings string[]?
 ---@field place string?  "spec/x_spec.lua:12"
 
 ---@class lunode.test.file_result
@@ -55,6 +56,7 @@ local KILL_AFTER = 3
 ---@field first_seed? integer
 ---@field search? number   seconds: search seeds of the sim_it tests for so long
 ---@field keep? integer[]   sim_it: these faults only
+---@field strict? boolean
 ---@field trace? boolean
 ---@field trace_html? string
 ---@field coverage? boolean
@@ -104,6 +106,7 @@ function methods:start()
     first_seed = options.first_seed,
     share = self.share,
     keep = options.keep and msgpack.array(options.keep),
+    strict = options.strict,
     trace = options.trace,
     trace_html = options.trace_html,
     coverage = options.coverage,
@@ -378,6 +381,9 @@ local function add_up(self)
     local result = self.results[file]
     if result then
       table.insert(total.files, result)
+      for _, test in ipairs(result.tests) do
+        test.warnings = self.tally:warnings(file, test.name)
+      end
       for _, field in ipairs { "passed", "failed", "skipped" } do
         total[field] = total[field] + result[field]
       end

@@ -14,6 +14,7 @@ local cleanup = require "lunode.test.cleanup"
 local collections = require "lunode.collections"
 local decide = require "lunode.sim.history.decide"
 local diff = require "lunode.test.diff"
+local directed = require "lunode.test.directed"
 local explain = require "lunode.test.explain"
 local fields = require "lunode.sim.fields"
 local futures = require "lunode.sim.explore.futures"
@@ -23,18 +24,21 @@ local msgpack = require "lunode.msgpack"
 local options_of_run = require "lunode.test.options"
 local properties = require "lunode.sim.properties"
 local shrink = require "lunode.test.shrink"
+local tallies = require "lunode.test.tally"
 
 local M = {}
 
 local DEFAULT_SEEDS = 10
-local SHRINK_SECONDS = 20 -- of CPU time
+local SHRINK_SECONDS, DIRECT_SECONDS = 20, 10 -- of CPU time
 local PROMPT_RECORDS = 20000 -- of a run with --repl, whatever the test's own option says
 local MAX_RECORDS = 1000000 -- of a run with --trace, and of the run that shows an early violation
 
 ---@class lunode.test.sim_options
----@field seeds? integer  number of seeds, starting at 1 (default 10; --seeds and --seed override it)
+---@field seeds? integer|integer[]  number of seeds (default 10), or a list of them; --seeds and --seed override it
 ---@field full? integer  number of seeds with LUNODE_FULL=1 (default: ten times as many)
----@field world? lunode.sim.options  options for sim.new; the runner sets seed and keep
+---@field world? lunode.sim.options  options for sim.new; `seed` is the first seed (default 1)
+---@field strict? boolean  warnings fail the test
+---@field allow? string[]  Lua patterns for the warnings that do not fail a strict test
 
 -- ---------------------------------------------------------------- one run of the body
 
@@ -99,11 +103,50 @@ local function watch_assertions(world)
   end
 end
 
+-- What a run has covered, as an event for lunode.test.tally.
+local function summary(result, kind, name, cpu)
+  local world, done, counts = result.world, result.world.counts, decide.counts
+  local until_calm = (world.faults[1] or world.net.active[1]) and done.succeeded or done.until_calm
+  return {
+    kind = kind, name = name, cpu = cpu, reached = msgpack.map(world.reached),
+    exercised = msgpack.map(world.exercised), failed = result.failed,
+    seed = result.seed, warnings = not result.failed and msgpack.map(world.warnings) or nil,
+    counts = {
+      histories = counts.histories, undecided = counts.undecided, empty = counts.empty,
+      violated = result.failed and 0 or counts.violated, faults = done.faults, succeeded = done.succeeded,
+      during_faults = until_calm - (done.before_faults or until_calm),
+    },
+  }
+end
+
+local function check_warnings(self, warnings)
+  local left = {}
+  for _, warning in ipairs((self.options.strict or options_of_run.strict) and warnings or {}) do
+    local is_allowed = decide.undecided_passes and warning:find "histories were undecided$"
+    for _, pattern in ipairs(self.options.allow or {}) do
+      is_allowed = is_allowed or warning:find(pattern)
+    end
+    left[#left + 1] = not is_allowed and warning or nil
+  end
+  if left[1] then
+    error("a strict test has warnings: " .. table.concat(left, "\n"), 0)
+  end
+end
+
+local function check_seed(self, result)
+  check_finished(result.world)
+  local tally = tallies.new()
+  tally:add("", summary(result, "seed", "", 0))
+  check_warnings(self, tally:warnings("", "", true))
+end
+
 ---@return lunode.test.attempt
 local function attempt(self, seed, keep, records, attach)
   body.extend()
   local options = collections.merge({}, self.options.world)
+  keep = keep or options.keep
   options.seed, options.keep = seed, keep
+  collections.merge(decide.counts, { histories = 0, undecided = 0, violated = 0, empty = 0 })
   options.trace = records or options_of_run.trace and MAX_RECORDS or options.trace
   local result = { seed = seed, keep = keep, world = require("lunode.sim").new(options), late = false }
   result.world:on_load(keep_tasks)
@@ -132,7 +175,7 @@ local function attempt(self, seed, keep, records, attach)
   ok = ok and try(self.fn, result.world)
   local has_not_run = result.world.calm_at and result.world.steps == 0 -- check_finished has the better message
   ok = ok and (has_not_run or try(properties.run_checks, result.world.final_checks))
-  ok = try(harness.run_hooks, "after_each") and ok and try(check_finished, result.world)
+  ok = try(harness.run_hooks, "after_each") and ok and try(check_seed, self, result)
   decide.undecided_passes, decide.unchecked_histories, harness.on_assertion = false, nil, nil
   if ok then
     return result
@@ -175,12 +218,12 @@ local function with_fewer_faults(self, failure)
     end
     return best == result
   end
-  local ids = {}
+  local ids, early, violated_at = {}, {}, explain.violated_at(failure) or failure.world.now
   for i, fault in ipairs(explain.applied(failure)) do
-    ids[i] = fault.id
+    ids[i], early[#early + 1] = fault.id, fault.at <= violated_at and fault.id or nil
   end
   if #ids > 0 and not fails {} then
-    shrink.list(ids, fails)
+    shrink.list(#early < #ids and fails(early) and early or ids, fails)
   end
   return best
 end
@@ -215,7 +258,14 @@ local function judge(self, failure, name)
     again = attempt(self, best.seed, best.keep, math.min(log.count, MAX_RECORDS))
     best = is_same(best, again) and again or best
   end
-  return best, explain.failure(best, #failure.world.schedule, name)
+  local deadline = os.clock() + DIRECT_SECONDS
+  local function fails(keep, attach)
+    channel.emit { kind = "note", text = ("seed %d failed; looking for a directed test"):format(best.seed) }
+    local result = os.clock() < deadline and attempt(self, best.seed, keep, nil, attach)
+    return result and result.failed and signature(result) == signature(best) or false
+  end
+  local spec = best.world.calm_at and not options_of_run.keep and directed.spec(best, self.options, fails)
+  return best, explain.failure(best, #failure.world.schedule, name, spec or nil)
 end
 
 -- ---------------------------------------------------------------- all seeds
@@ -226,7 +276,7 @@ local function show(result, name)
     print(("transcript of seed %d:"):format(result.seed))
     print((result.world:trace():gsub("\n+$", "")))
   end
-  if run.trace_html then
+  if run.trace_html and (result.failed or not run.share) then
     local ok, err = require("lunode.sim.html").write(result.world, run.trace_html, {
       title = ("%s, seed %d"):format(name, result.seed),
       note = result.text,
@@ -237,17 +287,16 @@ local function show(result, name)
   end
 end
 
--- Returns the first seed, and how many there are.
+-- Returns a function from an index, which starts at 0, to a seed, and how many seeds there are.
 local function seeds_of(self)
-  local run = options_of_run
-  if run.seed then
-    return run.seed, 1
-  end
-  local seeds = self.options.seeds or DEFAULT_SEEDS
-  if os.getenv "LUNODE_FULL" == "1" then
+  local run, seeds = options_of_run, self.options.seeds or DEFAULT_SEEDS
+  local first = run.seed or run.first_seed or (self.options.world or {}).seed or 1
+  if type(seeds) == "table" and not (run.seed or run.seeds) then
+    return function(index) return seeds[index + 1] end, #seeds
+  elseif type(seeds) == "number" and os.getenv "LUNODE_FULL" == "1" then
     seeds = self.options.full or 10 * seeds
   end
-  return run.first_seed or 1, run.seeds or run.share and math.maxinteger or seeds
+  return function(index) return first + index end, run.seed and 1 or run.seeds or run.share and math.maxinteger or seeds
 end
 
 -- A test may rely on its seed's schedule, as by asserting that a fault has happened. Then it fails in the same way in a
@@ -264,7 +313,6 @@ end
 -- Runs a seed or one of its futures, and returns its world if it passes.
 local function run_once(self, name, seed, future)
   local counts, cpu = decide.counts, os.clock()
-  counts.histories, counts.undecided, counts.violated, counts.empty = 0, 0, 0, 0
   local result = attempt(self, seed, future or options_of_run.keep, nil, self.choose_futures and futures.record)
   if future and result.failed and needs_schedule(self, result) then
     self.choose_futures = nil
@@ -274,22 +322,14 @@ local function run_once(self, name, seed, future)
         result.text:match "^[^\n]*"),
     }
   end
-  local world, done = result.world, result.world.counts
+  local world = result.world
   if counts.undecided > 0 and futures.base_of(result.keep) then
     world.warnings.undecided = ("check accepted an undecided history; raise its limits, and replay it with "
       .. "--seed %d --keep %s"):format(seed, table.concat(result.keep or {}, ","))
   end
-  local until_calm = (world.faults[1] or world.net.active[1]) and done.succeeded or done.until_calm
-  channel.emit {
-    kind = future and "future" or "seed", name = name, cpu = os.clock() - cpu, reached = msgpack.map(world.reached),
-    exercised = msgpack.map(world.exercised), failed = result.failed,
-    seed = seed, warnings = not result.failed and msgpack.map(world.warnings) or nil,
-    counts = {
-      histories = counts.histories, undecided = counts.undecided, empty = counts.empty,
-      violated = result.failed and 0 or counts.violated, faults = done.faults, succeeded = done.succeeded,
-      during_faults = until_calm - (done.before_faults or until_calm),
-    },
-  }
+  local event = summary(result, future and "future" or "seed", name, os.clock() - cpu)
+  channel.emit(event)
+  self.tally:add("", event)
   if not result.failed then
     show(result, name)
     return world
@@ -316,28 +356,35 @@ end
 -- Only --for has futures, because a spec may count the runs of --seeds. Traces and coverage describe the seeds alone.
 local function has_futures()
   local run = options_of_run
-  return run.share and not (run.seed or run.keep or run.trace or run.trace_html or run.coverage)
+  return run.share and not (run.seed or run.keep or run.trace or run.coverage)
 end
 
 local function run_all(self, name)
-  local first, count = seeds_of(self)
-  for seed = first, first + (count - 1) do
-    channel.emit { kind = "note", text = ("seed %d of %d"):format(seed, first + (count - 1)) }
-    run_seed(self, name, seed)
+  local run, seed_at, count = options_of_run, seeds_of(self)
+  for index = 0, count - 1 do
+    channel.emit { kind = "note", text = ("seed %d of %d"):format(seed_at(index), seed_at(count - 1)) }
+    run_seed(self, name, seed_at(index))
+  end
+  local warnings = self.tally:warnings("", name)
+  if not (run.seed or run.keep or (self.options.world or {}).keep) then -- a replay need not reach everything
+    check_warnings(self, warnings)
+  end
+  for _, warning in ipairs(channel.is_open() and {} or warnings) do -- under the busted command
+    io.stderr:write(("\nwarning: %s: %s\n"):format(name, warning))
   end
 end
 
 -- Runs this process's part of a search: see lunode.test.search.
 local function search(self, name, share)
-  local first, count = seeds_of(self)
+  local seed_at, count = seeds_of(self)
   local ends = loop.time() + share.slice
   for index = share.offset + (share.done[name] or 0) * share.stride, count - 1, share.stride do
     if self.is_used and loop.time() > ends or share.deadline and loop.time() > share.deadline then
       channel.emit { kind = "more" }
       break
     end
-    channel.emit { kind = "note", text = ("seed %d"):format(first + index) }
-    run_seed(self, name, first + index)
+    channel.emit { kind = "note", text = ("seed %d"):format(seed_at(index)) }
+    run_seed(self, name, seed_at(index))
   end
   if not self.is_used then
     pcall(harness.run_hooks, "after_each") -- they release what before_each took, but there is nothing to assert on
@@ -352,8 +399,17 @@ local function check(name, options, fn)
   elseif type(options) ~= "table" then
     error(("sim_it: options must be a table, got a %s"):format(type(options)), 4)
   end
-  fields.check("sim_it", options, fields.set "seeds full world", 4)
-  for _, key in ipairs { "seeds", "full" } do
+  fields.check("sim_it", options, fields.set "seeds full world strict allow", 4)
+  local is_list = type(options.seeds) == "table" and options.seeds[1] ~= nil
+  for _, seed in ipairs(is_list and options.seeds or {}) do
+    if math.type(seed) ~= "integer" then
+      error(("sim_it: a list of seeds must have integers, got %s"):format(tostring(seed)), 4)
+    end
+  end
+  if type(options.strict or false) ~= "boolean" or type(options.allow or {}) ~= "table" then
+    error("sim_it: strict must be a boolean, and allow a list of Lua patterns", 4)
+  end
+  for _, key in ipairs { "full", not is_list and "seeds" or nil } do
     local count = options[key]
     if count ~= nil and (math.type(count) ~= "integer" or count < 1) then
       error(("sim_it: %s must be a whole number, at least 1, got %s"):format(key, tostring(count)), 4)
@@ -380,7 +436,8 @@ function M.it(name, options, fn)
   end
   check(name, options or {}, fn)
   local self = {
-    options = options or {}, fn = fn, is_used = false, choose_futures = has_futures() and futures.chooser(),
+    options = options or {}, fn = fn, is_used = false, tally = tallies.new(),
+    choose_futures = has_futures() and not ((options or {}).world or {}).keep and futures.chooser(),
   }
   local file = options_of_run.repl and defining_file() or ""
   local function test()

@@ -4,7 +4,7 @@ local sorted = require "lunode.sorted"
 
 local M = {}
 
-local MAX_LISTED = 40 -- tests; a longer list would bury the result of the run
+local MAX_LISTED = 40 -- tests; of more, only those with warnings are listed
 
 ---@class lunode.test.coverage_of_seeds
 ---@field title string  file and test
@@ -71,32 +71,49 @@ local function work_of(counts)
     or (", %d operations succeeded, %d of them during the faults"):format(counts.succeeded, counts.during_faults))
 end
 
+local function warnings_of(test, is_partial)
+  local list = {}
+  for i, subject in ipairs(sorted.keys(test.warnings)) do
+    list[i] = test.warnings[subject]
+  end
+  for _, name in ipairs(is_partial and {} or sorted.keys(test.reached)) do
+    list[#list + 1] = not test.reached[name] and "no seed reached: " .. name or nil
+  end
+  for _, kind in ipairs(HISTORIES) do
+    local count = test.counts[kind[1]]
+    list[#list + 1] = count > 0 and ("%d of %d histories %s"):format(count, test.counts.histories, kind[2]) or nil
+  end
+  for _, warning in ipairs((is_partial or test.failed) and {} or sorted.keys(test.exercised)) do -- it has ended early
+    list[#list + 1] = not test.exercised[warning] and "in every seed, " .. warning or nil
+  end
+  return list
+end
+
+---@param file string
+---@param name string  of a test
+---@param is_partial? boolean  leave out those that further seeds may clear
+---@return string[]
+function methods:warnings(file, name, is_partial)
+  local test = self.tests[("%s: %s"):format(file, name)]
+  return test and warnings_of(test, is_partial) or {}
+end
+
 ---@param is_search boolean  also list the total
 ---@return string[]
 function methods:lines(is_search)
-  local lines = {}
+  local lines, lists_all = {}, is_search or self.count <= MAX_LISTED
   for _, title in ipairs(sorted.keys(self.tests)) do
     local test = self.tests[title]
-    lines[#lines + 1] = ("%s: %d seeds, %.1f CPU s%s"):format(title, test.seeds, test.cpu, work_of(test.counts))
-      .. (test.futures > 0 and ("; %d futures"):format(test.futures) or "")
-    for _, subject in ipairs(sorted.keys(test.warnings)) do
-      lines[#lines + 1] = "  " .. test.warnings[subject]
+    local warnings = warnings_of(test)
+    if lists_all or warnings[1] then
+      lines[#lines + 1] = ("%s: %d seeds, %.1f CPU s%s"):format(title, test.seeds, test.cpu, work_of(test.counts))
+        .. (test.futures > 0 and ("; %d futures"):format(test.futures) or "")
     end
-    for _, name in ipairs(sorted.keys(test.reached)) do
-      lines[#lines + 1] = not test.reached[name] and "  no seed reached: " .. name or nil
-    end
-    for _, kind in ipairs(HISTORIES) do
-      local count = test.counts[kind[1]]
-      lines[#lines + 1] = count > 0 and ("  %d of %d histories %s"):format(count, test.counts.histories, kind[2]) or nil
-    end
-    for _, warning in ipairs(test.failed and {} or sorted.keys(test.exercised)) do -- a failed seed has ended early
-      lines[#lines + 1] = not test.exercised[warning] and "  in every seed, " .. warning or nil
+    for _, warning in ipairs(warnings) do
+      lines[#lines + 1] = "  " .. warning
     end
   end
-  if not is_search and self.count > MAX_LISTED then
-    return { ("%d simulated tests ran %d seeds, with %d warnings; a run of fewer tests lists them")
-      :format(self.count, self.seeds, #lines - self.count) }
-  end
+  lines[#lines + 1] = not lists_all and ("%d simulated tests ran %d seeds"):format(self.count, self.seeds) or nil
   lines[#lines + 1] = is_search and ("searched %d seeds in %.1f CPU s"):format(self.seeds, self.cpu) or nil
   return lines
 end

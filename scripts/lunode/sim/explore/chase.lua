@@ -49,7 +49,7 @@ function M.companion_of(plan, series, entry, node, peers)
 end
 
 -- Ends the fault, and starts it at `node` if there is an entry.
-local function move(plan, series, begin, entry, node)
+local function move(plan, series, entry, node)
   for _, fault in ipairs(series.faults) do
     fault:stop()
   end
@@ -68,11 +68,11 @@ local function move(plan, series, begin, entry, node)
   entry.text = ("messages %s %s are %s for up to %.1f ms, after it broadcasts%s"):format(
     table.concat(series.directions, " and "), node.name, verb, entry.duration * 1000,
     companion and "; " .. companion.text or "")
-  return companion and begin(plan.world, companion)
+  return companion and plan:begin(companion)
 end
 
 -- Returns the function that decides from the nodes' messages when the fault moves, and to whom.
-local function follower(plan, series, begin)
+local function follower(plan, series)
   local world, rng, count = plan.world, plan.world:stream "chase", #series.entries
   local patience, interval = rng:pick { 0.2, 0.5, 0.7 }, (plan.to - plan.from) / count
   local moves, resumes, last_broadcast = 0, plan.from + series.longest * rng:float(), -math.huge
@@ -87,7 +87,7 @@ local function follower(plan, series, begin)
       entry.at, entry.duration = at, math.min(series.longest * rng:between(0.3, 1), plan.to - at)
       moves, subject, ends = moves + 1, node, at + entry.duration
     end
-    world:at(at, function() move(plan, series, begin, series.kept[entry] and entry, node) end)
+    world:at(at, function() move(plan, series, series.kept[entry] and entry, node) end)
   end
 
   return function(node, at, data, to)
@@ -135,18 +135,16 @@ end
 ---Adds the faults to the schedule. Returns the function that takes each message of the plan's nodes.
 ---@param plan lunode.sim.plan
 ---@param rng lunode.sim.random
----@param enlist fun(plan: lunode.sim.plan, entry: table): boolean
----@param begin fun(world: lunode.sim.world, options: table)
 ---@return fun(node: lunode.sim.node, at: number, data: string, to: lunode.sim.node)
-function M.add(plan, rng, enlist, begin)
+function M.add(plan, rng)
   local series = draw(plan, rng)
   for i = 1, math.ceil(rng:between(3, 8) * (plan.to - plan.from)) do
     series.entries[i] = { at = plan.to, kind = series.kind, text = "a fault that waited for a broadcast in vain" }
-    series.kept[series.entries[i]] = enlist(plan, series.entries[i])
+    series.kept[series.entries[i]] = plan:enlist(series.entries[i])
   end
-  local follow, scatter = follower(plan, series, begin), plan.world:stream "scatter"
+  local follow, scatter = follower(plan, series), plan.world:stream "scatter"
   local resets = { at = plan.from, kind = "reset", text = M.SCATTER }
-  local scatters = plan.allowed.reset and scatter:chance(0.8) and enlist(plan, resets)
+  local scatters = plan.allowed.reset and scatter:chance(0.8) and plan:enlist(resets)
   return function(node, at, data, to)
     follow(node, at, data, to)
     if scatters then

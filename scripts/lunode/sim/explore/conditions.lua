@@ -75,6 +75,7 @@ condition("split_writes", 0.3, "writes arrive in pieces", function(plan, rng)
 end)
 
 condition("pairs", 0.7, "each process has its own order of pairs", function(plan, rng)
+  plan.world.has_unstable_sort = true
   for _, node in ipairs(plan.nodes) do
     node.pairs_seed = rng:integer(0, math.maxinteger)
   end

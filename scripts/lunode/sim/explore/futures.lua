@@ -23,14 +23,13 @@ end
 
 ---Records the marks that the plan's nodes reach, and adds the faults of the future that `keep` names.
 ---@param plan lunode.sim.plan
----@param begin fun(world: lunode.sim.world, options: table)
-function M.add(plan, begin)
+function M.add(plan)
   local world, marks = plan.world, plan.world.marks
   if not marks or marks.listener or not strikes.kinds(plan)[1] then
     return
   end
   local base, activity, by_number = M.base_of(world.options.keep), world.activity, {}
-  local future, latest = base and strikes.new(plan, base, begin), plan.nodes[1]
+  local future, latest = base and strikes.new(plan, base), plan.nodes[1]
   function world.activity(node, what, at, data, to)
     latest = plan.targets[node] and node or latest
     if future and to and node == latest and at < plan.to then

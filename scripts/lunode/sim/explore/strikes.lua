@@ -64,12 +64,12 @@ local function strike(self, style, entry, subject)
   if ALLOWED_BY[style.kind] then
     text = cut_off(world, style, entry, subject, peers)
   else
-    entry.faults[1] = world:fault { kind = style.kind, nodes = { subject }, id = entry.id, duration = entry.duration }
+    entry.faults[1] = plan:begin { kind = style.kind, nodes = { subject }, id = entry.id, duration = entry.duration }
   end
   local companion = peers[1] and chase.companion_of(plan, style, entry, subject, peers)
   entry.text = ("%s for up to %.1f ms, after %s%s"):format(text, entry.duration * 1000, entry.text,
     companion and "; " .. companion.text or "")
-  return companion and self.begin(world, companion)
+  return companion and plan:begin(companion)
 end
 
 local function subject_of(self, hits, node)
@@ -189,13 +189,12 @@ end
 ---Adds a future's faults to the schedule, with the ids from `base` on.
 ---@param plan lunode.sim.plan
 ---@param base integer
----@param begin fun(world: lunode.sim.world, options: table)
 ---@return table
-function M.new(plan, base, begin)
+function M.new(plan, base)
   local rng, schedule = random.new(plan.world.seed, "future " .. base), plan.world.schedule
   local usual, share = draw_style(plan, rng), rng:pick { 0.08, 0.25, 0.25 }
   local self = {
-    plan = plan, base = base, begin = begin, rng = rng, entries = {}, count = 0,
+    plan = plan, base = base, rng = rng, entries = {}, count = 0,
     usual = usual, style = usual, variety = rng:pick { 0, 0.7 }, -- the share of faults with a style of their own
     may_be_outage = rng:chance(0.4) and (plan.has_members or plan.allowed.outage),
     pace = rng:pick(PACES), last_sends = {},

@@ -8,6 +8,10 @@ local M = {}
 ---@class lunode.sim.traffic
 ---@field port? integer  the members' port for clients; set by a workload whose protocol is built in
 ---@field when_idle? fun(fn: fun())  of that workload: makes the clients disconnect, calls `fn`, and lets them continue
+---@field has_clients? boolean  set by a workload with several clients
+---@field needs_progress? boolean  set by a workload with the option `progress`
+---@field impatience? "turns"|"bursts"  clients do not wait for slow calls, and call one by one or together
+---@field on_takeover? fun(node: lunode.sim.node)  of the workload
 ---@field depth? integer  calls that a client makes at once
 ---@field reconnects? boolean  each of those calls has a new connection
 ---@field shares_keys? boolean  each two of those calls have one key
@@ -58,12 +62,20 @@ local function slow_client(plan, rng, entry)
   })
 end
 
+local function impatience(plan, rng, entry)
+  plan.world.traffic.impatience = rng:pick { "turns", "turns", "bursts" }
+  entry.text = ("clients call in %s, and do not wait for slow calls"):format(plan.world.traffic.impatience)
+end
+
 ---@param plan lunode.sim.plan
 ---@param is_wanted boolean
 ---@return lunode.sim.condition[]
 function M.conditions(plan, is_wanted)
   if not (is_wanted and plan.world.traffic.port) then
     return {}
+  elseif plan.is_calm then -- one client may test a single-writer protocol
+    local share = plan.world.traffic.has_clients and 0.95 or 0
+    return { { kind = "impatience", share = share, text = "impatient clients", apply = impatience } }
   end
   local share = plan.world:stream "explore traffic":chance(HEAVY) and 0.8 or 0.05
   return {

@@ -431,6 +431,16 @@ function M.custom(model)
     return state
   end
   local given = model.hash or hash
+  local function unchanged(state, before, op, ...)
+    if given(state) ~= before then
+      error(("the model's step has modified its state in %s; return a changed copy, because the check tries other "
+        .. "operations on the same state"):format(op.name), 0)
+    end
+    return ...
+  end
+  local function step(state, op)
+    return unchanged(state, given(state), op, model.step(state, op))
+  end
   return function()
     local init = model.init
     if type(init) == "function" then
@@ -438,7 +448,7 @@ function M.custom(model)
     end
     return {
       init = init,
-      step = model.step,
+      step = model.hash and step or model.step,
       prepare = function(op)
         op.pure = model.pure and model.pure(op) or false
       end,

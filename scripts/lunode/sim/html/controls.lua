@@ -218,7 +218,7 @@ readColors();
 setUp();
 about();
 setScale("order");
-const wanted = /^#\d+$/.test(location.hash) ? Number(location.hash.slice(1)) : -1;
+const wanted = /^#\d+$/.test(location.hash) ? Number(location.hash.slice(1)) : T.violation;
 if (R[wanted]) choose(wanted, true);
 else view.scrollTop = height; // failures are at the end
 draw();

@@ -4,7 +4,12 @@
 -- A latency is seconds, or a distribution: {min, max} uniform, {min, mean} exponential above the minimum (what networks
 -- look like, with a tail), or a function of a generator.
 
+local hash = require "lunode.hash"
+local random = require "lunode.sim.random"
+
 local M = {}
+
+local STEADY = 0.1 -- seconds for which a steady link keeps its latency
 
 ---@alias lunode.sim.latency number|{min: number, max: number?, mean: number?}|fun(rng: lunode.sim.random): number
 
@@ -146,7 +151,16 @@ end
 ---How long a segment without payload is under way.
 ---@return number seconds
 function methods:delay()
-  local extra = self.from.net.extra_latency
+  local net = self.from.net
+  if net.is_steady then
+    local period = net.world.now // STEADY
+    if self.period ~= period or self.drawn_from ~= self.latency then
+      self.period, self.drawn_from = period, self.latency
+      self.steady = draw(self.latency, random.new(hash.of(net.world.seed, period, self.from.name), self.to.name))
+    end
+    return self.steady
+  end
+  local extra = net.extra_latency
   return draw(self.latency, self.rng) + (extra and extra(self, self.rng) or 0)
 end
 

@@ -1,0 +1,269 @@
+-- The faults of a calm seed: the cluster starts undisturbed on a fast network, and one tactic then changes the order of
+-- a few messages, again and again. Most bugs need only two or three events in an unusual order, and a cluster that is
+-- healthy enough to reach them.
+--
+-- Each entry of the schedule has its own time and random numbers, so shrinking can drop the attempts that did nothing.
+
+local collections = require "lunode.collections"
+local messages = require "lunode.sim.explore.messages"
+local random = require "lunode.sim.random"
+local swarm = require "lunode.sim.swarm"
+
+local M = {}
+
+local WARM_UP = 1 -- seconds
+local QUICK = 0.002 -- seconds of a restart that no timeout notices
+local VERBS = {
+  kill = "killed", crash = "without power", pause = "paused", disk_lost = "down with a lost disk",
+  clock_step = "with its clock set back",
+}
+
+---One attempt of a tactic.
+---@class lunode.sim.attempt
+---@field plan lunode.sim.plan
+---@field entry lunode.sim.planned
+---@field is_kept boolean
+---@field rng lunode.sim.random
+---@field faults lunode.sim.fault[]
+---@field cause string?
+local attempts = {}
+local metatable = { __index = attempts }
+
+---@return lunode.sim.attempt
+local function new_attempt(plan, kind)
+  local entry = { at = plan.to, kind = kind, text = "a fault that waited for a message in vain" }
+  local is_kept = plan:enlist(entry)
+  local rng = random.new(plan.world.seed, "explore " .. entry.id)
+  return setmetatable({ plan = plan, entry = entry, is_kept = is_kept, rng = rng, faults = {} }, metatable)
+end
+
+function attempts:inject(options, delay)
+  local plan, entry, now = self.plan, self.entry, self.plan.world.now
+  local at = now + (delay or 0)
+  if self.is_kept and at < plan.to then
+    options.id, options.duration = entry.id, options.duration and math.min(options.duration, plan.to - at)
+    entry.text = (entry.duration and entry.text .. "; " or self.cause or "") .. options.text
+      .. (options.duration and (" for up to %.1f ms"):format(options.duration * 1000) or "")
+    entry.at, entry.duration = now, math.max(entry.duration or 0, at - now + (options.duration or 0))
+    plan.world:at(at, function() self.faults[#self.faults + 1] = plan:begin(options) end)
+  end
+end
+
+function attempts:hold(from, to, duration, delay)
+  local kind = self.plan.allowed.latency and "hold" or "one_way"
+  local text = ("messages from %s to %s are %s"):format(swarm.names(from), swarm.names(to),
+    kind == "hold" and "held" or "lost")
+  if from[1] and to[1] and duration > 0 then
+    self:inject({ kind = kind, from = from, to = to, duration = duration, text = text }, delay)
+  end
+end
+
+function attempts:hit(kind, nodes, duration, delay)
+  return nodes[1] and self:inject({
+    kind = kind, nodes = nodes, duration = duration, text = ("%s %s"):format(swarm.names(nodes), VERBS[kind]),
+    seconds = kind == "clock_step" and -self.rng:spread(0.5, 30) or nil,
+  }, delay)
+end
+
+-- Returns the plan's other nodes in a random order.
+function attempts:others(...)
+  local excluded, list = collections.set_of { ... }, {}
+  for _, node in ipairs(self.plan.nodes) do
+    list[#list + 1] = not excluded[node] and node or nil
+  end
+  return self.rng:shuffle(list)
+end
+
+-- A test's own clients wait for their calls, and so soon all wait for a node that is cut off. A reset frees them.
+function attempts:free_clients(delay)
+  local plan = self.plan
+  for _, node in ipairs(plan.allowed.reset and plan.world.nodes or {}) do
+    if not plan.targets[node] and not node.is_client then
+      self:inject({ kind = "reset", nodes = { node }, text = ("connections of %s reset"):format(node.name) }, delay)
+    end
+  end
+end
+
+local function pick_allowed(plan, rng, kinds)
+  local list = {}
+  for _, kind in ipairs(kinds) do
+    list[#list + 1] = (plan.allowed[kind] or kind == "clock_step" and plan.has_members) and kind or nil
+  end
+  return list[1] and rng:pick(list)
+end
+
+-- Once a period, chooses a kind of message, and calls `fn` at one of the next messages of that kind.
+local function at_messages(plan, watch, kind, period, broadcast_share, fn)
+  for at = plan.from, plan.to, period do
+    local attempt = new_attempt(plan, kind)
+    plan.world:at(at, function()
+      local salt, n = attempt.rng:integer(0, math.maxinteger), attempt.rng:pick { 1, 1, 2, 3 }
+      watch:await(salt, n, attempt.rng:chance(broadcast_share), function(from, to, message)
+        attempt.cause = ("after %s sends %q: "):format(from.name, message)
+        fn(attempt, from, to, message)
+      end)
+    end)
+  end
+end
+
+local tactics = {}
+
+-- A message is late on one link or on all, mostly until timeouts have fired.
+function tactics.delay(plan, rng, watch)
+  local longest = rng:chance(0.2) and rng:spread(0.1, 0.8) or rng:between(0.8, 1.5)
+  at_messages(plan, watch, "hold", longest / 3, 0, function(attempt, from, to)
+    local late = attempt.rng:chance(0.8) and { to } or attempt:others(from)
+    attempt:hold({ from }, late, longest * attempt.rng:between(0.6, 1))
+  end)
+end
+
+-- A broadcast reaches one node, and is held again when that node passes it on. So a few know what the rest do not.
+function tactics.confine(plan, rng, watch)
+  local period, relays = rng:spread(0.12, 0.3), {}
+  for _ = plan.from, plan.to, period do
+    relays[#relays + 1] = new_attempt(plan, "hold")
+  end
+  at_messages(plan, watch, "hold", period, 1, function(attempt, from, _, message)
+    local late, ends = attempt:others(from), plan.world.now + period
+    local reached, relay = table.remove(late), relays[attempt.entry.id - relays[#relays].entry.id]
+    attempt:hold({ from }, late, period)
+    watch:await_from(reached, message, ends, function()
+      relay.cause = ("after %s sends %q: "):format(reached.name, message)
+      relay:hold({ reached }, relay:others(reached), ends - plan.world.now)
+    end)
+  end)
+end
+
+-- A message reaches some nodes, and one of them fails right after it has answered. Another gets the message later, and
+-- the rest later still, so the sender counts an answer that may no longer be true.
+function tactics.forget(plan, rng, watch)
+  local kind = plan.requested.disk_lost and "disk_lost"
+    or pick_allowed(plan, rng, { "kill", "kill", "crash", "crash", "clock_step" })
+  if not kind then
+    return tactics.delay(plan, rng, watch)
+  end
+  local period = kind == "clock_step" and rng:between(0.7, 1.5) or rng:spread(0.15, 0.45)
+  watch.ignored = kind == "disk_lost" and plan.victim or nil -- only it can be the subject, so it must be a receiver
+  at_messages(plan, watch, kind, period, 0.7, function(attempt, from, to)
+    local subject, lag = kind == "disk_lost" and plan.victim or to, attempt.rng:spread(0.003, 0.01)
+    local late = attempt:others(from, subject)
+    attempt:hold({ from }, { table.remove(late) }, period * attempt.rng:pick { 0, 0.4, 0.5, 0.6 })
+    attempt:hold({ from }, late, period * 0.9)
+    attempt:hold({ from }, { subject }, period * 0.9, lag)
+    attempt:hit(kind, { subject }, kind == "clock_step" and period or QUICK, lag)
+  end)
+end
+
+-- The leader is cut off, but still accepts work for a moment. Its successor is cut off as it takes over, with as many
+-- followers as make no majority. Then the cluster heals, and it begins again.
+function tactics.depose(plan, rng, watch)
+  local world, list, longest, count = plan.world, {}, rng:spread(0.8, 1.4), 0
+  for i = 1, math.ceil(2 * (plan.to - plan.from)) do
+    list[i] = new_attempt(plan, "hold")
+  end
+  local function move(leader)
+    for _, fault in ipairs(list[count] and list[count].faults or {}) do
+      fault:stop()
+    end
+    count = count + 1
+    local attempt, side, previous = list[count], { leader }, watch.deposed
+    if not attempt then
+      return
+    end
+    table.move(attempt:others(leader, previous), 1, previous and #plan.nodes // 2 - 1 or 0, 2, side)
+    local rest, duration = attempt:others(table.unpack(side)), previous and longest or 2 * longest
+    local lag = previous and attempt.rng:pick { 0, 0, 0, 0, 0.003 } or 0
+    attempt.cause = ("after %s %s: "):format(leader.name, previous and "takes over" or "broadcasts")
+    attempt:hold(side, rest, duration, lag)
+    attempt:hold(rest, side, duration, previous and lag or attempt.rng:between(0.2, 0.4))
+    for i = 0, previous and 2 or 0 do
+      attempt:free_clients(i * 0.25)
+    end
+    watch.deposed, watch.on_lead = leader, not side[2] and move or nil
+    world:at(world.now + duration + attempt.rng:between(0.01, 0.1), function()
+      if list[count] == attempt then
+        watch.deposed, watch.on_lead = nil, move
+      end
+    end)
+  end
+  move(watch:leader())
+end
+
+-- One node is away and falls behind. As it returns, the leader fails, so the others depend on it at once.
+function tactics.lag(plan, rng, watch)
+  local kind, at, previous = pick_allowed(plan, rng, { "kill", "kill", "kill", "crash" }), plan.from, nil
+  local period = rng:between(1, 1.8)
+  if not kind then
+    return tactics.depose(plan, rng, watch)
+  end
+  while at < plan.to do
+    local attempt, duration = new_attempt(plan, kind), period * rng:between(0.8, 1.2)
+    plan.world:at(at, function()
+      local leader = watch:leader()
+      local subject = previous and leader ~= previous and leader or attempt:others(leader)[1]
+      attempt:hit(kind, { subject }, duration)
+      attempt:hit(kind, previous and attempt.rng:chance(0.6) and attempt:others(subject, previous) or {}, QUICK)
+      previous = subject
+    end)
+    at = at + duration
+  end
+end
+
+-- A node stops in the middle of an exchange and stays away, and so may the receiver of the next such message. Then the
+-- clients are cut off. So timers for expiry and cleanup fire, and no later work repairs what they leave.
+function tactics.absence(plan, rng, watch)
+  if not plan.allowed.kill then
+    return tactics.delay(plan, rng, watch)
+  end
+  local second, idle, clients = new_attempt(plan, "kill"), new_attempt(plan, "hold"), {}
+  for _, node in ipairs(plan.allowed.isolate and plan.world.nodes or {}) do
+    clients[#clients + 1] = not plan.targets[node] and node or nil
+  end
+  idle:hold(clients, plan.nodes, math.huge, (plan.to - plan.from) * rng:between(0.1, 0.3))
+  at_messages(plan, watch, "kill", math.huge, 0, function(attempt, from, _, message)
+    attempt:hit("kill", { from }, (plan.to - plan.world.now) * 0.95)
+    if (plan.has_members or plan.allowed.outage) and rng:chance(0.5) then
+      watch:await_from(nil, message, plan.to, function(_, to) second:hit("kill", { to }, math.huge, 0.01) end)
+    end
+  end)
+end
+
+-- A minority, mostly with the leader, loses some or all of its links to the majority for the rest of the time.
+function tactics.strand(plan, rng, watch)
+  local attempt, side = new_attempt(plan, "hold"), { rng:chance(0.85) and watch:leader() or rng:pick(plan.nodes) }
+  local rest = attempt:others(side[1])
+  for i = 2, rng:integer(1, math.max(1, (#plan.nodes - 1) // 2)) do
+    side[i] = table.remove(rest)
+  end
+  rest = table.move(rest, 1, rng:chance(0.5) and math.max(1, #rest - 1) or rng:integer(1, #rest), 1, {})
+  attempt:hold(side, rest, math.huge)
+  attempt:hold(rest, side, math.huge)
+end
+
+local WITH_LEADER = { "depose", "depose", "depose", "depose", "depose", "lag", "delay", "confine", "forget", "absence" }
+local WITHOUT_LEADER = { "delay", "delay", "forget", "forget", "confine", "absence", "absence" }
+
+local function choose(plan, rng, watch)
+  if plan.world.traffic.needs_progress and rng:chance(0.2) then
+    return "strand"
+  elseif plan.requested.disk_lost and rng:chance(0.5) then
+    return "forget"
+  end
+  return rng:pick(watch:has_leader() and WITH_LEADER or WITHOUT_LEADER)
+end
+
+---Adds the faults of one tactic after the warm-up. Returns the function that takes each message of the plan's nodes.
+---@param plan lunode.sim.plan
+---@return fun(node: lunode.sim.node, at: number, data: string, to: lunode.sim.node)
+function M.add(plan)
+  local world, watch = plan.world, messages.watch(plan)
+  local rng = world:stream "explore tactic"
+  world.net.is_steady = true
+  plan.from = plan.from + math.min(WARM_UP, (plan.to - plan.from) / 4) * rng:between(0.9, 1.1)
+  if plan.from < plan.to then
+    world:at(plan.from, function() tactics[choose(plan, rng, watch)](plan, rng, watch) end)
+  end
+  return function(...) watch:on_send(...) end
+end
+
+return M

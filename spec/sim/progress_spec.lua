@@ -1,0 +1,156 @@
+-- A simulated test checks progress, gets the faults that it asks for, and can fail on its warnings.
+
+local kit = require "spec.test.kit"
+local lunode = require "spec.support.lunode"
+local sim = require "lunode.sim"
+local tmp = require "lunode.test.tmp"
+
+-- The registers are in the spec, so only `guard` decides whether a call works.
+local function started(guard, options)
+  local world, data = sim.new(), {}
+  local path = tmp.write(tmp.dir() .. "/a.lua", 'return require("lunode.node").define { name = "a", start = type }')
+  options = options or {}
+  function options.protocol(address, name, key, value)
+    local refusal = name == "write" and guard(world, world:get(address:match "[^:]*").name, key)
+    require("lunode.task").sleep(refusal == "hangs" and math.huge or 0.001)
+    data[key] = not refusal and value or data[key]
+    return data[key], refusal and { definite = true } or nil
+  end
+  local workload = world:cluster(path, 3):workload("register", options)
+  world:run(2)
+  return workload, world
+end
+
+describe("a workload", function()
+  local function warning(guard)
+    local workload, world = started(guard)
+    workload:check()
+    return world.warnings.writes
+  end
+
+  it("warns of a key or a member that no longer accepts writes", function()
+    assert.matches('of "k1" succeeded', warning(function(world, _, key) return world.now > 1 and key == "k1" end))
+    assert.matches("through n1", warning(function(world, id) return world.now > 1 and id == "n1" end))
+    assert.matches("through n2.*timed out", warning(function(_, id) return id == "n2" and "hangs" end))
+  end)
+
+  it("accepts followers that refuse writes, and a lock that expires", function()
+    assert.is_nil(warning(function(_, id) return id ~= "n2" end))
+    assert.is_nil(warning(function(world, _, key) return world.now < 30 and key == "k1" end))
+  end)
+
+  it("requires progress only while a majority is connected", function()
+    local function run(groups)
+      local _, world = started(function(world) return world.now > 2 end, { progress = 3 })
+      world:partition(groups)
+      world:run(4)
+    end
+    run { { "n1" }, { "n2" }, { "n3" } }
+    assert.error_matches(function() run { { "n1" }, { "n2" } } end, "within 3 s although a majority is connected")
+  end)
+
+  it("can be stopped, and then checked", function()
+    local workload, world = started(function() end, { progress = 1 })
+    workload:stop()
+    local count = #workload.history.operations
+    world:run(3)
+    assert.equal(count, #workload.history.operations)
+    workload:check()
+    assert.is_true(#workload.history.operations > count)
+  end)
+end)
+
+describe("world:explore", function()
+  local function explored(seed, options)
+    local world = sim.new { seed = seed }
+    for _, name in ipairs { "a", "b", "c" } do
+      world:node(name, function() require("lunode.loop").timer(100, print) end)
+    end
+    world:explore(options)
+    return world
+  end
+
+  it("has each requested kind in about half of the seeds", function()
+    for _, kind in ipairs { "disk_lost", "reload", "clock_step" } do
+      local count = 0
+      for seed = 1, 20 do
+        local world = explored(seed, { also = { kind } })
+        world:run(10)
+        count = count + (world.exercised["the requested fault " .. kind .. " did not fire"] and 1 or 0)
+      end
+      assert.is_true(count >= 9 and count <= 15, kind .. count)
+    end
+  end)
+
+  it("keeps to max_down", function()
+    local function most_down(limit)
+      local most = 0
+      for seed = 1, 40 do
+        local world = explored(seed, { max_down = limit, also = { "disk_rollback", "terminate" } })
+        world:always("count", function()
+          local down = 0
+          for _, node in ipairs(world.nodes) do
+            down = down + (node.state == "up" and 0 or 1)
+          end
+          most = math.max(most, down)
+        end)
+        world:run(10)
+      end
+      return most
+    end
+    assert.same({ 0, 1, 3 }, { most_down(0), most_down(1), most_down(nil) })
+  end)
+
+  it("makes long sorts unstable in some seeds", function()
+    local firsts = {}
+    for seed = 1, 10 do
+      local list = { ("x"):rep(200):byte(1, -1) }
+      list[1] = 0
+      explored(seed):get("a").env.table.sort(list, function() return false end)
+      firsts[list[1]] = true
+    end
+    assert.same({ [0] = true, [120] = true }, firsts)
+  end)
+end)
+
+it("world:always sees time pass without events", function()
+  for _, answered_at in ipairs { 10, 20, 40 } do
+    local world, is_answered = sim.new(), false
+    world:at(answered_at, function() is_answered = true end)
+    world:always("in time", function() return is_answered or world.now < 10 end)
+    assert.equal(answered_at == 10, (pcall(world.run, world, 30)))
+  end
+end)
+
+it("a model that modifies its state is refused", function()
+  local h = require("lunode.sim.history").new()
+  h:ok(h:invoke("a", "push", "q"))
+  assert.error_matches(function()
+    h:check { init = {}, hash = table.concat, step = function(list) return not table.insert(list, 1), list end }
+  end, "has modified its state in push")
+end)
+
+describe("warnings", function()
+  kit.prepare()
+  local SPEC = [[sim_it("a", { %s }, function(world)
+    world:sometimes("never", false)
+    if world.seed == 7 then require("lunode.sim.history").new():invoke("ann", "read") end
+  end)]]
+
+  it("reach JUnit, the busted command and a long report", function()
+    kit.has("never checked", kit.passes(SPEC:format "" .. 'for i = 1, 40 do sim_it("b" .. i, type) end', "41 passed",
+      { "--junit", "out.xml" }))
+    kit.has("<system-err>warning: in seed 7, a history", tmp.read(kit.dir .. "/out.xml"))
+    assert.equal(0, (lunode.run { "new", "node", "app", cwd = kit.dir }))
+    local busted <close> = assert(io.popen(("cd %s/app && PATH=%s:$PATH busted ../spec/x_spec.lua 2>&1"):format(
+      tmp.quote(kit.dir), tmp.quote(require("lunode.test.process").executable():match "(.*)/"))))
+    kit.has("warning: a: in seed 7", busted:read "a")
+  end)
+
+  it("fail a strict test, unless it allows them", function()
+    kit.fails(SPEC:format "strict = true", "lunode test --seed 7 ", "0 passed")
+    kit.fails(SPEC:format "seeds = { 4711, 7 }", "--seed 7 --strict", "0 passed", { "--strict" })
+    kit.fails(SPEC:format "strict = true, world = { seed = 8 }", "has warnings: no seed reached: never", "0 passed")
+    kit.passes(SPEC:format 'strict = true, allow = { "never" }', "1 passed")
+  end)
+end)

@@ -1,0 +1,64 @@
+-- Calm seeds change the order of chosen messages, and their failures become directed tests.
+
+local decoded = require "lunode.sim.decoded"
+local kit = require "spec.test.kit"
+local msgpack = require "lunode.msgpack"
+local tmp = require "lunode.test.tmp"
+
+it("a message's kind does not depend on its values", function()
+  local encode = msgpack.encode
+  for bytes, kind in pairs {
+    [encode { 2, "$/timeout", { 1 } } .. encode { 0, 65, "put", { "key" } }] = "put",
+    [encode { 1, 66, msgpack.null, "value" }] = "reply", [encode { "data", { "ack", term = 67 } }] = "ack",
+    [encode { "message", { type = "vote" } }] = "vote", [encode { b = 68, a = 69 }] = "a b",
+    ["*2\r\n$3\r\nGET\r\n$3\r\nkey\r\n"] = "GET", ['{"id":1,"type":"join"}'] = "join", ["\x94\x00"] = "bytes",
+  } do
+    assert.equal(kind, decoded.kind(bytes))
+  end
+  assert.is_nil(decoded.kind(encode { "ping" }))
+end)
+
+describe("a search of calm seeds", function()
+  kit.prepare()
+
+  -- c relies on getting a's rare message before b's, which is sent 0.3 s later.
+  local BODY = [[
+    for _, name in ipairs { "a", "b", "c" } do
+      world:node(name, function()
+        local loop, balance = require "lunode.loop", 0
+        local socket = assert(require("lunode.udp").bind("0.0.0.0", 1, { on_message = function(_, data)
+          balance = balance + (({ deposit = 1, withdraw = -1 })[data] or 0)
+          assert(balance >= 0, "overdrawn")
+        end }))
+        local function every(first, period, data, to)
+          loop.timer(first, function() socket:send(data, to, 1) end, period)
+        end
+        every(0, BEAT, "beat", name == "a" and "127.1.0.2" or "127.1.0.1")
+        if name == "a" then every(0.1, 0.5, "deposit", "127.1.0.3") end
+        if name == "b" then every(0.4, 0.5, "withdraw", "127.1.0.3") end
+      end)
+    end
+    world:explore { duration = 3, kinds = { "latency" } }
+    world:run(3)]]
+
+  it("holds a rare message, and prints a directed test that still fails with more heartbeats", function()
+    local _, out = kit.run(('local BEAT = 0.031 sim_it("a", function(world) %s end)'):format(BODY),
+      { "--for", "1h", "--seeds", "4..10", "--trace-html", "page.html" })
+    local spec = assert(out:match "fails in the same way:(.*)to see it again", out)
+    kit.has('message = "deposit"', spec)
+    assert.equal(1, select(2, spec:gsub("world:fault", "")))
+    kit.has("overdrawn", tmp.read(kit.dir .. "/page.html"))
+    kit.fails("local BEAT = 0.007 " .. spec:gsub("%-%- the body of the test", BODY), "overdrawn", "0 passed")
+  end)
+end)
+
+it("the page of a trace names the record of a violation", function()
+  local world = require("lunode.sim").new()
+  local h = require("lunode.sim.history").new { world = world }
+  for value = 1, 2 do
+    h:ok(h:invoke("ann", "read", "x"), value)
+    world:run(1)
+  end
+  assert.is_nil((h:check "register"))
+  kit.has('"violation":1,', require("lunode.sim.html").page(world))
+end)
