@@ -1,134 +1,97 @@
 -- A rolling upgrade from the current release, under load, for each kind of node.
 
-local body = require "lunode.test.body"
-local lunode = require "spec.support.lunode"
-local ports = require "lunode.test.ports"
-local process = require "lunode.test.process"
-local redis = require "lunode.redis"
+local data = require "spec.support.data"
+local files = require "spec.guarantees.files"
+local kinds = require "spec.guarantees.kinds"
+local operator = require "spec.guarantees.operator"
+local real = require "spec.guarantees.real"
 local releases = require "spec.support.releases"
-local rpc = require "lunode.rpc"
-local service = require "lunode.service"
-local task = require "lunode.task"
-local tmp = require "lunode.test.tmp"
-local wait = require "lunode.test.wait"
 
-local RELEASE = "8d8b2fbf"
+local RELEASE = "b12de32b"
 
-local COMMANDS = [[
-  require("lunode.kv").command("KEEP", { arity = 2, flags = { "write" }, keys = { 1, 1, 1 }, run = function(ctx, key)
-    return ctx:call("SET", key, "kept")
-  end })]]
+local COMMAND = [[
+  require("lunode.kv").command("EXTEND", { arity = 3, flags = { "write" }, keys = { 1, 1, 1 },
+    run = function(ctx, key, text) return ctx:call("APPEND", key, text) end })]]
 
-local SERVICE = [[
-  return require("lunode.service").define { name = "keeper",
-    write = { keep = function(ctx, key) ctx.store:put(key, "kept") return true end },
-    read = { find = function(ctx, key) return ctx.store:get(key) end },
-  }]]
-
-local CUSTOM = [[
-  return require("lunode.node").define { name = "keeper", start = function(self)
-    self.peers:serve {
-      put = function(_, key) self.store:put(key, "kept") return true end,
-      get = function(_, key) return self.store:get(key) or false end,
-    }
+-- The load appends to each key through one member, so the longest value is the newest.
+local QUORUMS = [[
+  return require("lunode.node").define { name = "map", start = function(self)
+    local function merge(_, key, value)
+      if #value > #(self.store:get(key) or "") then self.store:put(key, value) end
+      return self.store:get(key) or ""
+    end
+    local function spread(_, key, value)
+      for _, reply in ipairs(assert(self.peers:quorum("merge", { key, value }))) do
+        value = #reply.value > #value and reply.value or value
+      end
+      return value
+    end
+    self.peers:serve { merge = merge }
     self:serve {
-      keep = function(_, key) return self.peers:quorum("put", { key }) ~= nil end,
-      find = function(_, key)
-        for _, reply in ipairs(self.peers:quorum("get", { key }) or {}) do
-          if reply.value then return reply.value end
-        end
+      put = spread,
+      get = function(_, key) return spread(_, key, "") end,
+      append = function(_, key, text)
+        local value = merge(_, key, (self.store:get(key) or "") .. text)
+        return spread(_, key, value) and #value
       end,
     }
   end }]]
 
--- `call` sends "keep" or "find" to one member, and returns nil if that fails.
 local KINDS = {
-  { name = "key-value cluster", script = COMMANDS, verb = { "kv", "--load" }, call = function(address, name, key)
-    local client <close> = redis.connect(address)
-    return client:call(name == "keep" and "KEEP" or "GET", key)
+  { name = "kv cluster with a custom command", family = "kv", size = 3, script = COMMAND, prepare = function(cluster)
+    cluster.words, cluster.commands.append = { "--load", "map.lua" }, { "EXTEND" }
   end },
-  { name = "service", script = SERVICE, verb = { "run" }, call = function(address, name, key)
-    local client <close> = service.connect({ address }, { timeout = 2 })
-    return client:call(name, { key })
+  { name = "custom node with peers", family = "custom", size = 3, script = QUORUMS, prepare = function(cluster)
+    cluster.election_timeout = nil
   end },
-  { name = "custom node", script = CUSTOM, verb = { "run" }, has_no_log = true, call = function(address, name, key)
-    local client <close> = rpc.peer(address)
-    return client:call(name, { key })
-  end },
+  table.unpack(kinds),
 }
 
-local function start_members(kind, bin)
-  local dir, members, founders = tmp.dir(), {}, {}
-  local script = tmp.write(dir .. "/keeper.lua", kind.script)
-  for i = 1, 3 do
-    founders[i] = ("n%d=127.0.0.1:%d"):format(i, ports.free())
-  end
-  for i = 1, 3 do
-    local address, words = "127.0.0.1:" .. ports.free(), { bin, table.unpack(kind.verb) }
-    for _, word in ipairs {
-      script, "--data", dir .. "/" .. i, "--listen", address, "--id", "n" .. i,
-      "--cluster-listen", founders[i]:match "=(.*)", "--cluster-init", table.concat(founders, ","),
-    } do
-      words[#words + 1] = word
+local function upgrade(cluster)
+  local family = cluster.kind.family
+  local has_leader = cluster[2] and cluster.election_timeout and family ~= "driver"
+  cluster:launch()
+  cluster:fill(20, 3200)
+  files.age(cluster, cluster[1])
+  local load = cluster:load(0.02)
+  load.advance()
+  for i, member in ipairs(cluster) do
+    assert.equal(0, cluster:stop(member))
+    member.bin = nil
+    cluster:start(member)
+    load.advance()
+    assert(cluster:is_running(member), member.id .. " has stopped")
+    for _, leader in ipairs(has_leader and cluster[i + 1] and { member, cluster[i + 1] } or {}) do -- of each release
+      operator.admin(cluster, member, "transfer", leader.id)
+      load.advance()
     end
-    members[i] = { address = address, words = words, process = process.start(words) }
   end
-  return members
+  load.stop()
+  cluster:check()
+  for _, member in ipairs(cluster) do
+    assert.not_matches("health: ", (cluster:log(member):gsub("health: [^\n]*a sync of", ""))) -- a busy disk may stall
+  end
+  if has_leader then
+    operator.admin(cluster, cluster[1], family == "custom" and "wait" or "verify")
+  end
 end
 
-describe("a rolling upgrade from " .. RELEASE, function()
+describe("a rolling upgrade from " .. RELEASE .. " keeps serving, and loses no acknowledged write:", function()
   local released = releases.build(RELEASE)
 
   for _, kind in ipairs(KINDS) do
-    it("keeps a " .. kind.name .. " serving, and loses no acknowledged write", function()
+    it(kind.name, function()
       if not released then
         return pending "this checkout has no such history"
       end
-      local members, kept, is_over = start_members(kind, released), { {}, {}, {} }, false
-      local writers = {}
-      for i, member in ipairs(members) do
-        writers[i] = task.spawn(function()
-          for count = 1, math.maxinteger do
-            local key = ("%d:%d"):format(i, count)
-            kept[i][#kept[i] + 1] = kind.call(member.address, "keep", key) and key or nil
-            if is_over then
-              return true
-            end
-            task.sleep(0.05)
-          end
-        end)
+      local cluster = real.new(kind)
+      for _, member in ipairs(cluster) do
+        member.bin = data.sh("realpath %s", released):match "[^\n]+"
       end
-      local function write_through_each()
-        body.extend()
-        for i, member in ipairs(members) do
-          local before = #kept[i]
-          wait.till(function()
-            assert(member.process:is_alive(), member.process:stderr())
-            return #kept[i] > before + 5
-          end, 60, "writes through n" .. i)
-        end
+      if kind.prepare then
+        kind.prepare(cluster)
       end
-      for _, member in ipairs(members) do
-        write_through_each()
-        member.process:kill "TERM"
-        assert.equal(0, member.process:wait(30))
-        member.words[1] = lunode.bin
-        member.process = process.start(member.words)
-      end
-      write_through_each()
-      is_over = true
-      for i, writer in ipairs(writers) do
-        assert(writer:join())
-        for _, key in ipairs(kept[i]) do
-          wait.till(function()
-            return kind.call(members[i % 3 + 1].address, "find", key) == "kept"
-          end, 30, "the key " .. key)
-        end
-      end
-      if not kind.has_no_log then
-        local code, out, err = lunode.run { "cluster", "verify", "--node", members[1].address, seconds = 60 }
-        assert.equal(0, code, out .. err)
-      end
+      cluster:run(upgrade)
     end)
   end
 end)

@@ -8,13 +8,12 @@ local history = require "spec.guarantees.history"
 
 local M = {}
 
-local COMMANDS = { put = "SET", delete = "DEL" }
-
 function M.new(kind, methods)
   return setmetatable({
     kind = kind, script = kind.script, history = history.new(), loads = {}, turn = 0,
     timeout = 5, -- of a call, in seconds
     client_options = {}, -- for redis.connect or rpc.peer
+    commands = { put = { "SET" }, delete = { "DEL" }, touch = { "PUBLISH", "news" } }, -- of kv, if the name differs
     fault = nil, -- a description, for the report of a failure
   }, { __index = methods })
 end
@@ -114,10 +113,9 @@ local function converse(self, member, fn)
     if not is_redis then
       result, err = client:call(name, { ... })
       err, code = err and err.message, err and err.code
-    elseif name == "touch" then
-      result, err, code = client:call("PUBLISH", "news", ...)
     else
-      result, err, code = client:call(COMMANDS[name] or name, ...)
+      local words = { table.unpack(self.commands[name] or { name }) }
+      result, err, code = client:call(table.unpack(table.move({ ... }, 1, select("#", ...), #words + 1, words)))
     end
     return result, err and ("%s: %s"):format(code, err)
   end)

@@ -62,8 +62,9 @@ function M:start(member)
     self.kind.name == "kv" and { "--sync", "always" } or {},
     self.init and {
       "--id", member.id, "--cluster-listen", member.bus, member.join and "--join" or "--cluster-init",
-      member.join or self.init, "--election-timeout", tostring(self.election_timeout),
+      member.join or self.init,
     } or {},
+    self.init and self.election_timeout and { "--election-timeout", tostring(self.election_timeout) } or {},
     self.words, member.words,
   } do
     table.move(part, 1, #part, #words + 1, words)
