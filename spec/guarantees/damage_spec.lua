@@ -15,6 +15,13 @@ local WAYS = { "flip", "cut", "zero", "delete" }
 -- A trial draws a kind of file first, so that the few important ones have their turn among the many small ones.
 local FILES = { files.SEGMENT, files.SEGMENT, files.TABLE, files.TABLE, "/db/[^L]", "/db/[^L]", "/%u+$", "." }
 
+-- An append of kv that swallows errors: an unreadable row must not become an empty one.
+local CARELESS = [[
+  local old = redis.pcall('GET', KEYS[1])
+  local new = (type(old) == 'string' and old or '') .. ARGV[1]
+  redis.pcall('SET', KEYS[1], new)
+  return #new]]
+
 local function pick(list)
   return list[math.random(#list)]
 end
@@ -32,6 +39,7 @@ local function trial(cluster, seed)
   local family, odd, signal = cluster.kind.family, pick(cluster), pick { "TERM", "KILL", false }
   local is_compared = family == "kv" or family == "service"
   cluster.words = is_compared and { "--cache", "1mb" } or {}
+  cluster.commands.append = { "EVAL", CARELESS, 1 }
   cluster:launch()
   cluster:fill(60, is_compared and 32000 or 3200) -- more than that cache
   files.age(cluster, odd)
@@ -50,6 +58,9 @@ local function trial(cluster, seed)
   else
     cluster:read(odd)
     cluster:write(10)
+    if is_compared then
+      assert.not_matches("diverged", (select(2, cluster:admin(leader, "verify", "--timeout", "30"))))
+    end
   end
   cluster:stop(leader, "KILL")
   cluster:read(leader == odd and cluster:others(odd) or odd)

@@ -2,14 +2,15 @@
 
 local rows = require "spec.guarantees.rows"
 
-local AT_ONCE = 0.5 -- seconds
+local REFUSAL, SUCCESS = 0.5, 1.5 -- seconds; a service waits a second for its own copy of a committed write
 
 -- A member may serve a call with the help of the others, or refuse it, but must not hold it.
 local function assert_answers(cluster, member)
   for _, method in ipairs { "read", "append" } do
     local began = cluster:now()
     local _, err = cluster[method](cluster, member)
-    assert(cluster:now() - began < AT_ONCE, ("%s keeps a client's %s waiting: %s"):format(member.id, method, err))
+    assert(cluster:now() - began < (err and REFUSAL or SUCCESS),
+      ("%s keeps a client's %s waiting: %s"):format(member.id, method, err))
   end
 end
 

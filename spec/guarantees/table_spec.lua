@@ -1,0 +1,66 @@
+-- The table in docs/guarantees.md shows exactly the cells of the specs in this directory.
+-- `lunode test --rewrite spec/guarantees/table_spec.lua` updates it.
+
+local diff = require "lunode.test.diff"
+local files = require "spec.guarantees.files"
+local kinds = require "spec.guarantees.kinds"
+local rows = require "spec.guarantees.rows"
+local tmp = require "lunode.test.tmp"
+
+local PAGE = "docs/guarantees.md"
+local PARTS = "^(.*<!%-%- table: [^\n]*\n\n)(.-)(\n<!%-%- end of the table %-%->.*)$"
+
+local function ignore() end
+
+local function rows_of(path)
+  rows.defined = {}
+  assert(loadfile(path, "t", setmetatable({ it = ignore, sim_it = ignore }, { __index = _G })))()
+  return rows.defined
+end
+
+local function line(cells)
+  return "| " .. table.concat(cells, " | ") .. " |\n"
+end
+
+local function render()
+  local head, lines, notes, numbers = { "guarantee" }, {}, {}, {}
+  for i, kind in ipairs(kinds) do
+    head[i + 1] = kind.name
+  end
+  for _, path in ipairs(files.list("spec/guarantees", "_spec%.lua$")) do
+    for _, row in ipairs(path:find "/table_spec" and {} or rows_of(path)) do
+      local cells = { row.name }
+      for i, cell in ipairs(row.cells) do
+        assert(cell and cell ~= "", ("%s: the cell of %s is empty"):format(row.name, kinds[i].name))
+        if type(cell) == "string" and not numbers[cell] then
+          numbers[cell] = #notes + 1
+          notes[#notes + 1] = ("%d. %s\n"):format(numbers[cell], cell)
+        end
+        cells[i + 1] = numbers[cell] and ("(%d)"):format(numbers[cell]) or "yes"
+      end
+      lines[#lines + 1] = line(cells)
+    end
+  end
+  return line(head) .. ("|---"):rep(#head) .. "|\n" .. table.concat(lines) .. "\n" .. table.concat(notes)
+end
+
+describe("the table of guarantees", function()
+  it("is full, and is the one in " .. PAGE, function()
+    local before, shown, after = tmp.read(PAGE):match(PARTS)
+    local tested = render()
+    if (os.getenv "LUNODE_REWRITE" or "") ~= "" then
+      tmp.write(PAGE, before .. tested .. after)
+    elseif shown ~= tested then
+      error("`lunode test --rewrite` updates the page:\n" .. diff.lines(shown, tested, "shown", "tested"))
+    end
+  end)
+
+  it("has a failing test for an empty cell, and none for a cell with a reason", function()
+    local tests = {}
+    rows.real(function(title, test)
+      tests[#tests + 1] = { title = title, run = test }
+    end, "row", { clustered = "A reason.", kv = "A reason.", service = "A reason." })
+    assert.same({ 1, "row: own store" }, { #tests, tests[1].title })
+    assert.error_matches(tests[1].run, "the cell is empty")
+  end)
+end)
