@@ -75,7 +75,7 @@ rows.simulated(sim_it, "a full disk loses no write, and writes resume", {
     local leader = cluster:roles()
     cluster.world:fault { kind = "disk_enospc" }
     fill_disk(cluster, leader)
-    assert(cluster:read(leader))
+    cluster:check((cluster:roles())) -- it hands over if the others have not noticed yet
     for _, member in ipairs(cluster) do
       cluster:signal(member, "TERM")
     end

@@ -192,8 +192,12 @@ end
 ---Hands the calls that wait to the leader.
 function methods:dispatch()
   local waiting = self.waiting
-  if self.abandonment:is_catching_up() or not waiting[1] or self.writer:is_in_doubt()
-    or loop.now() < self.resumes_at then
+  if self.abandonment:is_catching_up() or not waiting[1] or loop.now() < self.resumes_at then
+    return
+  end
+  -- A former leader learns the fate of its entries by applying later ones, which a stalled member cannot.
+  local is_in_doubt = self.writer:is_in_doubt()
+  if is_in_doubt and not (self.health.refusal and not self.driver:is_leader()) then
     return
   elseif self.is_unsorted then
     table.sort(waiting, by_order)
@@ -207,7 +211,7 @@ function methods:dispatch()
     return self.writer:add_all(waiting)
   end
   local sent, causes = {}, self.health.causes
-  local refusal = (causes.removed or causes.leaving or causes.forked) and M.unsound(self.health)
+  local refusal = (is_in_doubt or causes.removed or causes.leaving or causes.forked) and M.unsound(self.health)
   for _, call in ipairs(waiting) do
     call.refusal = refusal or not leader and NO_LEADER or nil
     call.deadline = refusal and 0 or call.deadline -- no later attempt would succeed here
