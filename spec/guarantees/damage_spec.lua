@@ -110,7 +110,8 @@ rows.real(it, "without a second copy, a damaged file is harmless or reported", {
         cluster:start(member)
         cluster:till("all rows, or a report", function()
           if cluster:is_running(member) then
-            return cluster:read(member) or member.process:stderr():find "health: [^\n]*backup"
+            return member.process:stderr():find "health: [^\n]*backup"
+              or cluster:is_listening(member) and cluster:read(member)
           end
           assert.equal(1, cluster:exit_code(member))
           assert.not_matches("traceback", member.process:stderr())

@@ -66,7 +66,10 @@ end
 
 local RAFT_METHODS = [[
 local methods = {
-  get = function(_, key) return assert(raft:read()) and rows:get(key) end,
+  get = function(_, key)
+    assert(raft:read())
+    return rows:get(key) -- or nil and an error
+  end,
   snapshot = function() return raft:make_snapshot() end,
   status = function() return raft:status() end,
   change = function(_, change) return raft:change(change) end,

@@ -3,6 +3,7 @@
 -- the addresses `http` and `bus`, and its latest `process`.
 
 local body = require "lunode.test.body"
+local channel = require "lunode.test.channel"
 local clusters = require "spec.guarantees.cluster"
 local data = require "spec.support.data"
 local http = require "lunode.http"
@@ -20,6 +21,15 @@ local addresses = setmetatable({}, { __index = function(self, name)
   self[name] = "127.0.0.1:" .. ports.free()
   return self[name]
 end })
+
+-- Every wait has a deadline of its own, which replaces those of the test and of its runner.
+local function extend(self)
+  if patience.now() >= (self.extended or 0) + 1 then
+    self.extended = patience.now()
+    body.extend()
+    channel.emit { kind = "note", text = self.fault }
+  end
+end
 
 function M.new(kind)
   local self, founders = clusters.new(kind, M), {}
@@ -92,6 +102,12 @@ function M:is_running(member)
   return member.process:is_alive()
 end
 
+---A client would retry its connection until its timeout, also after the member has exited.
+function M:is_listening(member)
+  local stream <close> = task.connect("127.0.0.1", tonumber(member.address:match "%d+$"))
+  return stream ~= nil
+end
+
 function M:exit_code(member)
   return member.process:wait()
 end
@@ -111,7 +127,7 @@ end
 ---@return integer code, string output
 function M:lunode(...)
   local code, out, err = lunode.run { cwd = self.dir, seconds = 120, ... }
-  body.extend()
+  extend(self)
   return code, out .. err
 end
 
@@ -140,9 +156,8 @@ function M:now()
   return patience.now()
 end
 
--- Every wait has a deadline of its own, which replaces that of the test.
 function M:pause(is_over)
-  body.extend()
+  extend(self)
   if is_over then
     return wait.till(is_over, 300, "a client")
   end
