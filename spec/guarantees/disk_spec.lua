@@ -14,6 +14,14 @@ local function assert_answers(cluster, member)
   end
 end
 
+-- Without a retry, unless clients have to look for the leader themselves.
+local function write_through(cluster, member)
+  if cluster.kind.family == "driver" then
+    return cluster:write(1)
+  end
+  assert(cluster:append(member))
+end
+
 local function await_report(cluster, member, pattern)
   cluster:till(member.id .. " to report its disk", function()
     return cluster:log(member):find("health: [^\n]*" .. pattern)
@@ -59,11 +67,7 @@ rows.simulated(sim_it, "a full disk loses no write, and writes resume", {
     local full, other = cluster:roles()
     local fault = cluster:inject(full, "disk_enospc")
     for _ = 1, 20 do
-      if cluster.kind.family == "driver" then -- its clients look for the leader themselves
-        cluster:write(1)
-      else
-        assert(cluster:append(other))
-      end
+      write_through(cluster, other)
     end
     assert.not_equal(full.id, cluster:roles().id)
     await_report(cluster, full, "full")
@@ -98,11 +102,12 @@ rows.simulated(sim_it, "a hung disk acknowledges nothing, and other members take
   end,
   clustered = function(cluster)
     cluster:launch()
+    cluster.timeout = 10 -- a disk counts as hung after five seconds
     local leader, follower = cluster:roles()
     for _, hung in ipairs { follower, leader } do
       local ends = cluster:now() + 30
       cluster:inject(hung, "disk_stall", 30)
-      cluster:write(1)
+      write_through(cluster, (cluster:others(hung)))
       await_report(cluster, hung, "a sync of the log")
       cluster.world:run(3)
       assert.not_equal(hung.id, cluster:roles().id)

@@ -14,6 +14,11 @@ local function assert_no_leader(cluster, ...)
   end
 end
 
+local function assert_healed(cluster, member)
+  cluster:check()
+  assert.matches("^no longer true", cluster:log(member):match ".*health: ([^\n]*)")
+end
+
 -- Where a simulated disk has the text in a segment of a log.
 local function find(disk, text)
   for _, name in ipairs(disk.names) do
@@ -67,7 +72,7 @@ rows.simulated(sim_it, "a member with a damaged log elects no member that lags",
       cluster:start(lagging)
       assert_no_leader(cluster, odd, lagging)
       cluster:start(leader)
-      cluster:check()
+      assert_healed(cluster, odd)
     end
   end,
 })
@@ -92,7 +97,7 @@ rows.simulated(sim_it, "a member on an older disk image abstains, and catches up
     cluster:start(lagging)
     assert_no_leader(cluster, odd, lagging)
     cluster:start(leader)
-    cluster:check()
+    assert_healed(cluster, odd)
     cluster:stop(leader, "KILL") -- and vote again
     cluster:write(1)
   end,

@@ -86,18 +86,6 @@ describe("a proposal on a follower", function()
     end
   end)
 
-  it("is applied once, without an election timeout, while the leader stops at SIGTERM", function()
-    local world, leader, follower, propose = start()
-    local began = world.now
-    world:get(leader):signal "TERM"
-    for count = 1, 20 do
-      local job = propose(follower, "count")
-      assert.same({ count }, { job.result, job.err })
-    end
-    assert.is_true(world.now - began < 1)
-    assert(world:run_until(function() return world:get(leader).state ~= "up" end, 10))
-  end)
-
   it("succeeds or fails definitely while the follower is removed", function()
     local world, leader, follower, propose = start()
     local admin = world:get(leader).member.replicated.admin

@@ -40,43 +40,14 @@ local LOSSES = {
     local inode, file, journal = segment_of(cluster, name)
     directories.cut_file(journal, file, offset_of(inode, "precious"))
   end,
-  ["zeroed from a record on"] = function(cluster, name)
-    local inode, file, journal = segment_of(cluster, name)
-    local size = inode.size
-    directories.cut_file(journal, file, offset_of(inode, "precious") // 512 * 512)
-    inode.size = size
-  end,
   deleted = function(cluster, name)
     local _, file, journal = segment_of(cluster, name)
     directories.cut_file(journal, file)
-  end,
-  ["deleted with its directory"] = function(cluster, name)
-    cluster.world:get(name).disk:remove "data/log (log)"
   end,
 }
 
 for _, kind in ipairs { "kv", "service" } do
   describe(("a member of %s"):format(kind), function()
-    for how, lose in pairs(LOSSES) do
-      sim_it(("elects no member that lags if its log is %s"):format(how), SEEDS, function(world)
-        local cluster = kit.start(world, kind)
-        local leader, odd, lagging = cluster:roles()
-        assert(cluster:append(leader, "other", ("x"):rep(1000)))
-        world:run(0.2)
-        world:kill(lagging)
-        assert(cluster:append(leader, "k", "precious"))
-        world:kill(leader)
-        world:kill(odd)
-        lose(cluster, odd)
-        world:restart(odd)
-        world:restart(lagging)
-        world:run(10)
-        assert.is_nil(cluster:node(lagging).cluster.core.leader)
-        world:restart(leader)
-        assert_all_have(cluster, "vprecious")
-      end)
-    end
-
     sim_it("names `recover` if two of three members have lost entries", SEEDS, function(world)
       local cluster = kit.start(world, kind)
       local leader, a, b = cluster:roles()

@@ -237,23 +237,6 @@ for _, kind in ipairs { "kv", "service" } do
       assert.equal(is_done and "v!" or "v", (cluster:get(third, "k")))
     end)
 
-    sim_it("that is outdated gives no vote to a member that lacks what it has acknowledged", ONCE, function(world)
-      local cluster = kit.start(world, kind)
-      local leader, odd, third = cluster:roles()
-      world:kill(third)
-      kit.causes.outdated(cluster, odd) -- only the leader has "+" now
-      cluster:await(odd, "outdated")
-      world:run(0.2)
-      world:kill(leader)
-      world:restart(odd)
-      world:restart(third)
-      world:run(5)
-      assert.is_nil(cluster:node(third).cluster.core.leader)
-      world:restart(leader)
-      assert_healed(cluster, odd)
-      assert.equal("v+", (cluster:get(third, "other")))
-    end)
-
     sim_it("still serves if no majority agrees on the data", ONCE, function(world)
       local cluster = kit.start(world, kind)
       for _, name in ipairs(cluster.names) do

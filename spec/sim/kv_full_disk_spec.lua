@@ -34,26 +34,6 @@ local function place_of(cluster, name)
   end
 end
 
-describe("where the disks of all members are full, a cluster", function()
-  sim_it("has members that end when they are asked to", SEEDS, function(world)
-    local cluster = cluster_kit.cluster(world, 3)
-    local leader = cluster:leader()
-    world:fault { kind = "disk_enospc", nodes = cluster.names }
-    fill(world, place_of(cluster, leader))
-    for _, name in ipairs(cluster.names) do
-      world:get(name):signal "TERM"
-    end
-    assert(world:run_until(function()
-      for _, name in ipairs(cluster.names) do
-        if world:get(name).state == "up" then
-          return false
-        end
-      end
-      return true
-    end, 10), "they do not end")
-  end)
-end)
-
 describe("a member whose own disk is full", function()
   sim_it("refuses writes at once, and the others go on", SEEDS, function(world)
     local cluster = cluster_kit.cluster(world, 3)
@@ -71,17 +51,6 @@ describe("a member whose own disk is full", function()
 end)
 
 describe("a leader whose disk fills", function()
-  sim_it("hands over without refusing the writes of the other members' clients", SEEDS, function(world)
-    local cluster = cluster_kit.cluster(world, 3)
-    local leader = cluster:leader()
-    local follower = place_of(cluster, leader == "n1" and "n2" or "n1")
-    world:fault { kind = "disk_enospc", nodes = { leader } }
-    for i = 1, 20 do
-      assert.same({ i }, kit.ask_at(world, follower, { "INCR", "counter" }))
-    end
-    assert.not_equal(leader, cluster:leader())
-  end)
-
   sim_it("keeps the leadership if no majority has free space, since no leader could write", SEEDS, function(world)
     local cluster = cluster_kit.cluster(world, 3)
     local leader = cluster:leader()

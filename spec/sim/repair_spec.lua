@@ -85,18 +85,6 @@ for _, kind in ipairs { "kv", "service" } do
       end
     end)
 
-    sim_it("replaces a leader whose disk hangs, until the sync returns", ONCE, function(world)
-      local cluster = kit.start(world, kind)
-      local leader, other = cluster:roles()
-      world:fault { kind = "disk_stall", nodes = { leader }, duration = 10 }
-      assert(cluster:append(other, "k", "!"))
-      cluster:await(leader, "stalled")
-      assert.not_equal(leader, (cluster:roles()))
-      assert.matches("a sync of the log", rows_of(cluster, other)[leader].problem)
-      cluster:await(leader, "ok")
-      assert.equal("v!", (cluster:get(leader, "k")))
-    end)
-
     sim_it("is not healthy while two followers cannot reach each other", ONCE, function(world)
       local cluster = kit.start(world, kind)
       local leader, first, second = cluster:roles()
