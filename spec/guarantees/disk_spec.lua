@@ -107,6 +107,10 @@ rows.simulated(sim_it, "a hung disk acknowledges nothing, and other members take
     for _, hung in ipairs { follower, leader } do
       local ends = cluster:now() + 30
       cluster:inject(hung, "disk_stall", 30)
+      if hung == leader and cluster.kind.family == "custom" then -- its proposals have no ids, and cannot be retried
+        local ok, err = cluster:append(follower)
+        assert(ok or err:find "^EUNKNOWN", err)
+      end
       write_through(cluster, (cluster:others(hung)))
       await_report(cluster, hung, "a sync of the log")
       cluster.world:run(3)
