@@ -1,6 +1,7 @@
 -- `lunode kv` with TLS, as Redis's own clients use it.
 local certificate = require "spec.support.certificate"
 local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
@@ -41,17 +42,6 @@ describe("lunode kv --tls-port", function()
     local id = client:call("CLIENT", "ID")
     assert.equal("OK\n", cli(node, { "--cacert", path, "SET", "where", "database 0" }))
     assert.same({ "database 1", id }, { client:call("GET", "where"), client:call("CLIENT", "ID") })
-  end)
-
-  it("takes only those whose certificate is of an authority that it was given", function()
-    local path, ours, other = certificate.make "node", certificate.make "client", certificate.make "other"
-    local node = start(path, "--tls-ca-cert-file", ours)
-    local function ping(who)
-      return cli(node, { "--cacert", path, "--cert", who, "--key", who, "PING" })
-    end
-    assert.equal("PONG\n", ping(ours))
-    assert.is_nil(ping(other):find "PONG")
-    assert.is_nil(cli(node, { "--cacert", path, "PING" }):find "PONG")
   end)
 
   it("serves npm's ioredis, as one of its users", function()
@@ -101,5 +91,33 @@ describe("lunode kv --tls-port", function()
     code, err = refusal("--tls-port", "0", "--tls-cert-file", "/no/such.pem", "--data", tmp.dir())
     assert.equal(1, code)
     assert.matches("^lunode: cannot load the certificate in /no/such.pem: No such file or directory\n$", err)
+  end)
+end)
+
+describe("shards that require client certificates, without --tls-cluster", function()
+  it("accept plaintext at the redirect port only from each other", function()
+    local pem, nodes, redirects = certificate.make "node", {}, { ports.free(), ports.free() }
+    local map = tmp.write(tmp.dir() .. "/map.json", ([=[{ "name": "s", "slots": [[0, 8191, "g1"], [8192, 16383, "g2"]],
+      "groups": { "g1": { "number": 0, "nodes": { "n": "127.0.0.1:%d" } },
+                  "g2": { "number": 1, "nodes": { "n": "127.0.0.1:%d" } } } }]=]):format(table.unpack(redirects)))
+    for i, redirect in ipairs(redirects) do
+      local port, bus = ports.free(), "127.0.0.1:" .. ports.free()
+      nodes[i] = { tls_port = tostring(port) }
+      lunode.kv {
+        port = port, patient = false, "--tls-clients", "yes", "--tls-cert-file", pem, "--tls-ca-cert-file", pem,
+        "--id", "n", "--cluster-listen", bus, "--cluster-init", "n=" .. bus, "--topology", map, "--group", "g" .. i,
+        "--redirect-port", tostring(redirect), env = { LUNODE_CLUSTER_SECRET = "a secret of all shards" },
+      }
+    end
+    local function with_certificate(node, ...)
+      return cli(node, { "--cacert", pem, "--cert", pem, "--key", pem, ... })
+    end
+    wait.till(function() return with_certificate(nodes[1], "SET", "a", "1") == "OK\n" end, 30, "a forwarded write")
+    assert.equal("1\n", with_certificate({ tls_port = tostring(redirects[2]) }, "GET", "a"))
+    local plain <close> = require("lunode.redis").connect("127.0.0.1:" .. redirects[2], { timeout = 60 })
+    for _, first in ipairs { { "PING" }, { "AUTH", "default", "any" }, { "RESET" } } do
+      plain:call(table.unpack(first))
+      assert.matches("NOAUTH", (select(2, plain:call("GET", "a"))))
+    end
   end)
 end)

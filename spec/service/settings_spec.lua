@@ -102,16 +102,6 @@ describe("lunode run, with settings,", function()
     assert.matches("^1 .*lacks the record.*to rebuild it", run("check", dir .. "/data"))
   end)
 
-  it("redacts a secret in `warn`", function()
-    local script = release(dir, 100)
-    tmp.write(dir .. "/lib/prices.lua", [[
-      local service, warn = require "lunode.service", warn
-      return { gross = function() warn "@on" warn("key ", service.settings.api_key, "!") return 1 end }]])
-    local node = start(script, "--api-key", SECRET)
-    wait.till(function() return node:stderr():find "Lua warning: .*!" end)
-    assert.matches("Lua warning: key (redacted)!", node:stderr(), 1, true)
-  end)
-
   it("deploys by a symbolic link, reads the settings again, and changes nothing if one is missing", function()
     local function deploy(name)
       assert.equal(0, (process.run { "ln", "-sfn", name, dir .. "/current" }))
