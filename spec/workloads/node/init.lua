@@ -1,5 +1,5 @@
 -- The whole-product workload of custom nodes: script.lua under explored faults, while an operator reloads members,
--- restarts them with SIGTERM and changes the member list. It checks that
+-- restarts them with SIGTERM and changes the member list, and one member's Raft files are damaged. It checks that
 --
 -- - the register is linearizable, and the journal has each acknowledged entry once, at its place;
 -- - each local write that was acknowledged, or made during a graceful shutdown, is on its member's disk;
@@ -9,6 +9,8 @@
 
 local backups = require "spec.workloads.node.backups"
 local clients = require "spec.workloads.node.clients"
+local damage = require "spec.raft.damage"
+local keys = require("lunode.sorted").keys
 
 local M = {}
 
@@ -74,6 +76,22 @@ function actions.restart(run)
   end
 end
 
+-- Always the same member, because Raft does not survive two that forget an entry.
+function actions.damage(run)
+  local world, rng = run.world, run.rng
+  run.victim = run.victim or rng:pick(CORE)
+  local node = world:get(run.victim)
+  local member = node.state == "up" and run.cluster:get(run.victim)
+  if member and member.state.raft and member.state.raft.applied > 0 then
+    local how = rng:pick(keys(damage))
+    if not how:find "^flipped" or rng:chance(0.7) then
+      world:fault { kind = "crash", nodes = { run.victim }, duration = rng:between(0.01, 1) }
+    end
+    damage[how](node.disk, table.concat(node.disk.names, " "):match "(%S*raft)/log", rng, "journal")
+    world:sometimes(("damage under a %s machine"):format(run.machine), true)
+  end
+end
+
 local function set_members(run, ids)
   local ok, err = run.cluster:reload(nil, { members = ids })
   assert(ok or err:find "shutting down" or err:find "is broken", err)
@@ -93,7 +111,7 @@ end
 
 local function operate(run)
   local world, rng, names = run.world, run.rng, {}
-  for _, name in ipairs { "reload", "failed_reload", "restart", "change_members", "backup" } do
+  for _, name in ipairs { "reload", "failed_reload", "restart", "change_members", "backup", "damage" } do
     for _ = 1, rng:pick { 0, 1, 1, 3 } do
       names[#names + 1] = name
     end
@@ -180,6 +198,10 @@ local function check_journal(run)
       return text, err
     end)
   end
+  retry(run, "a damaged member does not heal", function()
+    local problem = run.victim and run.cluster:get(run.victim).state.raft:get_health():problem()
+    return not problem, problem
+  end)
   local ends = {}
   for name, after in journal:gmatch "(%S+) ()" do
     assert(not ends[name], name .. " is in the journal twice")

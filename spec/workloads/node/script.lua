@@ -260,6 +260,7 @@ local function add_journal(self, clients)
   local machine, read = machine_of(self)
   machine.forward = true
   local raft = self:replicate(machine)
+  self.state.raft = raft
   function clients.append(_, token)
     return raft:propose(token)
   end
