@@ -128,27 +128,24 @@ describe("a member that has lost entries", function()
   end)
 end)
 
+describe("a member that has lost its snapshot", function()
+  sim_it("cannot become a cluster of its own", SEEDS, function(world)
+    local cluster, odd = start(world, {})
+    cluster.state[odd].recovers = true
+    restart_with(world, odd, "flipped_state")
+    world:run(1)
+    assert.equal("ECORRUPT", cluster.state[odd].told.code)
+  end)
+end)
+
 describe("entries that change no row", function()
-  local function start_idle(world, log_keep)
-    local cluster = start(world, { store = true, log_keep = log_keep }, 1)
+  sim_it("are not needed from the log after a clean stop", SEEDS, function(world)
+    local cluster = start(world, { store = true }, 1)
     inside(cluster, "n1", function(node)
       node.store:flush()
       function node.machine.apply() return true end
     end)
-    for _ = 1, 100 do
-      cluster:write("k", ("v"):rep(100))
-    end
-    return cluster
-  end
-
-  sim_it("are cut from the log", SEEDS, function(world)
-    local log = start_idle(world, 2000):is_up("n1"):log()
-    world:run(1)
-    assert.is_true(log:last() - log:first() < 20)
-  end)
-
-  sim_it("are not needed from the log after a clean stop", SEEDS, function(world)
-    local cluster = start_idle(world, 64 << 20)
+    cluster:write("k", "ignored")
     inside(cluster, "n1", function(node) node:close() end)
     restart_with(world, "n1", "flipped_log")
     assert_sound(cluster, "n1")

@@ -16,10 +16,10 @@ local collections = require "lunode.collections"
 local file = require "lunode.file"
 local healths = require "lunode.raft.health"
 local integrity = require "lunode.raft.repair.integrity"
+local log_scrub = require "lunode.raft.repair.log_scrub"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local rebuild = require "lunode.raft.repair.rebuild"
-local scrub = require "lunode.raft.repair.scrub"
 local witnesses = require "lunode.raft.repair.witnesses"
 
 local M = {}
@@ -57,7 +57,8 @@ local INCOMPARABLE = "ERR lunode cannot compare the members of a custom node, wh
 ---@field is_doubtful boolean  a copy was among the voters that confirmed its source
 ---@field rebuild lunode.raft.rebuild
 ---@field integrity lunode.raft.integrity?  if the machine has `canonical_rows`
----@field private scrub lunode.raft.scrub
+---@field private scrub_log fun()
+---@field private files_at number  when the other files are scrubbed next; health.lua scrubs the rows of a store
 ---@field private is_closed boolean
 ---@field private attempts number[]  when they began, oldest first
 ---@field private scrubs integer?  passes before the last attempt ended, if that was for damage
@@ -101,10 +102,16 @@ end
 ---@return lunode.raft.repair
 function M.new(parts)
   local self = setmetatable(collections.merge({
-    rebuild = nil, integrity = nil, scrub = scrub.new(parts), is_running = false, attempts = {}, since = nil,
+    rebuild = nil, integrity = nil, scrub_log = nil, is_running = false, attempts = {}, since = nil,
     scrubs = nil, survey_at = 0, hand_over_at = 0, stuck_since = nil, lost_at = -math.huge, lost_term = nil,
     reports = {}, verify_at = 0, is_unconfirmed = false, is_doubtful = false, logged = nil, is_closed = false,
+    files_at = loop.now() + healths.scrub.min_rest, -- opening has just read them
   }, parts), metatable)
+  self.scrub_log = log_scrub.new(parts.storage.log, parts.health, function(index)
+    if parts.core.applied >= index and not parts.health.is_halted then
+      parts.state:drop_log(index) -- members that lack those entries get a snapshot
+    end
+  end)
   self.rebuild = rebuild.new(parts.core, parts.snapshots, function(source) -- no snapshot exists of entry 0
     ask(self, source, ignore, "snapshot", math.max(parts.applier.applied, 1), parts.storage.snapshot.name)
   end, parts.resume)
@@ -482,7 +489,11 @@ function methods:tick()
     self.integrity:tick(next(self.snapshots.transfers) ~= nil)
   end
   if not self.is_closed then
-    self.scrub:tick()
+    self.scrub_log()
+  end
+  if loop.now() >= self.files_at and not (self.is_closed or self.core.installing) then
+    self.files_at = loop.now() + healths.scrub.min_rest
+    self.state:scrub()
   end
 end
 

@@ -118,6 +118,10 @@ local function write_and_sync(self, change, fn)
   end)
 end
 
+local function keep_row(self, row, value, fn)
+  write_and_sync(self, function() self.metadata:set(row, value) end, fn)
+end
+
 ---Makes the callback of a write that the member cannot do without: it fails the member, or calls `fn` if that is open.
 ---@param fn? fun()
 ---@return fun(err: string?)
@@ -187,10 +191,6 @@ end
 
 -- ---------------------------------------------------------------- opening
 
-local function put_identity(self)
-  self.metadata:set("identity", msgpack.encode(self.identity))
-end
-
 -- Founders need not speak with each other to agree about the number: it follows from who and where they are. So two
 -- clusters of one name are told apart.
 local function found(self, options)
@@ -201,7 +201,7 @@ local function found(self, options)
     version = VERSION, cluster = options.cluster, group = self.group, id = options.id, disk = self.disk,
     founders = text,
   }
-  put_identity(self)
+  self.metadata:set("identity", msgpack.encode(self.identity))
   self.metadata:set("snapshot", msgpack.encode {
     name = "", index = 0, term = 0, config = text, time = 0, chunks = 0,
   })
@@ -468,9 +468,7 @@ end
 ---@param fn fun(err: string?)
 function methods:adopt(group, fn)
   self.group, self.identity.group = group, group
-  write_and_sync(self, function()
-    put_identity(self)
-  end, fn)
+  keep_row(self, "identity", msgpack.encode(self.identity), fn)
 end
 
 ---Whether this server is one of those who found the cluster, and they do not all know of each other yet.
@@ -500,9 +498,7 @@ end
 ---Keeps that it need not ask again; `fn(err)` is called when that is durable.
 ---@param fn fun(err: string?)
 function methods:keep_joined(fn)
-  write_and_sync(self, function()
-    self.metadata:set("joined", "")
-  end, fn)
+  keep_row(self, "joined", "", fn)
 end
 
 ---The command names that a peer has reported last, as MessagePack.
@@ -517,9 +513,7 @@ end
 ---@param names string
 ---@param fn fun(err: string?)
 function methods:keep_commands(id, names, fn)
-  write_and_sync(self, function()
-    self.metadata:set("commands/" .. id, names)
-  end, fn)
+  keep_row(self, "commands/" .. id, names, fn)
 end
 
 ---The causes of bad health that were kept.
@@ -572,9 +566,7 @@ end
 ---@param disk string
 ---@param fn fun(err: string?)
 function methods:keep_disk(id, disk, fn)
-  write_and_sync(self, function()
-    self.metadata:set("disk/" .. id, disk)
-  end, fn)
+  keep_row(self, "disk/" .. id, disk, fn)
 end
 
 -- ---------------------------------------------------------------- snapshots

@@ -92,9 +92,10 @@ function M.open(dir, repairs)
     return nil, err, code, reason
   end
   committed, err, code = committed_in(dir, disk.snapshot)
-  if not committed then
+  local damage = disk:check_chunks()
+  if damage or not committed then
     disk:close()
-    return nil, err, code
+    return nil, damage or err, damage and "ECORRUPT" or code
   end
   local last, term = disk.log:last(), (disk.log:state())
   local causes = disk:causes()

@@ -6,6 +6,7 @@
 -- lag. What a log that is cut no longer tells of the last entry that went (its term, its time, the configuration
 -- as of it) is in the row "snapshot" of storage.lua, durably, before the log is cut.
 
+local buggify = require "lunode.buggify"
 local collections = require "lunode.collections"
 local copies = require "lunode.raft.storage.store_snapshots"
 local core = require "lunode.raft.core"
@@ -24,6 +25,8 @@ local STEPS = 16 -- in how many steps the log that is kept moves on
 local HELD = 16 -- times `log_keep`, which the log may grow to for who is being sent a copy
 local LOST = { ECORRUPT = true, EIO = true, ENOENT = true }
 local UNRECOGNIZED = { EFOREIGN = true, EVERSION = true, EENGINE = true, ENOSYS = true }
+-- Bytes of entries that force a flush. The log is cut only after one, and entries may change few rows or none.
+local UNFLUSHED = buggify.value("raft unflushed bytes", 64 << 20, 3000)
 local OVERHEAD = 64 -- bytes of an entry beside its payload, about
 
 ---@class lunode.raft.data: lunode.raft.state_parts
@@ -32,6 +35,7 @@ local OVERHEAD = 64 -- bytes of an entry beside its payload, about
 ---@field flushing number|false  when the flush began that is to make room
 ---@field private marks table[]  snapshot_meta with `bytes`: places at which the log may be cut, first to last
 ---@field private bytes integer  of the entries applied, since any beginning
+---@field private unflushed integer  bytes of the entries applied since the last flush ended
 ---@field private cutting boolean
 ---@field private checkpoint lunode.raft.snapshot_meta?  to be recorded when the store has its entry durably
 local methods = {}
@@ -61,7 +65,7 @@ local function open_store(self, name, create, on_room)
       elseif failure then
         self:store_failed(handle, failure, failure_code)
       elseif self.store == handle then
-        self.durable = index
+        self.durable, self.unflushed = index, 0
         keep_checkpoint(self)
         self:cut_log()
       end
@@ -142,7 +146,8 @@ end
 
 -- How the entry that was applied last moves the marks on.
 local function count(self, payload)
-  self.bytes = self.bytes + #payload + OVERHEAD
+  local size = #payload + OVERHEAD
+  self.bytes, self.unflushed = self.bytes + size, self.unflushed + size
   local last = self.marks[#self.marks]
   if self.bytes - (last and last.bytes or self.first_bytes) >= self.step then
     add_mark(self)
@@ -199,7 +204,7 @@ function M.open(parts)
   local self = setmetatable(collections.merge({
     dir = parts.options.dir, store = nil, name = meta.data or NAMES[1], durable = 0,
     marks = {}, bytes = 0, first_bytes = 0, keep = keep, step = math.max(1, keep // STEPS), cutting = false,
-    copies = nil, installing = false, flushing = false, checkpoint = nil,
+    copies = nil, installing = false, flushing = false, checkpoint = nil, unflushed = 0,
   }, parts), metatable)
   self.copies = copies.new(self)
   local path = self.dir .. "/" .. self.name
@@ -339,10 +344,10 @@ function methods:was_applied(entry)
   end
   local marks = #self.marks
   count(self, entry.payload)
+  if self.unflushed >= UNFLUSHED then
+    flush(self)
+  end
   if #self.marks > marks then
-    if self.store:pending() == 0 then -- the store sees no reason to flush, but the log is cut only after a flush
-      flush(self)
-    end
     self:cut_log()
   end
 end
