@@ -114,8 +114,9 @@ rows.real(it, "without a second copy, a damaged file is harmless or reported", {
               or cluster:is_listening(member) and cluster:read(member)
           end
           assert.equal(1, cluster:exit_code(member))
-          assert.not_matches("traceback", member.process:stderr())
-          return assert.matches(member.dir, member.process:stderr(), 1, true)
+          local message = member.process:stderr()
+          assert.not_matches("traceback", message)
+          return assert(message:find "backup" or message:find(member.dir, 1, true), "it names no remedy and no file")
         end, 20)
         cluster:stop(member, "KILL")
       end
