@@ -12,7 +12,6 @@ local migrators = require "lunode.service.deploy.migrator"
 local pendings = require "lunode.service.state.pending"
 local reloads = require "lunode.service.deploy.reload"
 local repair = require "lunode.service.deploy.repair"
-local staged = require "lunode.service.deploy.staged"
 local stores = require "lunode.store"
 local switches = require "lunode.service.deploy.switch"
 local task = require "lunode.task"
@@ -22,6 +21,7 @@ local M = {}
 local EXAMPLES = 5
 local PAUSE, PROGRESS = 0.001, 1 -- seconds between two time slices, and between two reports
 local SLICE = 500 -- rows that are compared without a pause
+local DELETED = "" -- in the temporary store; no record or index entry is empty
 local SCRATCH, SCRATCH_OPTIONS = "/dry-run", { cache = 4 << 20, overlay = 4 << 20, limit = 12 << 20 }
 
 ---@class lunode.service.findings  the first few of them
@@ -70,6 +70,25 @@ local function note_change(self, findings, row, before, after)
     and (change.expires or not collections.equal(change.before, change.after)) and change)
 end
 
+-- The rows of `base`, and for lookups the writes of the switch and of earlier steps. Scans need neither: a step writes
+-- no record ahead of its cursor.
+local function store_of(self, base, switched)
+  return {
+    get = function(_, row)
+      local value, err = switched[row], nil
+      if value == nil and self.scratch then
+        value, err = self.scratch:get(row)
+      end
+      if value == nil and not err then
+        return base:get(row)
+      end
+      return value ~= DELETED and value or nil, err
+    end,
+    scan = function(_, ...) return base:scan(...) end,
+    failures = function() return self.store:failures() end,
+  }
+end
+
 -- The machine of the run is a copy of the member's that notifies nobody.
 local function open(self)
   local member, live = self.member, self.member.machine
@@ -80,11 +99,7 @@ local function open(self)
   err = err or member:unsound()
   self.store, self.snapshot = live.store, err and error(err.message, 0) or assert(live.store:snapshot())
   local machine = setmetatable(collections.merge({}, live), getmetatable(live))
-  machine.options, machine.store = {}, {
-    get = function(_, row) return self.snapshot:get(row) end,
-    scan = function(_, ...) return self.snapshot:scan(...) end,
-    failures = function() return self.store:failures() end,
-  }
+  machine.options, machine.store = {}, store_of(self, self.snapshot, {})
   machine.groups = live.groups and live.groups.number
     and { number = live.groups.number, ownership = { served = collections.merge({}, live.groups.ownership.served) } }
   self.machine, self.executor = machine, executors.new(machine, member.limits, function() self.body() end)
@@ -113,6 +128,20 @@ local function fills_unique(machine)
   return false
 end
 
+local function keep(self, pending, failed_row)
+  local scratch = self.scratch
+  for _, row in ipairs(pending.keys) do
+    if row ~= failed_row then
+      scratch:put(row, pending:get(row) or DELETED)
+    end
+  end
+  assert(scratch:advance(scratch:applied() + 1))
+  while select(3, scratch:room()) == "EAGAIN" do
+    pause(self)
+  end
+  assert(scratch:room())
+end
+
 -- Runs a step from the cursor, and returns the next cursor. It passes over a row at which the real migration stops.
 local function convert(self, report, from, cursor)
   local machine, executor, seen, err = self.machine, self.executor, {}, nil
@@ -127,13 +156,8 @@ local function convert(self, report, from, cursor)
     note(report.misfits, check.record(machine.code.definition, one.row, one.after))
   end
   self.rows = self.rows + #seen
-  for _, row in ipairs(self.scratch and pending.keys or {}) do
-    if not (err and row == step.row) then
-      self.scratch:put(row, pending:get(row))
-    end
-  end
-  while self.scratch and not self.scratch:spill() do
-    pause(self)
+  if self.scratch then
+    keep(self, pending, err and step.row)
   end
   if not err then
     return not step.total and select(3, migration.state(pending)) or nil
@@ -156,25 +180,21 @@ local function rehearse(self, report)
   if refusal then
     return refusal
   end
-  self.stage, self.staged = "comparing the writes of migrate", self.staged or staged.new(pendings.new(machine.store))
-  for row, bytes in self.staged:writes(true) do
+  self.stage = "comparing the writes of migrate"
+  for row, bytes in self.staged and self.staged:writes(true) or function() end do
     note_change(self, report.migrate, row, machine.store:get(row), bytes or nil)
     self.rows = self.rows + 1
     if self.rows % SLICE == 0 then
       pause(self)
     end
   end
-  for _, row in ipairs(pending.keys) do
-    self.staged:put(row, pending:get(row))
-  end
-  local from, _, cursor = migration.state(self.staged) ---@type integer?, integer, string?
-  machine.store, machine.code, machine.is_migrating = self.staged, self.code, from ~= nil
+  local from, _, cursor = migration.state(pending) ---@type integer?, integer, string?
+  machine.store = store_of(self, self.staged or self.snapshot, pending.values)
+  machine.code, machine.is_migrating = self.code, from ~= nil
   machine.version, machine.is_spread = definition.version, definition.spread
   if fills_unique(machine) then
     M.clean(self.member.dir)
-    self.scratch = staged.new(pendings.new(machine.store), nil,
-      assert(stores.open(self.member.dir .. SCRATCH, SCRATCH_OPTIONS)))
-    machine.store = self.scratch
+    self.scratch = assert(stores.open(self.member.dir .. SCRATCH, SCRATCH_OPTIONS))
   end
   self.stage, self.rows = "reading the rows", 0
   cursor = from and cursor or definition.tables and migration.first_row(definition) -- to check the records

@@ -21,11 +21,10 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.staged" }
 
 ---@param pending lunode.service.pending
----@param max_bytes? integer
----@param own? lunode.store_handle  an empty store for the writes, which it takes (default: one in memory)
+---@param max_bytes integer
 ---@return lunode.service.staged
-function M.new(pending, max_bytes, own)
-  own, max_bytes = own or assert(stores.open(nil, { engine = "memory" })), max_bytes or math.maxinteger
+function M.new(pending, max_bytes)
+  local own = assert(stores.open(nil, { engine = "memory" }))
   for key, value in pairs(pending.values) do -- into an ordered store: the order does not show
     own:put(key, value and EARLIER_PUT .. value or EARLIER_DELETE)
   end
@@ -128,19 +127,6 @@ function methods:writes(stays_open)
     end
     return key, value_of(tagged) or false
   end
-end
-
----Lets a store on disk flush the writes so far. Raises if that fails.
----@return boolean has_room  for more
-function methods:spill()
-  assert(self.own:advance(self.own:applied() + 1))
-  local has_room, err, code = self.own:room()
-  return has_room or code ~= "EAGAIN" and error(err, 0)
-end
-
----@return integer  as the store's
-function methods:failures()
-  return (self.store:failures())
 end
 
 function methods:close()
