@@ -44,6 +44,7 @@ local MAX_NOTED = 256 -- files
 ---@field file_count integer
 ---@field handlers table<lunode.task, true>  the tasks that answer requests
 ---@field served table<table, true>  the method tables of the RPC servers that call its code
+---@field borrowers integer  tasks of others that are running its code, each with a time limit of its own
 ---@field deadline number  when the handlers of a draining set are cancelled
 ---@field is_whole boolean?  it also has what other tasks open with its `require`, and only the tasks that it spawns
 ---  while loading are cancelled without a grace period; for custom nodes, whose requests run in tasks of their own
@@ -67,7 +68,7 @@ function M.new(related)
     name = nil, is_loading = false, opened = {}, compact_at = MIN_PRUNED, tasks = {}, prune_at = MIN_PRUNED,
     taken = {}, files = {}, file_count = 0, is_displaced = false, listeners = {}, predecessors = {}, served = {},
     handlers = setmetatable({}, WEAK_KEYS), deadline = math.huge, is_rehearsal = false, is_retired = false,
-    is_closed = false, on_take_over = {}, versions = related and related.versions or {},
+    is_closed = false, borrowers = 0, on_take_over = {}, versions = related and related.versions or {},
   }, metatable)
 end
 
@@ -277,7 +278,7 @@ end
 
 local function finish(self, has_handlers, last)
   local grace = loop.now() + M.GRACE
-  while has_handlers() and loop.now() < self.deadline do
+  while self.borrowers > 0 or has_handlers() and loop.now() < self.deadline do
     task.sleep(POLL)
     if loop.now() >= grace and loop.now() < self.deadline then
       cancel_tasks(self, true)
@@ -296,6 +297,15 @@ local function finish(self, has_handlers, last)
     wait_for_tasks(self)
     close_all(self)
   end)
+end
+
+---Keeps the set's connections open, also after `close`, until the result is closed.
+---@return table
+function methods:borrow()
+  self.borrowers = self.borrowers + 1
+  return setmetatable({}, { __close = function()
+    self.borrowers = self.borrowers - 1
+  end })
 end
 
 ---Retires the set and frees its addresses now, lets it drain, and closes it. Unless it has taken over, the older code

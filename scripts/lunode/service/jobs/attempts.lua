@@ -108,7 +108,8 @@ local function succeed(job, record, result)
 end
 
 -- Calls the effect, and notes its outcome in the job.
-local function perform(job, record, fn)
+local function perform(job, record, script)
+  local fn, _ <close> = script.definition.effects[record.name], script.resources:borrow() -- a reload may replace it
   if not fn then
     job.verdict = "keep"
     return describe(job, ("the effect %s no longer exists"):format(record.name), "ENOMETHOD")
@@ -201,7 +202,7 @@ local function record_outcome(job, writer)
   end
 end
 
-local function attempt(self, mark, record, lane, fn)
+local function attempt(self, mark, record, lane, code)
   local scheduler = self.scheduler
   local ended ---@type lunode.task.event
   local job = { scheduler = scheduler, mark = mark, task = task.current(), run = record_outcome, done = function(job)
@@ -216,7 +217,7 @@ local function attempt(self, mark, record, lane, fn)
   if record.effect.send then
     deliver(job, record)
   else
-    perform(job, record, fn)
+    perform(job, record, code)
   end
   if job.error and job.verdict ~= "rejected" then
     count.failed = count.failed + 1
@@ -248,7 +249,7 @@ function methods:start(mark)
     local lane = lanes.of(machine, record)
     self.running = self.running + 1
     self.lanes:start(lane, record.effect)
-    self.tasks[mark] = task.spawn(attempt, self, mark, record, lane, machine.code.definition.effects[record.name])
+    self.tasks[mark] = task.spawn(attempt, self, mark, record, lane, machine.code)
   elseif not self.tasks[mark] then
     self.scheduler.member.starts:release(mark)
   end
