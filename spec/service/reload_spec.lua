@@ -127,6 +127,26 @@ describe("a reload", function()
     end
   end)
 
+  sim_it("lets a running effect finish with the client of the script's top level", { seeds = 1 }, function(world)
+    local requests = 0
+    world:node("hook", function()
+      require("lunode.http").listen("0.0.0.0:80", { ["GET /"] = function()
+        requests = requests + 1
+        require("lunode.task").sleep(6)
+        return "ok"
+      end })
+    end)
+    local fields = [[write = { go = function(ctx) ctx:effect "call" end }, effects = { call = (function(client)
+      return function() return assert(client:get "/").body end
+    end)(require("lunode.http").client "http://hook") }]]
+    local cluster = start(world, fields, 1)
+    cluster:call("n1", "go")
+    cluster:till("the request", function() return requests == 1 end)
+    assert.equal(0, cluster.install(fields .. ", version = 2"):deploy("n1").exit)
+    world:run(20)
+    assert.same({ 1, {} }, { requests, (cluster:call("n1", "service.failures", "PENDING")) })
+  end)
+
   sim_it("indexes the rows that migrate moves into the first table", { seeds = 1 }, function(world)
     local cluster = start(world, "", 1).install [[version = 2,
       tables = { t = { fields = { a = "integer" }, unique = { "a" } } },
@@ -157,7 +177,8 @@ for _, topology in ipairs { { "standalone", 1, "" }, { "sharded", { g1 = 3 }, "s
       assert.same({ price = 2.5 }, cluster:call(name, "get", "k", "t/1"))
       assert.equal(0, cluster:deploy(name).exit)
       world:run(2)
-      assert.equal(report.failures[1], cluster:member(cluster:roles()).migrator.failure)
+      local status = cluster:member(cluster:roles()).upgrades:report()
+      assert.same({ "stuck", "the migration fails at " .. report.failures[1] }, { status.deploy, status.reason })
       assert.equal("integer", math.type(cluster:call(name, "get", "k", "t/1").cents))
       cluster.install(TABLE:format('cents = "integer"', "", step:format "math.floor(row.price * 100 + 0.5)"))
       assert.same({ 3, 0 }, { cluster:dry_run(name).migrate_row.count, cluster:deploy(name).exit })

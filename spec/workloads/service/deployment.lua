@@ -48,8 +48,8 @@ local function main(host)
     return member and member:stop()
   end)
   if host.options then
-    member, err = require("lunode.service.member").start(function()
-      return codes.load("ledger.lua", host.script)
+    member, err = require("lunode.service.member").start(function(is_trial)
+      return codes.load("ledger.lua", host.script, nil, is_trial)
     end, host.options)
     host.member = member or exit(err)
     local close = member.close

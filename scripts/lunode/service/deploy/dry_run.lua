@@ -93,11 +93,12 @@ end
 local function open(self)
   local member, live = self.member, self.member.machine
   local _, err = member.driver:read()
+  self.store = live.store
   while live.applying do
-    task.sleep(PAUSE)
+    pause(self)
   end
   err = err or member:unsound()
-  self.store, self.snapshot = live.store, err and error(err.message, 0) or assert(live.store:snapshot())
+  self.snapshot = err and error(err.message, 0) or assert(live.store:snapshot())
   local machine = setmetatable(collections.merge({}, live), getmetatable(live))
   machine.options, machine.store = {}, store_of(self, self.snapshot, {})
   machine.groups = live.groups and live.groups.number

@@ -396,6 +396,8 @@ function methods:report()
     local reason, is_rejected = self:obstacle()
     report.deploy = is_rejected and "rejected" or "pending"
     report.reason = ("%s: %s"):format(label(own.id, own.definition.version), reason or reloads.UNDECIDED)
+  elseif self.member.migrator.failure then
+    report.deploy, report.reason = "stuck", "the migration fails at " .. self.member.migrator.failure
   end
   return report
 end
