@@ -59,7 +59,7 @@ local task = require "lunode.task"
 local M = {}
 
 local LOOK = 1.0 -- seconds: how often it is seen after a full disk
-local STALL = buggify.value("raft stalled sync", 5, 0.5) -- seconds, at least, after which a sync counts as stalled
+local STALL = buggify.value("raft stalled sync", health.STALL, 0.5) -- seconds, at least
 local FLUSH_STALL = 60 -- seconds; a flush may have to wait for a compaction
 local READ_PATIENCE = 5 -- election timeouts: enough to miss a leader, and for a split vote
 local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts as lost
@@ -169,11 +169,9 @@ end
 local function find_stall(self)
   local limit, oldest = math.max(STALL, 3 * self.options.election_timeout), self.journal.syncing[1]
   local flushing = self.store and self.state.flushing
-  if oldest and loop.now() > oldest.began + limit then
-    return ("a sync of the log has taken more than %g s"):format(limit)
-  elseif flushing and loop.now() > flushing + FLUSH_STALL and not self:is_full() then
-    return ("a flush of the store has taken more than %g s"):format(FLUSH_STALL)
-  end
+  return health.stalled_sync(oldest and oldest.began, limit)
+    or flushing and loop.now() > flushing + FLUSH_STALL and not self:is_full()
+    and ("a flush of the store has taken more than %g s"):format(FLUSH_STALL)
 end
 
 local function tick(self)

@@ -77,7 +77,7 @@ local OF_NODE = " address cluster dir election_timeout heartbeat id join listen 
 -- Earlier releases ignored all other fields, and scripts keep their own data there. So a field that is not a valid
 -- option is only reported.
 local function driver_options(machine)
-  local options = { machine = {} }
+  local options = { machine = {} } ---@type table<string, any>
   for _, name in ipairs(suggest.names(machine)) do
     local value = machine[name]
     if MACHINE[name] then

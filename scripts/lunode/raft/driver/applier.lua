@@ -178,7 +178,7 @@ function methods:run(commit, committed)
     if driver.closed then -- by a callback
       return
     elseif self.after_entry then
-      local fn = self.after_entry
+      local fn = self.after_entry --[[@as function]]
       self.after_entry = nil
       fn()
     end

@@ -51,7 +51,7 @@ local function write_backlog(self)
       end)
       return
     else
-      self.driver:fail(err)
+      self.driver:fail(assert(err))
     end
   end
   if not self.driver.closed then
@@ -67,7 +67,7 @@ function methods:persist(update)
     if ok then
       return await_sync(self, update.persisted)
     elseif not storage.is_full(code) then
-      return self.driver:fail(err)
+      return self.driver:fail(assert(err))
     end
     logger.warn("raft: nothing can be written: %s; this member is waiting for free disk space", err)
     loop.timer(AGAIN, function()
@@ -101,7 +101,7 @@ function methods:begin_sync()
     self.driver:step(batch.persisted)
   end))
   if not ok then
-    self.driver:fail(err)
+    self.driver:fail(assert(err))
   end
 end
 
@@ -127,7 +127,7 @@ function methods:reset(asked, fn)
       end
     end)
   elseif not ok then
-    self.driver:fail(err)
+    self.driver:fail(assert(err))
   end
 end
 

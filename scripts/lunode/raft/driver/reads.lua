@@ -76,7 +76,9 @@ local function watch(self)
     self:retry()
     self:answer(self.driver.applied)
     self.timer = nil
-    return not self.driver.closed and (self.fresh[1] or self.confirmed[1] or next(self.asked)) and watch(self)
+    if not self.driver.closed and (self.fresh[1] or self.confirmed[1] or next(self.asked)) then
+      watch(self)
+    end
   end)
 end
 

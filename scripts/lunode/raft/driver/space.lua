@@ -165,7 +165,7 @@ end
 ---@return string? err, lunode.code? code
 function methods:room(bytes, frees)
   local driver = self.driver
-  local ok, err, code = true, nil, nil
+  local ok, err, code = true, nil, nil ---@type boolean?, string?, lunode.code?
   if self.in_flight > IN_FLIGHT then
     ok, err, code = nil, "too much data is waiting to be committed", "EAGAIN"
   elseif driver.store and not frees then
