@@ -56,7 +56,7 @@ end
 
 -- ---------------------------------------------------------------- which futures a search runs
 
-local MOST = 4 -- futures of a seed
+local FUTURES = 2 -- of a seed
 
 local function keep_for(world, mark, variant)
   local keep = {}
@@ -78,7 +78,7 @@ end
 ---Returns a function that takes the world of each seed that has passed, and returns the `keep` of its futures.
 ---@return fun(world: lunode.sim.world): integer[][]
 function M.chooser()
-  local totals, seeds = {}, 0
+  local totals = {}
   -- Rare marks come first, and those that leave time for faults; each gets its turn.
   local function cost(mark)
     local total = totals[mark.number]
@@ -86,20 +86,16 @@ function M.chooser()
   end
   return function(world)
     local reached, list = assert(world.marks).reached, {}
-    seeds = seeds + 1
     for _, mark in ipairs(reached) do
-      local total = totals[mark.number] or { count = 0, seeds = 0, futures = 0 }
-      totals[mark.number], total.count, total.seeds = total, total.count + mark.count, total.seeds + 1
+      local total = totals[mark.number] or { count = 0, futures = 0 }
+      totals[mark.number], total.count = total, total.count + mark.count
     end
-    for variant = 1, reached[1] and MOST or 0 do
+    for variant = 1, reached[1] and FUTURES or 0 do
       local best = reached[1]
       for _, mark in ipairs(reached) do
         best = cost(mark) < cost(best) and mark or best
       end
       local total = totals[best.number]
-      if variant > 2 and total.seeds * MOST > seeds then -- another seed will soon reach it
-        break
-      end
       total.futures, list[variant] = total.futures + 1, keep_for(world, best, variant)
     end
     return list
