@@ -525,7 +525,14 @@ function methods:watch(full)
     return not self.closed and self.store or nil
   end)
   health:watch("full", function()
-    return not self.closed and (self.log:stats().full or self.store:stats().full) and (full or healths.FULL)
+    if self.closed then
+      return nil
+    end
+    local stats = self.log:stats()
+    if stats.full then -- the log tries again only when it is asked, and a node that is not ready gets no writes
+      self.log:room(stats.disk_bytes // stats.segments, false)
+    end
+    return (stats.full or self.store:stats().full) and (full or healths.FULL)
   end)
   health:watch("stalled", function()
     return healths.stalled_sync(self.sync_due - SLOW_SYNC)
