@@ -3,7 +3,7 @@
 local M = {}
 
 local function back_up(run, node, member, backup)
-  local _, is_stale = node:require("lunode.node.following").catch_up { driver = member.cluster }
+  local is_stale = member.cluster and not node:require("lunode.node.readiness").confirm(member.cluster, 5)
   local copies = not member.closed and member.storage:backups(member.replicated)
   if copies and not copies:is_busy() then
     copies:start(backup.name, function(err)
