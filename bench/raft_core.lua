@@ -5,7 +5,7 @@
 
 local core = require "lunode.raft.core"
 local config = require "lunode.raft.core.config"
-local memory_log = require "lunode.raft.core.memory_log"
+local memory_log = require "spec.raft.memory_log"
 
 local BATCH, TOTAL = tonumber(arg[1] or 1), tonumber(arg[2] or 200000)
 local PEERS = { "n1", "n2", "n3" }

@@ -2,7 +2,7 @@
 
 local config = require "lunode.raft.core.config"
 local core = require "lunode.raft.core"
-local memory_log = require "lunode.raft.core.memory_log"
+local memory_log = require "spec.raft.memory_log"
 local message = require "lunode.raft.core.message"
 local node = require "spec.raft.node"
 local prng = require "spec.support.prng"
@@ -302,7 +302,7 @@ end)
 describe("raft's scripts", function()
   it("require nothing but each other", function()
     for _, name in ipairs {
-      "core", "config", "election", "follower", "leader", "log", "membership", "memory_log", "message", "progress",
+      "core", "config", "election", "follower", "leader", "log", "membership", "message", "progress",
       "reads",
     } do
       local module = name == "core" and "lunode.raft.core" or "lunode.raft.core." .. name

@@ -13,7 +13,7 @@
 
 local core = require "lunode.raft.core"
 local config = require "lunode.raft.core.config"
-local memory_log = require "lunode.raft.core.memory_log"
+local memory_log = require "spec.raft.memory_log"
 
 local M = {}
 

@@ -47,7 +47,7 @@
 -- forked          {index, leader}: the leader has another entry in the place of one that is committed here
 -- dropped         list of {reason, message}: messages that were not believed, for the log
 --
--- The log that is read must hold at least what was reported to be persisted; see memory_log.lua.
+-- The log that is read must hold at least what was reported to be persisted; see `log_access` in core/log.lua.
 
 local config = require "lunode.raft.core.config"
 local log = require "lunode.raft.core.log"

@@ -11,6 +11,13 @@ local M = {}
 ---@field type integer  one of raft.COMMAND, raft.NOOP, raft.CONFIG
 ---@field payload string
 
+---@class lunode.raft.log_access
+---@field first_index fun(self): integer  of the first entry it holds; last_index() + 1 where it holds none
+---@field last_index fun(self): integer
+---@field term fun(self, index: integer): integer?  from first_index() - 1 (known from the snapshot) to last_index()
+---@field entries fun(self, from: integer, to: integer, max_bytes: integer): lunode.raft.entry[]?
+---  as many as fit from `from` on, at least one; nil where `from` is not there any more
+
 ---@class lunode.raft.log
 ---@field storage lunode.raft.log_access
 ---@field first integer  index of the first entry that can be read

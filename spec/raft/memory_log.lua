@@ -5,13 +5,6 @@
 
 local M = {}
 
----@class lunode.raft.log_access
----@field first_index fun(self): integer  of the first entry it holds; last_index() + 1 where it holds none
----@field last_index fun(self): integer
----@field term fun(self, index: integer): integer?  from first_index() - 1 (known from the snapshot) to last_index()
----@field entries fun(self, from: integer, to: integer, max_bytes: integer): lunode.raft.entry[]?
----  as many as fit from `from` on, at least one; nil where `from` is not there any more
-
 ---@class lunode.raft.memory_log: lunode.raft.log_access
 ---@field private base integer  index of the last entry that was cut off
 ---@field private base_term integer
