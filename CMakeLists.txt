@@ -387,6 +387,7 @@ set(BINDING_SOURCES
     bindings/io/loop.c
     bindings/io/program.c
     bindings/io/supervisor.c
+    bindings/io/tap.c
     bindings/io/tcp_client.c
     bindings/io/tcp_server.c
     bindings/io/tls_option.c
@@ -419,6 +420,7 @@ set(BINDING_SOURCES
     bindings/limits/meter.c
     bindings/limits/probe.c
     bindings/limits/runner.c
+    bindings/limits/stall.c
     bindings/limits/watchdog.c
     bindings/script/pattern.c
     bindings/script/script.c

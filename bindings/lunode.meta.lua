@@ -3239,6 +3239,41 @@ function probe.stop_sampling() end
 ---@param thread thread
 function probe.attach(thread) end
 
+---@param value any
+---@return integer address  0 for nil, booleans and numbers
+function probe.address(value) end
+
+---Tells scripts from lunode's modules. From now on, each new timer records the script's line that has started it.
+---@param prefix string  of the modules' chunk names
+function probe.set_library(prefix) end
+
+---@param timer lunode.timer
+---@return string? file, integer line, number interval
+function probe.timer_origin(timer) end
+
+---Starts or stops recording the traffic of all sockets.
+---@param is_on boolean
+function probe.set_tap(is_on) end
+
+---Removes the records. Each is packed as "di8i8i8s8": time, socket, event, size, and up to 64 KiB of data. The events are
+---0 read, 1 write, 2 close with its error, and 3, which describes a socket as "KIND REGISTRY_KEY PORT HOST".
+---@return string records
+---@return integer dropped  records that came after these, and had no room
+function probe.take_tapped() end
+
+---Calls `fn` in another coroutine before each execution of a line. Without arguments, it stops.
+---@param file? string  the last components of a path
+---@param line? integer
+---@param fn? fun(thread: thread)
+---@return integer skipped  executions of the previous line for which `fn` was not called
+function probe.watch_line(file, line, fn) end
+
+---Reports callbacks that hold the loop for 100 ms. Only the first call in a process has an effect.
+---@param fn fun(state: "running"|"exiting"|"ended", milliseconds: integer, stack: string, has_script: boolean)
+---@param is_json? boolean  the format of the lines that it writes itself while Lua cannot run
+---@return string? err
+function probe.watch_stalls(fn, is_json) end
+
 -- ---------------------------------------------------------------- lunode.runner
 
 ---Runs Lua code in time slices, and calls functions under limits. A long call is suspended wherever it is, even in a

@@ -16,6 +16,7 @@ static const luaL_Reg modules[] = {
     {"lunode.rpc.result", luaopen_lunode_rpc_result},
     {"lunode.tcp_client", luaopen_lunode_tcp_client},
     {"lunode.tcp_server", luaopen_lunode_tcp_server},
+    {"lunode.watchdog", luaopen_lunode_watchdog},
     {NULL, NULL},
 };
 

@@ -1,6 +1,7 @@
 /* Connections as Lua sees them, from either side. Types in lunode.meta.lua. */
 #include "conn.h"
 
+#include "tap.h"
 #include "tls_option.h"
 
 #include <errno.h>
@@ -129,6 +130,10 @@ static void on_secure(struct ln_stream *s) {
 
 static void on_close(struct ln_stream *s, int status) {
     struct ln_conn *c = ln_stream_arg(s);
+    if (ln_stream_tap) {
+        const char *text = status == LN_OK ? "" : ln_status_text(status);
+        ln_tap_conn(c, LN_TAP_CLOSE, text, strlen(text));
+    }
     end_upgrade(s, status == LN_OK ? -ECANCELED : status);
     send_event(s, (struct event){.which = LN_ON_CLOSE, .status = status});
     if (c->process->simulated) {
@@ -146,6 +151,8 @@ static size_t on_read(struct ln_stream *s, const char *data, size_t len) {
     struct event e = {.c = ln_stream_arg(s), .which = LN_ON_READ, .data = data, .len = len};
     if (e.c->decoder)
         return ln_conn_take_messages(e.c, data, len);
+    if (ln_stream_tap)
+        ln_tap_conn(e.c, LN_TAP_READ, data, len);
     send_event(s, e);
     return len;
 }

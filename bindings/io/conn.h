@@ -49,6 +49,7 @@ struct ln_conn {
     struct ln_job end_job; /* reports that end after the reply */
     bool takes_errors;     /* there is an on_error */
     bool queue_replies;
+    int64_t tap_id; /* in the records of tap.h */
 };
 
 /* The events that lead from a stream to its box, which is the stream's arg. */

@@ -1,5 +1,6 @@
 /* From the bytes of a connection to on_message, and from what that returns to bytes. */
 #include "conn.h"
+#include "tap.h"
 #include "view.h"
 
 #include <errno.h>
@@ -57,7 +58,10 @@ static int call_messages(lua_State *L) {
     while (rc > 0 && !b->enough && !b->c->awaits_reply && takes_messages(s)) {
         lua_pushvalue(L, FUNCTION);
         lua_pushvalue(L, BOX);
-        rc = d->ops->next(L, d, b->data + b->taken, b->len - b->taken, &b->taken);
+        size_t start = b->taken;
+        rc = d->ops->next(L, d, b->data + start, b->len - start, &b->taken);
+        if (ln_stream_tap && (rc < 0 || b->taken > start))
+            ln_tap_conn(b->c, LN_TAP_READ, b->data + start, (rc < 0 ? b->len : b->taken) - start);
         if (rc > 0 && wanted) {
             if (d->kind != LN_MESSAGE)
                 lua_copy(L, d->kind == LN_LONG_MESSAGE ? LONG_FUNCTION : SHORT_FUNCTION, CALLED);

@@ -1,6 +1,7 @@
 /* lunode.loop: the event loop as Lua sees it. Types in lunode.meta.lua. */
 #include "heap.h"
 #include "lua_process.h"
+#include "probe.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -27,6 +28,8 @@ struct timer_box {
     struct ln_timer timer;
     struct ln_process *process;
     int ref;
+    int line;
+    const char *file; /* of the script that has started it, or NULL */
     int64_t delay;
 };
 
@@ -70,6 +73,7 @@ static int loop_timer(lua_State *L) {
     struct ln_process *p = ln_process_of(L);
     struct timer_box *box = ln_process_new_box(L, p, sizeof *box, 2);
     *box = (struct timer_box){.process = p, .ref = LUA_NOREF, .delay = delay};
+    box->file = p->simulated ? NULL : ln_probe_caller(L, &box->line);
     luaL_setmetatable(L, TIMER_TYPE);
     lua_pushvalue(L, 2);
     lua_setiuservalue(L, -2, 1);
@@ -106,6 +110,14 @@ static int timer_on_again(lua_State *L) {
 static int timer_is_active(lua_State *L) {
     lua_pushboolean(L, ln_timer_active(&check_timer(L)->timer));
     return 1;
+}
+
+int ln_timer_origin(lua_State *L) {
+    const struct timer_box *box = check_timer(L);
+    lua_pushstring(L, box->file);
+    lua_pushinteger(L, box->line);
+    lua_pushnumber(L, (lua_Number)box->timer.interval / (lua_Number)LN_SECOND);
+    return 3;
 }
 
 /* ---- deferred calls: a list in a user value, run by one job */

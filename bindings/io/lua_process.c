@@ -1,6 +1,8 @@
 /* The real process of a Lua state, and calls from C into Lua: lua_loop.h and lua_process.h. */
 #include "lua_process.h"
 
+#include "stall.h"
+
 #include <stdio.h>
 
 #define LOOP_TYPE "lunode.loop"
@@ -186,7 +188,7 @@ static bool call(lua_State *L, lua_CFunction fn, void *arg, int nargs) {
     lua_pushlightuserdata(L, arg);
     if (nargs > 0)
         lua_rotate(L, base + 1, 3);
-    bool ok = lua_pcall(L, nargs + 1, 0, base + 1) == LUA_OK;
+    bool ok = ln_stall_pcall(L, nargs + 1, base + 1) == LUA_OK;
     lua_remove(L, base + 1);
     return ok;
 }

@@ -62,6 +62,9 @@ bool ln_process_try(struct ln_process *p, lua_CFunction fn, void *arg);
 /* In loop.c: the number of a signal such as "TERM", or -1. */
 int ln_signal_number(const char *name);
 
+/* In loop.c: lunode.probe's timer_origin. */
+int ln_timer_origin(lua_State *L);
+
 /* ---- in sim_process.c; REQUIRES: p is simulated */
 
 enum ln_sim_value {

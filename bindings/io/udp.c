@@ -2,6 +2,7 @@
 #include "udp.h"
 
 #include "conn.h"
+#include "tap.h"
 
 #include <errno.h>
 
@@ -43,6 +44,8 @@ static void on_message(struct ln_udp *udp, const char *data, size_t len, const s
                        void *arg) {
     struct datagram d = {.box = arg, .data = data, .len = len, .from = from};
     (void)udp;
+    if (ln_stream_tap)
+        ln_tap_datagram(d.box->process, LN_TAP_READ, from, data, len);
     (void)ln_process_call(d.box->process, call_message, &d, 0);
 }
 
@@ -122,6 +125,8 @@ static int socket_send(lua_State *L) {
         box->unaddressed++;
     if (rc != LN_OK)
         return push_failure(L, rc, "send to", host, port);
+    if (ln_stream_tap)
+        ln_tap_datagram(box->process, LN_TAP_WRITE, &addrs[0], data, len);
     lua_pushboolean(L, true);
     return 1;
 }

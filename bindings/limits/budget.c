@@ -49,12 +49,10 @@ static int64_t taken_in(struct budget *b, int64_t turn) {
 }
 
 static void on_count(lua_State *L, lua_Debug *ar) {
-    if (ar->event != LUA_HOOKCOUNT) {
-        if (!ln_probe_mask) /* it has stopped */
-            ln_budget_add_probe(L);
-        ln_probe_event(L, ar);
+    ln_budget_add_probe(L); /* or remove it, if it has stopped */
+    ln_probe_event(L, ar);
+    if (ar->event != LUA_HOOKCOUNT)
         return;
-    }
     struct budget *b = push_budget(L);
     lua_pop(L, 1);
     int64_t turn = ln_loop_turn(b->loop);
@@ -87,7 +85,7 @@ static void on_count(lua_State *L, lua_Debug *ar) {
 }
 
 void ln_budget_add_probe(lua_State *L) {
-    if (lua_gethook(L) == on_count)
+    if (lua_gethook(L) == on_count && lua_gethookmask(L) != (LUA_MASKCOUNT | ln_probe_mask))
         lua_sethook(L, on_count, LUA_MASKCOUNT | ln_probe_mask, lua_gethookcount(L));
 }
 

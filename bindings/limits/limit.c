@@ -16,6 +16,7 @@
  * replayed. */
 #include "common.h"
 #include "meter.h"
+#include "stall.h"
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -165,7 +166,10 @@ static int limit_call(lua_State *L) {
     ln_meter = &l->meter;
     lua_setallocf(L, count_alloc, l);
     int results = 0;
+    lua_State *outer = ln_running.thread;
+    ln_running.thread = thread;
     int status = lua_resume(thread, NULL, arguments, &results);
+    ln_running.thread = outer;
     lua_setallocf(L, l->alloc, l->alloc_data);
     lua_sethook(thread, NULL, 0, 0);
     ln_meter = NULL;

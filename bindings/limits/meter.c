@@ -1,6 +1,7 @@
 #include "meter.h"
 
 #include "probe.h"
+#include "stall.h"
 
 #include <stdint.h>
 #include <string.h>
@@ -8,7 +9,8 @@
 _Thread_local struct ln_meter *ln_meter;
 
 static void on_count(lua_State *L, lua_Debug *ar) {
-    if (ln_probe_mask) /* count events too: a sample must be taken before the code is suspended */
+    /* Count events too: a sample must be taken before the code is suspended. */
+    if (ln_probe_mask || ln_running.is_due)
         ln_probe_event(L, ar);
     if (ar->event != LUA_HOOKCOUNT)
         return;

@@ -1,11 +1,15 @@
-/* lunode.probe: counts executed lines, and samples call stacks. Types in lunode.meta.lua.
+/* lunode.probe: counts executed lines, watches one, and samples call stacks. Types in
+ * lunode.meta.lua.
  *
- * Both work through a hook, which a new coroutine inherits. For the profiler, a timer of the
+ * All work through a hook, which a new coroutine inherits. For the profiler, a timer of the
  * thread's processor time only counts ticks. The next call or return charges them to the stack
  * that was running, so time in C functions is attributed too. */
 #include "probe.h"
 
-#include "common.h"
+#include "clock.h"
+#include "meter.h"
+#include "stall.h"
+#include "tap.h"
 
 #include <errno.h>
 #include <signal.h>
@@ -30,6 +34,48 @@ enum {
 
 int ln_probe_mask;
 
+/* ---- listeners */
+
+static _Thread_local struct {
+    lua_Alloc alloc; /* without limits */
+    void *alloc_data;
+    bool is_running;
+} listener;
+
+static const char thread_key = 0;
+
+void ln_probe_listen(lua_State *L, const void *key, int index) {
+    listener.alloc = lua_getallocf(L, &listener.alloc_data);
+    lua_pushvalue(L, index);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, key);
+}
+
+bool ln_probe_notify(lua_State *L, const void *key, lua_CFunction push, void *arg) {
+    if (listener.is_running)
+        return false;
+    struct ln_meter *meter = ln_meter;
+    void *data = NULL;
+    lua_Alloc alloc = lua_getallocf(L, &data);
+    lua_setallocf(L, listener.alloc, listener.alloc_data);
+    ln_meter = NULL;
+    listener.is_running = true;
+    lua_rawgetp(L, LUA_REGISTRYINDEX, &thread_key);
+    lua_State *thread = lua_tothread(L, -1);
+    lua_pop(L, 1);
+    if (thread) { /* else L belongs to another Lua state */
+        lua_rawgetp(thread, LUA_REGISTRYINDEX, key);
+        lua_pushcfunction(thread, push);
+        lua_pushlightuserdata(thread, arg);
+        if (lua_pcall(thread, 1, LUA_MULTRET, 0) == LUA_OK)
+            (void)lua_pcall(thread, lua_gettop(thread) - 1, 0, 0);
+        lua_settop(thread, 0);
+    }
+    listener.is_running = false;
+    ln_meter = meter;
+    lua_setallocf(L, alloc, data);
+    return true;
+}
+
 /* ---- coverage */
 
 struct chunk {
@@ -40,10 +86,10 @@ struct chunk {
 };
 
 static struct chunk *chunks; /* the most recently used first */
-static bool has_lost_lines;
+static bool is_counting, has_lost_lines;
 
-static struct chunk *find_chunk(const char *source) {
-    struct chunk **link = &chunks;
+static struct chunk *find_chunk(struct chunk **list, const char *source) {
+    struct chunk **link = list;
     while (*link && strcmp((*link)->source, source) != 0)
         link = &(*link)->next;
     struct chunk *chunk = *link;
@@ -56,8 +102,8 @@ static struct chunk *find_chunk(const char *source) {
             return NULL;
         memcpy(chunk->source, source, size);
     }
-    chunk->next = chunks;
-    chunks = chunk;
+    chunk->next = *list;
+    *list = chunk;
     return chunk;
 }
 
@@ -77,21 +123,25 @@ static bool reserve_line(struct chunk *chunk, size_t line) {
 static void count_line(lua_State *L, lua_Debug *ar) {
     if (ar->currentline < 1 || !lua_getinfo(L, "S", ar) || ar->source[0] != '@')
         return;
-    struct chunk *chunk = find_chunk(ar->source + 1);
+    struct chunk *chunk = find_chunk(&chunks, ar->source + 1);
     if (chunk && reserve_line(chunk, (size_t)ar->currentline))
         chunk->hits[ar->currentline]++;
     else
         has_lost_lines = true;
 }
 
+static void update_line_mask(void);
+
 static int probe_start_coverage(lua_State *L) {
-    ln_probe_mask |= LUA_MASKLINE;
+    is_counting = true;
+    update_line_mask();
     ln_probe_reset_hook(L);
     return 0;
 }
 
 static int probe_stop_coverage(lua_State *L) {
-    ln_probe_mask &= ~LUA_MASKLINE;
+    is_counting = false;
+    update_line_mask();
     if (has_lost_lines)
         return luaL_error(L, "coverage is incomplete: out of memory");
     lua_newtable(L);
@@ -109,6 +159,91 @@ static int probe_stop_coverage(lua_State *L) {
         free(chunk->hits);
         free(chunk);
     }
+    return 1;
+}
+
+/* ---- the lines of scripts */
+
+static _Thread_local struct chunk *names; /* for ln_probe_caller */
+static _Thread_local const char *library; /* the prefix of the chunk names of lunode's modules */
+
+static int probe_set_library(lua_State *L) {
+    struct chunk *name = find_chunk(&names, luaL_checkstring(L, 1));
+    library = name ? name->source : NULL;
+    return 0;
+}
+
+bool ln_probe_is_script(const char *source) {
+    return library && source[0] == '@' && strncmp(source, library, strlen(library)) != 0;
+}
+
+const char *ln_probe_caller(lua_State *L, int *line) {
+    enum { MAX_LEVELS = 8 };
+    lua_Debug ar;
+    for (int level = 1; library && level <= MAX_LEVELS && lua_getstack(L, level, &ar); level++) {
+        if (lua_getinfo(L, "S", &ar) && ln_probe_is_script(ar.source) && lua_getinfo(L, "l", &ar)) {
+            struct chunk *name = find_chunk(&names, ar.source + 1);
+            *line = ar.currentline;
+            return name ? name->source : NULL;
+        }
+    }
+    return NULL;
+}
+
+static _Thread_local struct {
+    int line; /* 0: none is watched */
+    char file[256];
+    int64_t since, spent; /* the start of a period, and the listener's time in it */
+    lua_Integer skipped;
+} watched;
+
+static void update_line_mask(void) {
+    ln_probe_mask =
+        (ln_probe_mask & ~LUA_MASKLINE) | (is_counting || watched.line ? LUA_MASKLINE : 0);
+}
+
+static int push_thread(lua_State *L) {
+    lua_State *thread = lua_touserdata(L, 1);
+    lua_pushthread(thread);
+    lua_xmove(thread, L, 1);
+    return 1;
+}
+
+/* The listener gets a fifth of the time at most, so that a hot line cannot stall the loop. */
+static void pass_line(lua_State *L, lua_Debug *ar) {
+    enum { PERIOD = 100000000, SHARE = PERIOD / 5 };
+    size_t length = strlen(watched.file);
+    if (!lua_getinfo(L, "S", ar) || ar->srclen <= length)
+        return;
+    const char *tail = ar->source + ar->srclen - length;
+    if (strcmp(tail, watched.file) != 0 || (tail[-1] != '/' && tail[-1] != '@'))
+        return;
+    int64_t now = ln_clock_nanoseconds(CLOCK_MONOTONIC);
+    if (now - watched.since > PERIOD) {
+        watched.since = now;
+        watched.spent = 0;
+    }
+    /* The listener uses limit.call, which does not nest. */
+    if (watched.spent > SHARE || (ln_meter && !ln_meter->counts_encoding))
+        watched.skipped++;
+    else if (ln_probe_notify(L, &watched, push_thread, L))
+        watched.spent += ln_clock_nanoseconds(CLOCK_MONOTONIC) - now;
+}
+
+static int probe_watch_line(lua_State *L) {
+    lua_settop(L, 3);
+    (void)snprintf(watched.file, sizeof watched.file, "%s", luaL_optstring(L, 1, ""));
+    watched.line = (int)luaL_optinteger(L, 2, 0);
+    ln_probe_listen(L, &watched, 3);
+    update_line_mask();
+    ln_probe_attach(ln_lua_main(L));
+    lua_pushinteger(L, watched.skipped);
+    watched.skipped = 0;
+    return 1;
+}
+
+static int probe_address(lua_State *L) {
+    lua_pushinteger(L, (lua_Integer)(uintptr_t)lua_topointer(L, 1));
     return 1;
 }
 
@@ -192,9 +327,13 @@ static int probe_stop_sampling(lua_State *L) {
 /* ---- hooks */
 
 void ln_probe_event(lua_State *L, lua_Debug *ar) {
+    if (ln_running.is_due)
+        ln_stall_report(L);
     if (ar->event == LUA_HOOKLINE) {
-        if (ln_probe_mask & LUA_MASKLINE)
+        if (is_counting)
             count_line(L, ar);
+        if (ar->currentline == watched.line)
+            pass_line(L, ar);
     } else if ((ln_probe_mask & SAMPLE_MASK) && atomic_load(&profile.ticks) > 0) {
         take_sample(L, ar);
     }
@@ -211,13 +350,32 @@ void ln_probe_reset_hook(lua_State *L) {
     lua_sethook(L, on_event, ln_probe_mask, 0);
 }
 
+static bool has_other_hook(lua_State *L) {
+    return lua_gethook(L) && lua_gethook(L) != on_event;
+}
+
+void ln_probe_attach(lua_State *L) {
+    if (has_other_hook(L))
+        ln_budget_add_probe(L);
+    else
+        ln_probe_reset_hook(L);
+}
+
+void ln_probe_detach(lua_State *L) {
+    if (!is_counting && !has_other_hook(L))
+        lua_sethook(L, NULL, 0, 0);
+}
+
+bool ln_probe_interrupt(lua_State *L) {
+    if (has_other_hook(L) || listener.is_running)
+        return false;
+    lua_sethook(L, on_event, ln_probe_mask | SAMPLE_MASK | LUA_MASKCOUNT, 1);
+    return true;
+}
+
 static int probe_attach(lua_State *L) {
     luaL_checktype(L, 1, LUA_TTHREAD);
-    lua_State *thread = lua_tothread(L, 1);
-    if (!lua_gethook(thread) || lua_gethook(thread) == on_event)
-        ln_probe_reset_hook(thread);
-    else
-        ln_budget_add_probe(thread);
+    ln_probe_attach(lua_tothread(L, 1));
     return 0;
 }
 
@@ -227,10 +385,19 @@ static const luaL_Reg functions[] = {
     {"start_sampling", probe_start_sampling},
     {"stop_sampling", probe_stop_sampling},
     {"attach", probe_attach},
+    {"address", probe_address},
+    {"set_library", probe_set_library},
+    {"set_tap", ln_tap_set},
+    {"take_tapped", ln_tap_take},
+    {"timer_origin", ln_timer_origin},
+    {"watch_line", probe_watch_line},
+    {"watch_stalls", ln_stall_watch},
     {NULL, NULL},
 };
 
 int luaopen_lunode_probe(lua_State *L) {
+    lua_sethook(lua_newthread(L), NULL, 0, 0);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, &thread_key);
     luaL_newlib(L, functions);
     return 1;
 }

@@ -4,16 +4,39 @@
 #define LUNODE_BINDINGS_PROBE_H
 
 #include <lua.h>
+#include <stdbool.h>
 
-/* The hook events that coverage and the profiler need now; 0 if both are off. */
+/* The hook events that coverage, the profiler and a watched line need now. */
 extern int ln_probe_mask;
 
-/* Handles one of these events, or a count event. It neither raises nor allocates Lua memory, so it
+/* Handles one of these events, or a count event. It neither raises nor counts against limits, so it
  * does not change the outcome of a call under limits. */
 void ln_probe_event(lua_State *L, lua_Debug *ar);
 
 /* Removes the hook of a thread, except for the probe's events. */
 void ln_probe_reset_hook(lua_State *L);
+
+/* Adds the probe's events to a thread that is about to run, and removes them afterwards. */
+void ln_probe_attach(lua_State *L);
+void ln_probe_detach(lua_State *L);
+
+/* For a signal handler: asks for an event at once. False: the thread has another hook, which stays.
+ */
+bool ln_probe_interrupt(lua_State *L);
+
+/* Stores the value at index as the listener for a key. REQUIRES: no call under limits is running.
+ */
+void ln_probe_listen(lua_State *L, const void *key, int index);
+
+/* Calls a listener with the results of push(arg), in a thread of its own and outside of all limits.
+ * Never raises. False: a listener is running already, and nothing was called. */
+bool ln_probe_notify(lua_State *L, const void *key, lua_CFunction push, void *arg);
+
+/* Whether a chunk name is a file other than lunode's modules. */
+bool ln_probe_is_script(const char *source);
+
+/* The file and line of the nearest caller in a script, or NULL. The name is never freed. */
+const char *ln_probe_caller(lua_State *L, int *line);
 
 /* Adds the probe's events to a thread that has lunode.budget's hook. Defined in budget.c. */
 void ln_budget_add_probe(lua_State *L);

@@ -10,6 +10,7 @@
 #include "loop.h"
 #include "meter.h"
 #include "probe.h"
+#include "stall.h"
 
 #include <string.h>
 
@@ -147,7 +148,11 @@ static void suspend(lua_State *L, struct runner *r) {
     }
     stop_counting(L, r);
     lua_Integer before = heap_size(L);
+    lua_State *inner = ln_running.thread;
     ln_fiber_suspend(r->fiber);
+    ln_running.thread = inner;
+    if (lua_gethookmask(L) != (LUA_MASKCOUNT | ln_probe_mask)) /* a probe has started or stopped */
+        ln_meter_hook(L, BATCH);
     if (heap_size(L) < before) /* the call's garbage may have been collected meanwhile */
         charge(r, heap_size(L) - before);
     start_counting(L, r);
@@ -348,7 +353,10 @@ static int runner_resume(lua_State *L) {
         lua_xmove(L, r->thread, 1);
     }
     r->running = true;
+    lua_State *outer = ln_running.thread;
+    ln_running.thread = r->thread;
     bool returned = ln_fiber_resume(r->fiber);
+    ln_running.thread = outer;
     r->running = false;
     luaL_unref(L, LUA_REGISTRYINDEX, r->clock);
     if (returned && r->status != LUA_OK) {

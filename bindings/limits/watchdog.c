@@ -9,6 +9,7 @@
  * where. */
 #include "common.h"
 #include "probe.h"
+#include "stall.h"
 #include "system.h"
 
 #include <errno.h>
@@ -241,7 +242,7 @@ static int watchdog_ending(lua_State *L) {
     return 1;
 }
 
-/* ---- coroutines: as Lua's own functions, and the timer knows of them */
+/* ---- coroutines: as Lua's own functions, and the timer, the stall log and probes know of them */
 
 static lua_State *check_thread(lua_State *L) {
     lua_State *thread = lua_tothread(L, 1);
@@ -258,9 +259,17 @@ static int resume(lua_State *L, lua_State *thread, int arguments) {
         return -1;
     }
     lua_xmove(L, thread, arguments);
-    enter(L, thread);
+    if (ln_probe_mask)
+        ln_probe_attach(thread);
+    if (dog.calls > 0) /* only the end of a call removes a thread that a runner has suspended */
+        enter(L, thread);
+    lua_State *outer = ln_running.thread;
+    ln_running.thread = thread;
     int status = lua_resume(thread, L, arguments, &results);
+    ln_running.thread = outer;
     leave(thread);
+    if (ln_probe_mask)
+        ln_probe_detach(thread);
     if (status != LUA_OK && status != LUA_YIELD) {
         lua_xmove(thread, L, 1);
         return -1;
@@ -285,7 +294,8 @@ static int watchdog_resume(lua_State *L) {
 }
 
 static int reset(lua_State *L, lua_State *thread) {
-    enter(L, thread);
+    if (dog.calls > 0)
+        enter(L, thread);
     int status = lua_resetthread(thread);
     leave(thread);
     return status;

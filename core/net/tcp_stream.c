@@ -1,4 +1,5 @@
 #include "tcp_stream_impl.h"
+#include "tcp_stream_tap.h"
 #include "tls.h"
 
 #include <assert.h>
@@ -240,6 +241,8 @@ static bool exceeds_share(const struct ln_stream *s, size_t queued) {
     return cap > 0 && all->unsent > cap && queued >= all->unsent / all->streams;
 }
 
+_Thread_local void (*ln_stream_tap)(struct ln_stream *s, const char *data, size_t len);
+
 int ln_stream_wrote(struct ln_stream *s) {
     size_t queued = ln_buffer_len(&s->out);
     if (queued > s->limits.cap) {
@@ -253,6 +256,8 @@ int ln_stream_wrote(struct ln_stream *s) {
         ln_stream_abort(s, -ENOMEM);
         return -ENOMEM;
     }
+    if (ln_stream_tap && queued > s->unsent)
+        ln_stream_tap(s, ln_buffer_data(&s->out) + s->unsent, queued - s->unsent);
     count_unsent(s);
     if (has_backlog(s) && !ln_buffer_is_tight(&s->out))
         ln_buffer_tighten(&s->out);

@@ -317,6 +317,9 @@ local function collect_process(writer)
     SPANS, times.turns, times.turns.seconds)
   writer:put_histogram("lunode_loop_lag_seconds", "Delay of timers in the event loop",
     SPANS, times.late, times.late.seconds)
+  local stalls = package.loaded["lunode.repl.stalls"] -- a simulated node cannot load it
+  writer:put("lunode_loop_stalls_total", "counter", "Callbacks that have blocked the event loop for 100 ms or more",
+    stalls and stalls.count or 0)
 end
 
 local failures = 0

@@ -30,9 +30,11 @@ function M.start(objects, on_end)
       io.stdout:write(text)
     end,
     columns = require("lunode.repl.screen").columns,
+    host = {},
   })
   peers.env = session.env
   budget.set(nil, true)
+  require("lunode.repl.stalls").start()
   local prompt = require("lunode.repl.prompt").open(session, { name = "lunode" })
   task.spawn(function()
     prompt:run()

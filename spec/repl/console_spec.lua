@@ -120,7 +120,7 @@ describe("attach", function()
     end)
     assert.matches("no response from .*redis.sock: .* or the socket is not a console", said(dir .. "/redis.sock"))
     redis:kill "TERM"
-    assert.equal(2, (lunode.run { "attach", "a", "b" }))
+    assert.matches("^lunode: [^\n]* at a/[^\n]* at b/[^\n]*\n$", (select(3, lunode.run { "attach", "a", "b" })))
     assert.equal(2, (lunode.run { "attach", "--timeout", "0" }))
     assert.equal(2, (lunode.run { "attach", "--nope" }))
   end)

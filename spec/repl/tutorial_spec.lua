@@ -1,5 +1,5 @@
--- docs/guide/tutorial-node.md, and its short version in the README: each ```console block is typed into a shell on a
--- terminal of its own. The lines that the page shows must appear in that order; `…` stands for anything.
+-- docs/guide/incidents.md, tutorial-node.md, and its short version in the README: each ```console block is typed into a
+-- shell on a terminal of its own. The lines that the page shows must appear in that order; `…` stands for anything.
 -- The seed and its faults must match too: if a change of timing moves them, copy the new ones into both pages.
 
 local body = require "lunode.test.body"
@@ -57,22 +57,35 @@ local function write_block(dir, block)
   tmp.write(dir .. "/register.lua", script)
 end
 
+local function follow(page)
+  local host = ("127.%d.%d.%d"):format(loop.random(1, 254), loop.random(1, 254), loop.random(1, 254))
+  local dir, cluster = tmp.dir(), nil
+  for kind, block in page:gsub("127%.0%.0%.1", host):gmatch "```(%a+)\n(.-)```" do
+    if kind == "lua" then
+      write_block(dir, block)
+    else
+      local t = type_block(dir, block)
+      cluster = block:find "^%$ lunode up" and t or cluster
+    end
+  end
+  cluster:key "C-c"
+  cluster:wait(function(screen) return screen:find "%$\n$" end, 60)
+end
+
+describe("the guide to incidents", function()
+  it("does what it says, apart from times and measurements", function()
+    local page = assert(tmp.read "docs/guide/incidents.md")
+    follow((page:gsub("```console.-```", function(block)
+      return (block:gsub("\n%d[%d +:.-]*", "\n…"):gsub("[%d.]+ ms", "… ms"):gsub("  +", "…"))
+    end)))
+  end)
+end)
+
 describe("the second tutorial", function()
   local page = assert(tmp.read "docs/guide/tutorial-node.md")
 
   it("does what it says", function()
-    local host = ("127.%d.%d.%d"):format(loop.random(1, 254), loop.random(1, 254), loop.random(1, 254))
-    local dir, cluster = tmp.dir(), nil
-    for kind, block in page:gsub("127%.0%.0%.1", host):gmatch "```(%a+)\n(.-)```" do
-      if kind == "lua" then
-        write_block(dir, block)
-      else
-        local t = type_block(dir, block)
-        cluster = block:find "^%$ lunode up" and t or cluster
-      end
-    end
-    cluster:key "C-c"
-    cluster:wait(function(screen) return screen:find "%$\n$" end, 60)
+    follow(page)
   end)
 
   it("is what the README quotes", function()

@@ -1,28 +1,31 @@
 -- `lunode attach`: a prompt inside of a running node, through its console.
 
 local arguments = require "lunode.cli.repl_options"
+local files = require "lunode.cli.files"
+local layouts = require "lunode.cli.up_layout"
 local log = require "lunode.node.process.log"
 local loop = require "lunode.loop"
 local task = require "lunode.task"
 
-local complain = require("lunode.cli.files").report
+local complain = files.report
 
 local M = {}
 
 local SECONDS = 30
 
 M.help = [[
-usage: lunode attach [-e CODE] [-f FILE|-] [--format lua|json] [--timeout SECONDS] [unix:PATH | DATA_DIR]
+usage: lunode attach [-e CODE] [-f FILE|-] [--format lua|json] [--timeout SECONDS] [DATA_DIR|unix:PATH|HOST:DIR…]
 
 Opens a Lua prompt inside a running node, through the console socket in its data directory (default ./data) or the given
 socket. Code runs in the node and can use node, sessions(), and the read-only db and store. To write, use
 command("SET", "key", "value"), which runs a command as a client would. Each session has its own globals, so
 assigning a function changes only the session; patch("name", value) replaces a variable of the node's script.
 
-With the data directory of `lunode up`, code runs on every member, and the results are printed as a table.
+With several consoles, or the data directory of `lunode up`, code runs on every member, and the results are printed as a
+table; enter "n1" selects one. USER@HOST:DIR reaches a data directory on another machine through your ssh.
 
 The node logs each evaluation and keeps serving; code that blocks it for more than a second is aborted. help() lists the
-available functions, such as tasks(), connections() and profile(seconds).
+available functions, such as trace "text", probe "node.lua:14", heap(), tasks() and profile(seconds).
 
 options:
   -e CODE            evaluate CODE and print its results instead of opening a prompt; may be repeated
@@ -34,6 +37,7 @@ options:
 examples:
   lunode attach
   lunode attach cluster -e 'status().role'
+  lunode attach root@db1:/var/lib/lunode root@db2:/var/lib/lunode
   lunode attach /var/lib/lunode -e 'node.stats'
   lunode attach unix:/run/lunode/console.sock --format json -f report.lua
 
@@ -54,21 +58,47 @@ local function path_of(word)
   return (word:gsub("(.)/+$", "%1")) .. "/console.sock"
 end
 
-local function open(path, seconds)
-  local dir, layouts = path:match "^(.*)/console%.sock$", require "lunode.cli.up_layout"
-  local layout = dir and require("lunode.cli.files").exists(dir .. "/cluster.json") and layouts.read(dir)
-  if not layout then
-    return require("lunode.repl.remote").open(path, seconds)
+-- Appends the consoles of one argument. Returns an error, if any.
+local function add_targets(list, word)
+  local host, rest = word:match "^([^/]*%]):(.+)$"
+  if not host then
+    host, rest = word:match "^([^/:]+):(.+)$"
   end
+  local is_remote = host and host ~= "unix" and not files.exists(word)
+  local path = path_of(is_remote and rest or word)
+  if #path > 107 then
+    return ("%s: a socket path is limited to 107 bytes; change to a directory closer to it and use a relative path")
+      :format(path)
+  end
+  local dir, name = path:match "^(.-)([^/]*)$"
+  local ssh = is_remote and require("lunode.cli.ssh").new(host, dir == "" and "." or dir)
+  local layout = not ssh and files.exists(dir .. "cluster.json") and layouts.read(dir .. ".")
+  local nodes = ssh and ssh:nodes() or layout and layouts.nodes(layout)
+  for _, node in ipairs(name == "console.sock" and nodes or { {} }) do
+    local socket = (node.id and node.id .. "/" or "") .. name
+    list[#list + 1] = {
+      id = node.id or word, is_unnamed = not node.id, path = (ssh and host .. ":" or "") .. dir .. socket,
+      forward = ssh and function() return ssh:forward(socket) end,
+    }
+  end
+end
+
+local function open(words, seconds)
   local list = {}
-  for i, node in ipairs(layouts.nodes(layout)) do
-    list[i] = { id = node.id, path = ("%s/%s/console.sock"):format(dir, node.id) }
+  for _, word in ipairs(words[1] and words or { "data" }) do
+    local err = add_targets(list, word)
+    if err then
+      return nil, err
+    end
+  end
+  if #list == 1 and list[1].is_unnamed then
+    return require("lunode.repl.remote").open(list[1], seconds)
   end
   return require("lunode.repl.members").open(list, seconds)
 end
 
-local function run(path, options)
-  local remote, err = open(path, options.timeout or SECONDS)
+local function run(options)
+  local remote, err = open(options.files, options.timeout or SECONDS)
   if not remote then
     complain(err)
     return 1
@@ -95,15 +125,9 @@ end
 ---@return integer code
 function M.main(words)
   local options = arguments.read(words)
-  local path = path_of(options.files[1] or "data")
-  if #path > 107 then
-    complain(("%s: a socket path is limited to 107 bytes; change to a directory closer to it and use a "
-      .. "relative path"):format(path))
-    return 1
-  end
   log.open()
   loop.on_error(complain)
-  return task.run(run, path, options) or 1
+  return task.run(run, options) or 1
 end
 
 return M

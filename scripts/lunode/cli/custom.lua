@@ -84,7 +84,9 @@ local function console(member)
   end
   return { self = member.self, rows = rows }, {
     name = ("%s %s"):format(member.name, member.id), methods = { reload = reload, raft = raft, backup = backup },
-  }
+  }, function()
+    return member.code
+  end
 end
 
 local function collect(member, writer)

@@ -17,6 +17,8 @@ local M = {}
 ---@field seed integer?
 
 local MAX_FILE = 1 << 20
+local ADDRESS = '%s is a network address. To call it, run `lunode repl` and type n = peer "%s" (or redis, tcp, udp). '
+  .. "For a prompt in the node, run `lunode attach DATA_DIR` on its machine, or `lunode attach %s:DATA_DIR` over ssh"
 
 local function integer(low, high)
   return { parse = options.integer(low, high), accepts = ("an integer from %d to %d"):format(low, high) }
@@ -39,8 +41,12 @@ function M.read(words)
   local names, given = arguments.read(words, known)
   if (given.members or given.seed) and not given.sim then
     arguments.refuse(words, "--members and --seed need --sim")
-  elseif words[1] == "attach" and #names > 1 then
-    arguments.refuse(words, "give only one socket or data directory")
+  end
+  for _, name in ipairs(names) do
+    local host = name:match "^([^/]*):%d+$"
+    if host and host ~= "unix" and not files.exists(name) then
+      os.exit(files.complain(ADDRESS:format(name, name, host)), true)
+    end
   end
   given.steps, given.files, given.json = steps, names, given.format == "json"
   return given

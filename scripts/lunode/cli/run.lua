@@ -115,6 +115,7 @@ function M.main(words)
   end
   arg = number_words(words, position)
   log.open(format)
+  require("lunode.repl.stalls").prepare()
   text_file.install(not from_stdin and file or nil)
   local kind = not from_stdin and require("lunode.node.script").kind(text_file.read(file) or "")
   if kind == "node" then

@@ -284,7 +284,9 @@ local function console(member)
         return require("lunode.cli.service_tools").dry_run(member, ctx.stream, seconds)
       end,
     },
-  }
+  }, function()
+    return member.machine.code or member.upgrades.own
+  end
 end
 
 -- ---------------------------------------------------------------- figures

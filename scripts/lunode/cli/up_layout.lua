@@ -151,14 +151,20 @@ function M.read(dir)
   elseif not text then
     return nil, err
   end
-  local stored = json.decode(text)
+  local layout = M.check(json.decode(text))
+  return layout, not layout and ("%s is corrupt or from a newer release; choose another --data"):format(path) or nil
+end
+
+---@param stored any  a decoded manifest
+---@return lunode.cli.up.layout?
+function M.check(stored)
   local function is_between(field, low, high)
     return math.type(stored[field]) == "integer" and stored[field] >= low and stored[field] <= high
   end
   if not (type(stored) == "table" and stored.format == FORMAT and is_between("members", 1, M.MAX_NODES)
     and is_between("groups", 1, M.MAX_NODES) and is_between("port", 1, 65535) and type(stored.host) == "string"
     and type(stored.service or stored.custom or "") == "string") then
-    return nil, ("%s is corrupt or from a newer release; choose another --data"):format(path)
+    return nil
   end
   return { service = stored.service, custom = stored.custom, members = stored.members, groups = stored.groups,
     host = stored.host, port = stored.port }

@@ -1,13 +1,14 @@
--- What a process is doing: the prompt's tasks() and connections(). Both yield to the loop during a long list.
+-- What a process is doing: the prompt's tasks(), connections() and timers(). They yield to the loop during a long list.
 
 local listing = require "lunode.repl.listing"
+local script_locals = require "lunode.repl.locals"
 local source_lines = require "lunode.repl.source_lines"
 local task = require "lunode.task"
 
 local M = {}
 
 local BETWEEN_YIELDS = 200 -- items
-local MAX_FRAMES, MAX_GROUPS = 30, 50
+local MAX_FRAMES, MAX_GROUPS, MAX_RANKED = 30, 50, 20
 local TASK_MODULES = debug.getinfo(task.sleep, "S").source:match "^(.*)%.lua$"
 
 local function take_turns(count)
@@ -18,6 +19,15 @@ end
 
 local function address(host, port)
   return host and (port == 0 and host or (host:find ":" and "[%s]:%d" or "%s:%d"):format(host, port)) or nil
+end
+
+M.address = address
+
+---@param value any
+---@param class string
+---@return boolean
+function M.is(value, class)
+  return rawget(debug.getmetatable(value) or {}, "__name") == class
 end
 
 -- ---------------------------------------------------------------- tasks
@@ -44,7 +54,22 @@ local function describe_wait(module, thread, level, info)
   return ("%s:%s()%s"):format(kind, name, peer and " with " .. peer or "")
 end
 
-local function describe_task(module, one, id, with_locals)
+-- An RPC call, or a call of a custom node's `peers` with the members that have not answered.
+local function describe_call(call)
+  local ids, has_ended = {}, {}
+  for _, list in ipairs { call.failures, call.replies or nil } do
+    for _, reply in ipairs(list) do
+      has_ended[reply.id] = true
+    end
+  end
+  for _, id in ipairs(type(call.to) == "table" and call.to or { call.to or call.owner.address }) do
+    ids[#ids + 1] = not has_ended[id] and id or nil
+  end
+  return ("the reply to %s from %s"):format(call.name, table.concat(ids, ", "))
+end
+
+local function describe_task(load, one, id, with_locals)
+  local module, entry = load "lunode.task", nil
   local thread, stack, locals, wait = one.thread, {}, {}, nil
   for level = 0, MAX_FRAMES do
     local info = debug.getinfo(thread, level, "Slnf")
@@ -55,6 +80,7 @@ local function describe_task(module, one, id, with_locals)
         and describe_wait(module, thread, level, info) or wait
     elseif info.what ~= "C" then
       local source = info.source:match "^@(.*)" or info.short_src
+      entry = not stack[1] and script_locals.is_library(info.source) and source:match "^.*/lunode/([%w_]+)" or entry
       stack[#stack + 1] = ("%s:%d%s"):format(listing.short_path(source), info.currentline,
         info.name and " in " .. info.name or "")
       for _, text in ipairs(with_locals and source_lines.describe_locals(thread, level) or {}) do
@@ -62,9 +88,14 @@ local function describe_task(module, one, id, with_locals)
       end
     end
   end
+  local call = not wait and type(one.object) == "table" and one.object
+  local is_call = call and (M.is(call, "lunode.rpc.call") or call.on_end and call.to) and true
+  local ctx = load("lunode.rpc.handlers").context_of(one)
+  wait = is_call and describe_call(call) or wait or entry and "lunode." .. entry or "a callback"
   return {
-    id = id, state = one.state, waits_for = wait or one.state == "waiting" and "a callback" or nil,
-    has_timeout = one.timed or one.scope ~= false, stack = stack, locals = with_locals and locals or nil,
+    id = id, state = one.state, waits_for = one.state == "waiting" and wait or nil, stack = stack,
+    has_timeout = is_call or one.timed or one.scope ~= false, locals = with_locals and locals or nil,
+    handles = ctx and ("%s from %s"):format(ctx.name, ctx.peer) or nil,
   }
 end
 
@@ -78,7 +109,7 @@ local function format_tasks(tasks)
       frames[i] = frame .. (one.locals and one.locals[i] or "")
     end
     local stack = table.concat(frames, "\n    ")
-    local key = what:gsub("%(.*", "") .. stack
+    local key = what:gsub("%(.*", "") .. stack .. (one.handles or ""):gsub("%S+:%d+$", "")
     if not group_of[key] then
       group_of[key] = { first = one, what = what, stack = stack, count = 0 }
       groups[#groups + 1] = group_of[key]
@@ -87,9 +118,11 @@ local function format_tasks(tasks)
   end
   for i = 1, math.min(#groups, MAX_GROUPS) do
     local group = groups[i]
-    lines[i] = ("task %d%s: %s%s%s"):format(group.first.id,
-      group.count > 1 and (" and %d more"):format(group.count - 1) or "", group.what,
-      group.first.waits_for and not group.first.has_timeout and ", without a timeout" or "",
+    local in_client = group.stack:find "^lunode/" -- which keeps its own deadlines
+    lines[i] = ("task %d%s%s: %s%s%s"):format(group.first.id,
+      group.count > 1 and (" and %d more"):format(group.count - 1) or "",
+      group.first.handles and ", handling " .. group.first.handles or "", group.what,
+      group.first.waits_for and not (group.first.has_timeout or in_client) and ", without a timeout" or "",
       group.stack ~= "" and "\n    " .. group.stack or "")
   end
   lines[#lines + 1] = #groups > MAX_GROUPS and "… and more in the returned table" or nil
@@ -110,7 +143,7 @@ function M.tasks(load)
   table.sort(ids)
   for i, id in ipairs(ids) do
     local one = by_id[id]
-    local record = one.thread and one ~= task.current() and describe_task(load "lunode.task", one, id, is_simulated)
+    local record = one.thread and one ~= task.current() and describe_task(load, one, id, is_simulated)
     if record and not (record.stack[1] or ""):find "^lunode/repl/" then
       tasks[#tasks + 1] = record
     end
@@ -121,7 +154,33 @@ end
 
 -- ---------------------------------------------------------------- connections
 
----The connections of the process, as `conn:stats()` with `address`, `peer` and `tls`.
+---@param conn lunode.conn
+---@return string? id  of the member at the other end
+function M.member_of(conn)
+  local data = type(conn.data) == "table" and conn.data or {}
+  local handshake = rawget(data, "handshake")
+  return M.is(handshake, "lunode.raft.auth.initiator") and handshake.to
+    or rawget(data, "transport") and type(data.id) == "string" and data.id or nil
+end
+
+-- Only the rows that are printed need an order, and sorting 100,000 would stall the loop.
+local function insert_ranked(list, record)
+  local function is_before(other)
+    return record.backlog > other.backlog or record.backlog == other.backlog
+      and record.bytes_read + record.bytes_written > other.bytes_read + other.bytes_written
+  end
+  local at = #list + 1
+  for i = math.min(#list, MAX_RANKED), 1, -1 do
+    if not is_before(list[i]) then
+      break
+    end
+    list[at], at = list[i], i
+  end
+  list[at] = record
+end
+
+---The connections of the process, as `conn:stats()` with `address`, `peer`, `member`, `tls` and `backlog`, the
+---output in our queue and in the kernel's. The largest backlogs come first, and then the most traffic.
 ---@param load? fun(name: string): any  the `require` of a simulated node
 ---@return table[]
 function M.connections(load)
@@ -131,15 +190,54 @@ function M.connections(load)
       local conn = handle --[[@as lunode.conn]]
       local record = conn:stats() --[[@as table]]
       record.address, record.peer, record.tls = address(conn:sock()), address(conn:peer()), conn:tls() ~= nil
-      connections[#connections + 1] = record
+      record.member, record.backlog = M.member_of(conn), record.queued + conn:unacknowledged()
+      insert_ranked(connections, record)
     end
     take_turns(i)
   end
-  local header = { "FD", "LOCAL", "PEER", "STATE", "TLS", "READ", "WRITTEN", "QUEUED" }
+  local header = { "FD", "LOCAL", "PEER", "STATE", "TLS", "READ", "WRITTEN", "QUEUED", "UNACKED", "MEMBER" }
   return listing.table(connections, header, function(c)
     return {
       c.fd, c.address or "-", c.peer or "-", c.state, c.tls and "yes" or "no", c.bytes_read, c.bytes_written, c.queued,
+      c.backlog - c.queued, c.member or "",
     }
+  end, MAX_RANKED)
+end
+
+-- ---------------------------------------------------------------- timers
+
+-- A task has one timer for all its waits. A timer that no line of a script has started is named by its callback.
+local function timer_place(timer, file, line)
+  local callback = debug.getuservalue(timer, 1)
+  local info = debug.getinfo(callback, "S")
+  local _, waiter = debug.getupvalue(callback, 2)
+  for level = 0, info.source:find "task/scheduler%.lua$" and M.is(waiter, "lunode.task") and MAX_FRAMES or -1 do
+    local frame = debug.getinfo(waiter.thread, level, "Sl")
+    local place = frame and script_locals.place(frame.source, frame.currentline)
+    if place then
+      return place
+    end
+  end
+  return ("%s:%d"):format(file or listing.short_path(info.source:sub(2)), file and line or info.linedefined)
+end
+
+---The active timers, by the line that has started them.
+---@return { place: string, count: integer, interval: number? }[]
+function M.timers()
+  local rows, by_place, pins = {}, {}, debug.getregistry()
+  for i = 1, #pins do -- loop.handles() cannot pause
+    if M.is(pins[i], "lunode.timer") then
+      local file, line, interval = require("lunode.probe").timer_origin(pins[i])
+      local place = timer_place(pins[i], file, line)
+      local row = by_place[place] or { place = place, count = 0, interval = interval > 0 and interval or nil }
+      rows[#rows + 1] = row.count == 0 and row or nil
+      by_place[place], row.count = row, row.count + 1
+    end
+    take_turns(i)
+  end
+  table.sort(rows, function(a, b) return a.count > b.count or a.count == b.count and a.place < b.place end)
+  return listing.table(rows, { "TIMERS", "EVERY", "STARTED AT" }, function(row)
+    return { row.count, row.interval and ("%g s"):format(row.interval) or "-", row.place }
   end)
 end
 

@@ -8,6 +8,7 @@
 
 local collections = require "lunode.collections"
 local logger = require "lunode.logger"
+local secrets = require "lunode.secrets"
 local suggest = require "lunode.options.suggest"
 local tcp_server = require "lunode.tcp_server"
 
@@ -30,7 +31,13 @@ local PIECE = 64 * 1024 -- bytes of output in one notification
 ---@field frequent? table<string, true>  the methods whose calls are logged only at the debug level
 ---@field name? string  the node's name, for the client's prompt (default "node")
 
+---@class lunode.repl.host
+---@field member? string  the id of this member
+---@field script? fun(): table?  the lunode.node.script that is running (default: the script uses _G)
+---@field console? string  the socket's path
+
 ---@class lunode.repl.console
+---@field private host lunode.repl.host
 ---@field path string
 ---@field private listener lunode.server
 ---@field private track_writes function?
@@ -71,25 +78,6 @@ local function guarded_libraries()
   return setmetatable(own_os, { __index = os }), setmetatable(own_io, { __index = io })
 end
 
--- Callbacks that were registered with the old value keep it: only code that looks the variable up sees the new one.
-local function patch(name, value)
-  if type(name) ~= "string" or value == nil then
-    error('patch: expected the name of a variable and its new value, as in patch("handle", handle)', 0)
-  end
-  local old = rawget(_G, name)
-  local is_standard = package.loaded[name] or type(old) == "function" and debug.getinfo(old, "S").what == "C"
-  if old ~= nil and not is_standard then -- a script's local may have the name of one of Lua's functions
-    rawset(_G, name, value)
-    return old
-  end
-  local roots = { require("lunode.loop").handles(), _G }
-  local cell = require("lunode.repl.locals").find(roots).cells[name]
-    or error(("patch: the script has no global '%s', and no callback uses a local of that name"):format(name), 0)
-  old = select(2, debug.getupvalue(cell.fn, cell.index))
-  debug.setupvalue(cell.fn, cell.index, value)
-  return old
-end
-
 local NOTE = '%s is defined only at this prompt; patch("%s", %s) or `lunode reload` changes the node'
 
 -- Scripts define helper functions all the time, so they get a note only for a name that the node has too.
@@ -105,10 +93,11 @@ end
 local function new_client(self, connection)
   local client = { who = who(connection), session = nil, peers = nil, dropped = 0 }
   -- Output that the client does not take in time is dropped, and counted: it may not fill our memory.
-  local function print_text(text)
+  local function print_text(text, about)
+    text = secrets.redact(text)
     for start = 1, #text, PIECE do
       local piece = text:sub(start, start + PIECE - 1)
-      if not connection:notify("print", { piece }) then
+      if not connection:notify("print", { piece, client.takes_about and about or nil }) then
         client.dropped = client.dropped + #piece
       end
     end
@@ -116,10 +105,12 @@ local function new_client(self, connection)
   local peers = require("lunode.repl.peers").new(print_text)
   local all = peers:objects()
   all.os, all.io = guarded_libraries()
-  all.patch = rawget(_G, "patch") == nil and patch or nil
+  all.patch = rawget(_G, "patch") == nil and function(...)
+    return client.session.variables:patch(...)
+  end or nil
   collections.merge(all, self.objects)
-  client.session, client.peers = require("lunode.repl.session").new(all, { print = print_text }), peers
-  peers.env = client.session.env
+  client.session = require("lunode.repl.session").new(all, { print = print_text, host = self.host })
+  client.peers, peers.env = peers, client.session.env
   return client
 end
 
@@ -128,7 +119,7 @@ local function for_log(code)
   if require("lunode.repl.secrets").is_likely(code) then
     return "(not shown because it may contain a password)"
   end
-  code = require("lunode.secrets").redact(code)
+  code = secrets.redact(code)
   return #code > MAX_LOGGED and code:sub(1, MAX_LOGGED) .. (" … (%d bytes)"):format(#code) or code
 end
 
@@ -145,6 +136,7 @@ local function check_format(format)
     json = format.json == true,
     color = format.color == true,
     terminal = format.terminal == true,
+    member = type(format.member) == "string" and format.member or nil,
     width = width and width >= 20 and width <= 1000 and width or nil,
   }, type(seconds) == "number" and seconds > 0 and seconds <= 3600 and seconds or nil
 end
@@ -156,6 +148,7 @@ local function eval(self, ctx, code, wanted)
   end
   local loop = require "lunode.loop"
   local format, seconds = check_format(wanted)
+  client.takes_about = format.member ~= nil
   client.session.seconds = seconds or self.options.seconds or 30
   logger.info("console: %s evaluates: %s", client.who, for_log(code))
   if self.options.prepare then
@@ -174,8 +167,9 @@ local function eval(self, ctx, code, wanted)
   logger.info("console: %s: %s after %.1f ms", client.who, outcome.status, (loop.time() - started) * 1000)
   local dropped = client.dropped
   client.dropped = 0
-  local note = note_on(client.session.env, before, format.terminal)
-  return { status = outcome.status, text = outcome.text, dropped = dropped > 0 and dropped or nil, note = note }
+  local note = note_on(client.session.env, before, format.terminal) or outcome.note
+  local text = secrets.redact(outcome.text)
+  return { status = outcome.status, text = text, dropped = dropped > 0 and dropped or nil, note = note }
 end
 
 local function methods_of(self)
@@ -187,6 +181,7 @@ local function methods_of(self)
       end
       return {
         version = M.VERSION, lunode = require "lunode.version", name = self.options.name or "node",
+        member = self.host.member,
       }
     end,
     eval = function(ctx, code, format)
@@ -217,7 +212,7 @@ local function load_rest(self)
     total_concurrency = 32,
     queue = 16,
     queue_bytes = MAX_MESSAGE,
-    handler_timeout = 4000, -- evaluations end before, by their own time
+    handler_timeout = 1e9, -- evaluations end before, by their own time
     max_message = MAX_MESSAGE,
     max_queued = MAX_QUEUED,
     on_close = function(connection)
@@ -235,9 +230,10 @@ end
 ---@param path string
 ---@param objects? table  values by name that are available at the prompt, in addition to the globals
 ---@param options? lunode.repl.console_options
+---@param host? lunode.repl.host
 ---@return lunode.repl.console? console
 ---@return string? err, lunode.code? code
-function M.listen(path, objects, options)
+function M.listen(path, objects, options, host)
   if type(path) ~= "string" or path == "" then
     error(("console.listen: expected a socket path, got %s"):format(tostring(path)), 2)
   end
@@ -245,7 +241,7 @@ function M.listen(path, objects, options)
   path = path:gsub("^unix:", "")
   local self = setmetatable({
     path = path, listener = nil, objects = objects or {}, options = options or {}, clients = {}, server = nil,
-    callbacks = nil,
+    callbacks = nil, host = collections.merge({ console = path }, host),
   }, metatable)
   local all = {
     decoder = "msgpack", mode = "0600", max_connections = MAX_CONNECTIONS, max_message = MAX_MESSAGE,
@@ -264,6 +260,7 @@ function M.listen(path, objects, options)
   if not self.listener then
     return nil, err, code
   end
+  require("lunode.repl.stalls").start(os.getenv "LUNODE_LOG_FORMAT")
   return self
 end
 

@@ -109,10 +109,7 @@ function commands.step(self, events)
   step(self, events, 1)
 end
 
-local function line_of(what)
-  local file, line = (type(what) == "string" and what or ""):match "^(%S+%.lua):(%d+)$"
-  return file and { file = "/" .. file:gsub("^%./", ""), line = tonumber(line), text = what }
-end
+local line_of = source_lines.parse
 
 -- Returns a function for `timeline:watch` that stores each arrival at a line in `place.hit`. The condition sees the
 -- variables of that line.

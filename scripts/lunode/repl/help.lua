@@ -1,6 +1,8 @@
 -- The prompt's help(): a list of what is at hand, and entries of the reference, which is installed beside the modules.
 
+local proxy = require "lunode.repl.proxy"
 local sorted = require "lunode.sorted"
+local source_lines = require "lunode.repl.source_lines"
 local suggest = require "lunode.options.suggest"
 local text_file = require "lunode.text_file"
 
@@ -14,13 +16,21 @@ local COMMANDS = {
   { "tasks", "tasks()", "the tasks of this process: what each waits for, and its stack trace" },
   { "connections", "connections()", "the connections of this process: addresses, state, bytes" },
   { "profile", "profile(seconds?, file?)", "profiles CPU time by function; writes folded stacks to the file" },
+  { "vars", "vars(place?)", "the script's globals and locals, which are also visible by their names" },
+  { "trace", 'trace("text"?, limits?)', "calls, replies and messages that contain a text; limits: seconds, count" },
+  { "probe", 'probe("node.lua:14", "n > 3"?)', "the locals at a line, without stopping; a third argument has limits" },
+  { "heap", "heap(seconds?)", "memory by retaining path, and its growth since the last call" },
+  { "timers", "timers()", "the active timers, by the line that started them" },
+  { "stalls", "stalls()", "where callbacks have blocked the event loop" },
+  { "hex", "hex(bytes)", "a string as a hex dump" },
+  { "enter", 'enter "n1"', "selects one of several attached members; enter() selects all" },
   { "redis", 'redis "HOST:PORT"', "connects to a Redis server; its commands are methods" },
   { "peer", 'peer "HOST:PORT"', "connects to a MessagePack-RPC server: n:call(method, …)" },
   { "tcp", 'tcp "HOST:PORT"', "opens a raw connection: t:send(bytes), t:read(), t:line(); option: decoder" },
   { "udp", 'udp "HOST:PORT"', "opens a UDP socket: u:send(bytes), u:read()" },
   { "peers", "peers()", "the connections that these four have opened, with state and latency" },
   { "broadcast", "broadcast(fn)", "calls fn(peer, name) for all peers concurrently" },
-  { "patch", 'patch("name", value)', "replaces a global or local variable of the node's script" },
+  { "patch", 'patch("name", value, place?)', "replaces a global or local variable of the node's script" },
   { "command", 'command("SET", "key", "value")', "runs a command as a client does" },
   { "sessions", "sessions()", "the clients of this node" },
   { "as", "as(user)", "makes calls with the permissions of a user" },
@@ -107,6 +117,14 @@ local function names_of(value)
     local key = type(name) == "string" and name:find "^lunode%." and type(meta) == "table"
       and key_of(rawget(meta, "__index"), value)
     names[#names + 1] = key and ("%s:%s"):format(name:match "[^.]+$", key) or nil
+  end
+  local info = type(value) == "function" and debug.getinfo(value, "S")
+  local path = info and info.source:match "^@(.*/lunode/.*)"
+  local method = info and path and source_lines.quote(path, info.linedefined):match " function [%w_]+:([%w_]+)"
+  if path and method then -- a method in Lua: its class is one of those that its file names
+    for class in (text_file.read(path) or ""):gmatch "@class lunode[%w_.]*%.([%w_]+)" do
+      names[#names + 1] = class .. ":" .. method
+    end
   end
   return names
 end
@@ -203,8 +221,11 @@ function M.text(given, topic, own)
   if topic == nil then
     return overview(given, commands)
   end
+  local kind, methods = proxy.describe(topic)
   for _, command in ipairs(commands) do
-    if topic == command[1] or rawequal(topic, given[command[1]]) then
+    if kind == command[1] then
+      return ("%s\n\n%s\n\n%s"):format(command[2], command[3], methods)
+    elseif topic == command[1] or rawequal(topic, given[command[1]]) then
       return ("%s\n\n%s"):format(command[2], command[3])
     end
   end
@@ -216,7 +237,7 @@ function M.text(given, topic, own)
     end
     return table.concat(modules, "\n")
   elseif type(topic) == "string" then
-    local name = without_ctx(topic)
+    local name = without_ctx(topic):gsub("^self%.(%a+:)", "%1")
     return look_up(entries, { topic, name }) or look_up_field(entries, name) or search(entries, topic)
   end
   local names = names_of(topic)

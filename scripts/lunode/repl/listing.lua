@@ -44,14 +44,16 @@ function M.align(rows, right)
   return lines
 end
 
----Formats records as aligned columns, at most 200 of them.
+---Formats records as aligned columns.
 ---@param records table[]
 ---@param header string[]
 ---@param cells_of fun(record: table): any[]
+---@param limit? integer  rows (default 200)
 ---@return string
-function M.columns(records, header, cells_of)
+function M.columns(records, header, cells_of, limit)
+  limit = limit or MAX_ROWS
   local rows = { header }
-  for i = 1, math.min(#records, MAX_ROWS) do
+  for i = 1, math.min(#records, limit) do
     rows[i + 1] = cells_of(records[i])
   end
   for _, row in ipairs(rows) do
@@ -60,8 +62,8 @@ function M.columns(records, header, cells_of)
     end
   end
   local lines = M.align(rows, {})
-  if #records > MAX_ROWS then
-    lines[#lines + 1] = ("… and %d more in the returned table"):format(#records - MAX_ROWS)
+  if #records > limit then
+    lines[#lines + 1] = ("… and %d more in the returned table"):format(#records - limit)
   end
   return table.concat(lines, "\n")
 end
@@ -71,10 +73,11 @@ end
 ---@param records T
 ---@param header string[]
 ---@param cells_of fun(record: table): any[]
+---@param limit? integer
 ---@return T records
-function M.table(records, header, cells_of)
+function M.table(records, header, cells_of, limit)
   return M.new(records, function()
-    return M.columns(records, header, cells_of)
+    return M.columns(records, header, cells_of, limit)
   end)
 end
 

@@ -1,29 +1,110 @@
 -- The consoles of several nodes as one backend of a prompt: evaluates on all of them at once, and shows a row for each.
 
+local collections = require "lunode.collections"
 local json = require "lunode.repl.json"
+local loop = require "lunode.loop"
 local remotes = require "lunode.repl.remote"
 local task = require "lunode.task"
 
 local M = {}
 
+local DELAY = 0.3 -- seconds that a line of a timeline waits for earlier ones from other members
+
+---@class lunode.repl.member : lunode.repl.target
+---@field id string
+---@field is_unnamed? boolean  its id is the argument of `lunode attach`, until the node has sent its own
+---@field remote? lunode.repl.remote
+
 ---@class lunode.repl.members : lunode.repl.backend
----@field private list { id: string, path: string, remote: lunode.repl.remote? }[]
+---@field private list lunode.repl.member[]
+---@field private entered lunode.repl.member?
+---@field private timeline { time: number, due: number, text: string }[]  not printed yet
+---@field private printed table<string, true>  the help texts of this evaluation
 ---@field private seconds number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.repl.members" }
+
+local function flush(self, now)
+  local lines, last = self.timeline, 0
+  table.sort(lines, function(a, b) return a.time < b.time or a.time == b.time and a.due < b.due end)
+  for i, line in ipairs(lines) do
+    last = line.due <= now and i or last
+  end
+  for i = 1, last do
+    io.stdout:write(lines[i].text)
+  end
+  self.timeline = table.move(lines, last + 1, #lines, 1, {})
+end
+
+local function on_print(self, member, text, about)
+  local id = member.id:gsub("%%", "%%%%")
+  if math.type(about.time) and about.time > 0 then
+    text = text:gsub("  ", "  " .. id .. "  ", 1)
+    table.insert(self.timeline, { time = about.time, due = loop.clock() + DELAY, text = text })
+  elseif not about.once then
+    io.stdout:write(self.entered and text or (text:gsub("[^\n]+", id .. ": %0")))
+  elseif not self.printed[text] then
+    self.printed[text] = true
+    io.stdout:write(text)
+  end
+end
+
+local function find(self, id)
+  for _, member in ipairs(self.list) do
+    if member.id == id then
+      return member
+    end
+  end
+end
 
 -- A member that has restarted is attached again, with new globals.
 local function attach(self, member)
   local err
   if not member.remote or member.remote.gone then
-    member.remote, err = remotes.open(member.path, self.seconds, member.id .. ": ")
+    member.remote, err = remotes.open(member, self.seconds, function(...) on_print(self, member, ...) end)
+  end
+  local id = member.is_unnamed and member.remote and member.remote.member
+  if id and not find(self, id) then
+    member.id, member.is_unnamed = id, false
   end
   return member.remote, err
 end
 
 local function eval_on(self, member, code, format)
   local remote, err = attach(self, member)
-  return remote and remote:eval(code, format) or { status = "down", text = err }
+  return remote and remote:eval(code, collections.merge({ member = member.id }, format))
+    or { status = "down", text = err }
+end
+
+-- Returns the outcomes of fn(self, member, ...) for all members of a list, which run concurrently.
+local function on_each(self, list, fn, ...)
+  local workers, results = {}, {}
+  local _ <close> = loop.timer(DELAY, function() flush(self, loop.clock()) end, DELAY / 3)
+  local _ <close> = setmetatable({}, { __close = function()
+    for _, worker in ipairs(workers) do
+      worker:cancel()
+    end
+    flush(self, math.huge)
+  end })
+  for i, member in ipairs(list) do
+    workers[i] = task.spawn(fn, self, member, ...)
+  end
+  for i, worker in ipairs(workers) do
+    results[i] = worker:join()
+  end
+  return results
+end
+
+local function enter(self, id)
+  local member, ids = find(self, id), {}
+  if member or id == "" then
+    self.entered, self.name = member, member and id or "cluster"
+    return { status = "ok", text = "" }
+  end
+  for i, other in ipairs(self.list) do
+    ids[i] = other.id
+  end
+  return { status = "error", text = ("there is no member %s; the members are %s"):format(id, table.concat(ids, ", ")) }
 end
 
 local function row_of(id, outcome, width, is_json)
@@ -40,21 +121,31 @@ end
 ---@param format lunode.repl.format
 ---@return lunode.repl.outcome  "ok" only if every member has evaluated the code without an error
 function methods:eval(code, format)
-  local workers, width = {}, #"MEMBER  "
-  local _ <close> = setmetatable({}, { __close = function()
-    for _, worker in ipairs(workers) do
-      worker:cancel()
-    end
-  end })
-  for i, member in ipairs(self.list) do
-    workers[i] = task.spawn(eval_on, self, member, code, format)
+  local id = code:match "^%s*enter%s*%(%s*[\"']?([^\"'()]*)[\"']?%s*%)%s*$"
+    or code:match "^%s*enter%s*[\"']([^\"']*).%s*$"
+  if id then
+    return enter(self, id)
   end
-  local rows, failed, has_output, note = { not format.json and "MEMBER  RESULT" or nil }, {}, false, nil
+  self.printed = {}
+  local one = find(self, code:match "^[%s#]*([%w_]+)%." or code:match "^%s*([%w_]+)%s*$") or self.entered
+  local outcomes = on_each(self, one and { one } or self.list, eval_on, code, format)
+  if one then
+    outcomes[1].status = outcomes[1].status == "down" and "error" or outcomes[1].status
+    return outcomes[1]
+  end
+  local groups, by_error, width, failed, has_output, note = {}, {}, #"MEMBER  ", {}, false, nil
   for i, member in ipairs(self.list) do
-    local outcome = workers[i]:join()
-    rows[#rows + 1] = row_of(member.id, outcome, width, format.json)
+    local outcome = outcomes[i]
+    local key = outcome.status ~= "ok" and not format.json and outcome.text or i
+    local group = by_error[key] or { outcome = outcome }
+    groups[#groups + 1] = not group.ids and group or nil
+    by_error[key], group.ids = group, (group.ids and group.ids .. "," or "") .. member.id
     failed[#failed + 1] = outcome.status ~= "ok" and member.id or nil
-    has_output, note = has_output or outcome.text ~= "", note or outcome.note
+    width, has_output, note = math.max(width, #group.ids + 2), has_output or outcome.text ~= "", note or outcome.note
+  end
+  local rows = { not format.json and "MEMBER" .. (" "):rep(width - #"MEMBER") .. "RESULT" or nil }
+  for _, group in ipairs(groups) do
+    rows[#rows + 1] = row_of(group.ids, group.outcome, width, format.json)
   end
   if has_output then
     print(table.concat(rows, "\n"))
@@ -66,8 +157,8 @@ end
 ---@param before string
 ---@return lunode.repl.completion
 function methods:complete(before)
-  for _, member in ipairs(self.list) do
-    if attach(self, member) then
+  for _, member in ipairs(self.entered and { self.entered } or self.list) do
+    if not member.is_stuck and attach(self, member) then
       return member.remote:complete(before)
     end
   end
@@ -83,19 +174,18 @@ function methods:close()
 end
 
 ---Attaches to the members that are running. In a task.
----@param list { id: string, path: string }[]
+---@param list lunode.repl.member[]
 ---@param seconds number  that an evaluation may take
 ---@return lunode.repl.members? members  nil if none is running
 ---@return string? err
 function M.open(list, seconds)
-  local self, err = setmetatable({ list = list, seconds = seconds, name = "cluster" }, metatable), nil
-  for _, member in ipairs(list) do
-    err = select(2, attach(self, member))
-    if not err then
-      return self
-    end
+  local self = setmetatable({ list = list, seconds = seconds, name = "cluster", timeline = {}, printed = {} },
+    metatable)
+  local errors = on_each(self, list, function(...) return select(2, attach(...)) or "" end)
+  if collections.set_of(errors)[""] then
+    return self
   end
-  return nil, err
+  return nil, list[1].is_unnamed and table.concat(errors, "; ") or errors[#errors]
 end
 
 return M

@@ -2,7 +2,6 @@
 
 local listing = require "lunode.repl.listing"
 local probe = require "lunode.probe"
-local scheduler = require "lunode.task.scheduler"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 
@@ -16,20 +15,13 @@ local MAIN_THREAD = 1 -- its key in the registry
 ---@field cpu number  seconds of processor time in the samples
 ---@field functions { name: string, self: number, total: number }[]  seconds without and with callees, by `self`
 ---@field folded string  one line per stack: its functions from the outermost, separated by ";", and its ticks
+---@field file string?  that has `folded`
 ---@field dropped number  seconds of processor time that are missing, because the samples had reached their size limit
 
 local function sample(seconds)
   probe.start_sampling()
   local guard <close> = setmetatable({}, { __close = probe.stop_sampling }) -- luacheck: ignore 211
   probe.attach(debug.getregistry()[MAIN_THREAD])
-  for one in next, scheduler.live do
-    if one.thread then
-      probe.attach(one.thread)
-    end
-  end
-  for _, thread in ipairs(scheduler.spare) do
-    probe.attach(thread)
-  end
   task.sleep(seconds)
   return probe.stop_sampling()
 end
@@ -86,6 +78,7 @@ local function format(profile)
   local head = ("%.2f s of CPU time in %g s%s"):format(profile.cpu, profile.seconds,
     profile.dropped > 0 and ("; %.2f s more were dropped, so take a shorter profile"):format(profile.dropped) or "")
   local top = table.move(profile.functions, 1, SHOWN, 1, {})
+  head = head .. (profile.file and "; the stacks are in " .. profile.file or "")
   return head .. "\n" .. listing.columns(top, { "SELF", "TOTAL", "FUNCTION" }, function(record)
     return {
       ("%5.1f%%"):format(100 * record.self / profile.cpu), ("%5.1f%%"):format(100 * record.total / profile.cpu),
@@ -98,8 +91,9 @@ end
 ---@param seconds? number  (default 5)
 ---@param path? string  of a file for the folded stacks
 ---@param timeout? number  seconds that the evaluation may take
+---@param member? string  goes into the name of the file, because members may share a directory
 ---@return lunode.repl.profile
-function M.take(seconds, path, timeout)
+function M.take(seconds, path, timeout, member)
   seconds = seconds or 5
   if type(seconds) ~= "number" or not (seconds > 0 and seconds <= MAX_SECONDS) then
     error(("profile: seconds must be above 0 and at most %d, got %s"):format(MAX_SECONDS, tostring(seconds)), 0)
@@ -111,6 +105,11 @@ function M.take(seconds, path, timeout)
   local samples, tick, dropped = sample(seconds)
   local profile = summarize(samples, tick)
   profile.seconds, profile.dropped = seconds, dropped * tick
+  if path and member then
+    local stem, extension = path:match "^(.*[^/.])(%.%w+)$"
+    path = ("%s.%s%s"):format(stem or path, member:gsub("[^%w_-]", "_"), extension or "")
+  end
+  profile.file = path
   if path then
     local file, err = io.open(path, "wb")
     if not (file and file:write(profile.folded) and file:close()) then

@@ -256,7 +256,7 @@ end
 function methods:run()
   while true do
     local code = read_code(self)
-    if not code then
+    if not code or code:find "^%s*exit%s*$" or code:find "^%s*quit%s*$" then
       return
     end
     if self.screen then

@@ -7,6 +7,27 @@ local sorted = require "lunode.sorted"
 local M = {}
 
 local links = setmetatable({}, { __mode = "k" }) -- object → link
+local helps = setmetatable({}, { __mode = "k" }) -- object or method → the name of its type, and its methods
+
+---@param value any
+---@return string? type  if the value is such an object, or one of its methods
+---@return string? methods
+function M.describe(value)
+  return table.unpack(helps[value] or {})
+end
+
+local function signatures(letter, own)
+  local lines = {}
+  for i, key in ipairs(sorted.keys(own)) do
+    local info, parameters = debug.getinfo(own[key], "u"), {}
+    for n = 2, info.nparams do
+      parameters[n - 1] = debug.getlocal(own[key], n)
+    end
+    parameters[#parameters + 1] = info.isvararg and "…" or nil
+    lines[i] = ("  %s:%s(%s)"):format(letter, key, table.concat(parameters, ", "))
+  end
+  return table.concat(lines, "\n")
+end
 
 ---Makes a type of objects.
 ---@param name string    of the type, as the prompt shows it
@@ -16,7 +37,7 @@ local links = setmetatable({}, { __mode = "k" }) -- object → link
 ---@param list_names? fun(link: table): string[]  what the peer knows, to complete names
 ---@return fun(link: table): table  makes an object for a link
 function M.type(name, letter, own, list_names)
-  local own_names = sorted.keys(own)
+  local own_names, help = sorted.keys(own), { name, signatures(letter, own) }
   local metatable = {
     __name = name,
     __index = function(_, key)
@@ -24,13 +45,15 @@ function M.type(name, letter, own, list_names)
       if not method and not own.call then
         return nil
       end
-      return function(self, ...)
+      local function bound(self, ...)
         local link = links[self] or error(("call it as a method: %s:%s(…)"):format(letter, tostring(key)), 0)
         if method then
           return method(link, ...)
         end
         return own.call(link, key, ...)
       end
+      helps[bound] = help
+      return bound
     end,
     __complete = function(self)
       local names = list_names and list_names(links[self]) or {}
@@ -43,7 +66,7 @@ function M.type(name, letter, own, list_names)
   }
   return function(link)
     local object = setmetatable({}, metatable)
-    links[object] = link
+    links[object], helps[object] = link, help
     return object
   end
 end

@@ -10,19 +10,30 @@ local M = {}
 
 local HELLO_SECONDS = 5
 local STATUS = { ok = "ok", interrupted = "interrupted", timeout = "timeout" }
-local GRACE = 5 -- seconds for an answer, behind the time of the evaluation itself
+local FOREVER = 1e8 -- seconds: the node limits an evaluation, and heartbeats notice if the node is stuck
+
+---@class lunode.repl.target
+---@field path string  of the socket, as the user knows it
+---@field forward? fun(): string?, string?  returns a local socket for one on another machine
+---@field id? string
+---@field is_stuck? boolean  it did not answer last time, so it gets less time
 
 ---@class lunode.repl.remote : lunode.repl.backend
 ---@field name string   the node's, for the prompt
+---@field member string?
 ---@field gone boolean
 ---@field on_gone fun(why: string)?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.repl.remote" }
 
 -- What `io.open` says tells files from sockets: those cannot be opened.
-local function explain(path, err)
+local function explain(target, err)
+  local path = target.path
   local file = io.open(path, "rb")
-  if file then
+  if target.forward and err.code ~= "ETIMEDOUT" then
+    return ("ssh cannot open %s; check that the node is running as that user, and that sshd allows forwarding"):format(
+      path)
+  elseif file then
     file:close()
     return ("%s is not a console socket"):format(path)
   elseif err.code == "ENOENT" then
@@ -32,7 +43,8 @@ local function explain(path, err)
   elseif err.code == "EACCES" then
     return ("permission denied for %s: only the node's user and root can use its console"):format(path)
   elseif err.code == "ETIMEDOUT" then
-    return ("no response from %s: the node is stopped or busy, or the socket is not a console"):format(path)
+    return ("no response from %s: the node is stopped or busy, or the socket is not a console; if a callback is "
+      .. "stuck, the node's log names its line"):format(path)
   elseif err.code == "ENOMETHOD" or err.code == "EHANDLER" or err.code == "EPROTO" or err.code == "ECONNRESET" then
     return ("the socket %s is not a lunode console"):format(path)
   end
@@ -50,20 +62,32 @@ local function check_hello(path, hello)
 end
 
 ---Attaches. In a task.
----@param path string
+---@param target lunode.repl.target
 ---@param seconds number  that an evaluation may take
----@param prefix? string  for each line that the node prints
+---@param on_print? fun(text: string, about: table)  (default: writes to the standard output)
 ---@return lunode.repl.remote? remote
 ---@return string? err  one line
-function M.open(path, seconds, prefix)
+function M.open(target, seconds, on_print)
+  local path = target.path ---@type string?
+  if target.forward then
+    local why
+    path, why = target.forward()
+    if not path then
+      return nil, inspect.escape(tostring(why))
+    end
+  end
   local self = setmetatable({ name = "node", gone = false, on_gone = nil, seconds = seconds, peer = nil }, metatable)
   local attached = false
   self.peer = rpc.peer("unix:" .. path, {
     timeout = HELLO_SECONDS,
     max_message = 32 << 20,
     methods = {
-      print = function(_, text)
-        io.stdout:write((inspect.escape_painted(tostring(text)):gsub("[^\n]+", (prefix or "") .. "%0")))
+      print = function(_, text, about)
+        text = inspect.escape_painted(tostring(text))
+        if on_print then
+          return on_print(text, type(about) == "table" and about or {})
+        end
+        io.stdout:write(text)
       end,
     },
     on_state = function(peer, state, err)
@@ -76,14 +100,17 @@ function M.open(path, seconds, prefix)
       end
     end,
   })
-  local hello, err = self.peer:call("console.hello", { { version = console.VERSION } })
-  local wrong = err and explain(path, err) or check_hello(path, hello)
+  local hello, err = self.peer:call("console.hello", { { version = console.VERSION } },
+    { timeout = target.is_stuck and 1 or HELLO_SECONDS })
+  target.is_stuck = err and err.code == "ETIMEDOUT"
+  local wrong = err and explain(target, err) or check_hello(target.path, hello)
   if wrong then
     self.peer:close()
     return nil, wrong
   end
   attached = true
   self.name = type(hello.name) == "string" and inspect.escape(hello.name):sub(1, 40) or self.name
+  self.member = type(hello.member) == "string" and inspect.escape(hello.member) or nil
   return self
 end
 
@@ -92,10 +119,11 @@ end
 ---@return lunode.repl.outcome
 function methods:eval(code, format)
   local wanted = collections.merge({ timeout = self.seconds }, format)
-  local result, err = self.peer:call("eval", { code, wanted }, { timeout = self.seconds + GRACE })
+  local result, err = self.peer:call("eval", { code, wanted }, { timeout = FOREVER })
   if err then
     local text = self.gone and "lost the connection to the node; the code may or may not have been executed"
       or tostring(err)
+    text = err.code == "ETIMEDOUT" and text .. "; if a callback is stuck, the node's log names its line" or text
     return { status = err.code == "ETIMEDOUT" and "timeout" or "error", text = inspect.escape(text) }
   end
   result = type(result) == "table" and result or {}

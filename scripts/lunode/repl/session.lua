@@ -21,6 +21,7 @@ M.MAX_CODE = 1 << 20
 ---@field color? boolean
 ---@field terminal? boolean  a person is typing
 ---@field width? integer  columns
+---@field member? string  the name of this process among several that evaluate the same code
 
 ---@class lunode.repl.outcome
 ---@field status "ok"|"error"|"interrupted"|"timeout"
@@ -30,7 +31,12 @@ M.MAX_CODE = 1 << 20
 ---@class lunode.repl.session
 ---@field env table
 ---@field results table?  of the last evaluation that succeeded, as table.pack has them
----@field private print fun(text: string)
+---@field given table  what is at hand beside the globals
+---@field format lunode.repl.format  of the latest evaluation
+---@field variables lunode.repl.variables?  of the process's script
+---@field private tools table<string, any>  names that yield to the script's
+---@field private deadlines table<lunode.task, number>  of the evaluations
+---@field private print fun(text: string, about: table?)  `about`: see `print` in docs/console.md
 ---@field private seconds number?  that an evaluation may take
 ---@field private columns (fun(): integer?)?
 local methods = {}
@@ -117,7 +123,7 @@ end
 -- A listing (lunode.repl.listing) has a text of its own.
 local function as_text(values, options)
   local text_of = values.n == 1 and metafield(values[1], "__text")
-  return text_of and text_of() or inspect.results(values, options)
+  return text_of and text_of(values[1]) or inspect.results(values, options)
 end
 
 local function render(values, format)
@@ -138,6 +144,9 @@ end
 local function work(self, chunk, format)
   budget.arm()
   local values = table.pack(chunk())
+  if values.n == 1 and values[1] and rawequal(values[1], self.help) then
+    values = table.pack(values[1]())
+  end
   self.results = values
   if values.n > 0 then
     self.env._ = values[1]
@@ -166,11 +175,36 @@ local function run(self, chunk, format)
       put_an_end(worker)
     end,
   })
-  local text, err, code = worker:join()
-  if text == nil then
+  self.deadlines[worker] = self.seconds and loop.now() + self.seconds
+  local text, err, code
+  repeat
+    local deadline = self.deadlines[worker]
+    text, err, code = worker:join(deadline and math.max(deadline - loop.now(), 0))
+  until code ~= "ETIMEDOUT" or self.deadlines[worker] == deadline
+  if code == "ETIMEDOUT" then
+    return { status = "timeout", text = ("%s: it took longer than %g s"):format(err, self.seconds) }
+  elseif text == nil then
     return { status = code == "ECANCELED" and "interrupted" or "error", text = err or "cancelled" }
   end
   return { status = "ok", text = text }
+end
+
+---Starts the time limit of the calling evaluation again, after some seconds.
+---@param seconds number
+function methods:extend(seconds)
+  local worker = task.current()
+  if worker and self.deadlines[worker] then
+    self.deadlines[worker] = loop.now() + seconds + self.seconds
+  end
+end
+
+local function hint(self, code, outcome)
+  local name, first = code:match "^%s*local%s+([%a_][%w_]*)%s*=[^\n]*$", self.results and self.results[1]
+  if name and outcome.text == "" then
+    return ("a local lasts for one input; write %s = … without `local` to keep it"):format(name)
+  elseif self.tools.hex and type(first) == "string" and outcome.text:find "\\x%x%x.*\\x%x%x" then
+    return "hex(_) shows the bytes"
+  end
 end
 
 ---Evaluates, and waits for the end. To be called in a task; when that is cancelled, the evaluation is.
@@ -182,28 +216,35 @@ function methods:eval(code, format)
   if not chunk then
     return { status = "error", text = err }
   end
-  local ok, outcome, why
-  if self.seconds then
-    ok, outcome, why = pcall(task.with_timeout, self.seconds, run, self, chunk, format or {})
-  else
-    ok, outcome = pcall(run, self, chunk, format or {})
+  self.format = format or {}
+  local ok, outcome = pcall(run, self, chunk, self.format)
+  if self.variables then
+    self.variables.found = nil
   end
-  if ok and outcome then
+  if ok then
+    outcome.note = self.format.terminal and outcome.status == "ok" and hint(self, code, outcome) or nil
     return outcome
-  elseif ok then
-    return { status = "timeout", text = ("%s: it took longer than %g s"):format(why, self.seconds) }
   elseif task.is_interrupt(outcome) then
     return { status = "interrupted", text = "interrupted" }
   end
   local text = describe(outcome)
   local interrupted = text == "interrupted" or text:find "^[^\n]-:%d+: interrupted%f[\0\n]"
-  return { status = interrupted and "interrupted" or "error", text = text }
+  local called = text:match "attempt to call a %a+ value %(global '(%a+)'%)"
+  local note = self.tools[called] and ("%s is a variable here; the tool is tools.%s"):format(called, called)
+  return { status = interrupted and "interrupted" or "error", text = text, note = note }
 end
 
 ---@param before string  what stands before the cursor
 ---@return lunode.repl.completion
 function methods:complete(before)
-  return complete.complete(self.env, before)
+  local names = {}
+  for _, from in ipairs { self.tools, self.variables and self.variables:list() or {}, _G, self.given, self.env } do
+    collections.merge(names, from)
+  end
+  if self.variables then
+    self.variables.found = nil
+  end
+  return complete.complete(names, before)
 end
 
 -- ---------------------------------------------------------------- what every session has
@@ -249,6 +290,7 @@ local function watch(self, what, seconds, times)
       before, rows = text, columns and rows_of(text, columns) or 0
     end
     if i ~= times then
+      self:extend(seconds or 1)
       task.sleep(seconds or 1)
     end
   end
@@ -281,20 +323,43 @@ local function guarded_loop()
   return setmetatable(proxy, { __index = loop, __name = "lunode.loop" })
 end
 
+local MODULES = collections.set_of { "http", "json", "msgpack", "rpc", "tcp_client", "tcp_server" }
+
+-- Returns the `__index` for the names that are not given: Lua's globals, the script's variables, and then the tools.
+local function open_tools(self, host)
+  local variables = require("lunode.repl.variables").new(host and host.script)
+  local tools = require("lunode.repl.tools").new(self, variables, host and host.console)
+  self.variables, self.tools = host and variables, collections.merge({ tools = tools }, tools)
+  return function(_, name)
+    local value = _G[name]
+    if value ~= nil or type(name) ~= "string" then
+      return value
+    end
+    value = self.tools[name] or MODULES[name] and require("lunode." .. name) or nil
+    if host then
+      return variables:get(name, name == self.format.member and variables:list() or value)
+    end
+    return value
+  end
+end
+
 ---@param objects table  what is at hand beside the globals
----@param options { print: fun(text: string), seconds: number?, columns: function?, globals: table?, commands: table? }
+---@param options { print: function, seconds: number?, columns: function?, globals: table?, commands: table?,
+---  host: lunode.repl.host? }  host: makes the variables of this process's script visible.
 ---  columns: of the terminal, where what is printed goes to one. globals: of a simulation, in place of this process's
 ---  and its loop. commands: further entries for help()
 ---@return lunode.repl.session
 function M.new(objects, options)
   local self = setmetatable({
     env = nil, results = nil, print = options.print, seconds = options.seconds, columns = options.columns,
+    format = {}, tools = {}, deadlines = setmetatable({}, { __mode = "k" }),
   }, metatable)
   local proxy = guarded_loop()
   local given
   given = {
     help = function(topic)
-      self.print(require("lunode.repl.help").text(given, topic, options.commands) .. "\n")
+      local all = collections.merge(collections.merge({}, self.tools), given)
+      self.print(require("lunode.repl.help").text(all, topic, options.commands) .. "\n", { once = true })
     end,
     tasks = function()
       return require("lunode.repl.activity").tasks()
@@ -303,7 +368,7 @@ function M.new(objects, options)
       return require("lunode.repl.activity").connections()
     end,
     profile = function(seconds, path)
-      return require("lunode.repl.profile").take(seconds, path, self.seconds)
+      return require("lunode.repl.profile").take(seconds, path, self.seconds, self.format.member)
     end,
     loop = proxy,
     task = task,
@@ -324,6 +389,7 @@ function M.new(objects, options)
       return name == "lunode.loop" and proxy or require(name)
     end,
   }
+  self.given, self.help = given, given.help
   collections.merge(given, objects)
   for _, name in ipairs { "help", "tasks", "connections", "profile" } do
     if not objects[name] and rawget(_G, name) ~= nil then -- a script's global of the same name stays visible
@@ -333,7 +399,8 @@ function M.new(objects, options)
   if options.globals then
     given.loop, given.task, given.profile, given.watch = nil, nil, nil, nil
   end
-  self.env = setmetatable({}, { __index = setmetatable(given, { __index = options.globals or _G }) })
+  setmetatable(given, { __index = options.globals or open_tools(self, options.host) })
+  self.env = setmetatable({}, { __index = given })
   return self
 end
 

@@ -67,7 +67,7 @@ function M.variable(node, name, is_scan)
   if not cell then
     return node.env[name]
   end
-  return (select(2, debug.getupvalue(cell.fn, cell.index)))
+  return locals.value(cell)
 end
 
 ---All variables of a node's script, without Lua's own globals.
@@ -77,7 +77,7 @@ function M.variables(node)
   check_alive(node)
   local values = on_stack(node)
   for name, cell in pairs(find_locals(node).cells) do
-    values[name] = select(2, debug.getupvalue(cell.fn, cell.index))
+    values[name] = locals.value(cell)
   end
   for name, value in next, node.env do
     if _G[name] == nil and name ~= "arg" then

@@ -1,4 +1,4 @@
--- The lines of the user's scripts in a simulated run: a hook that reports them, and their text and local variables.
+-- The lines of the user's scripts: a hook that reports them, and their text and local variables.
 
 local inspect = require "lunode.repl.inspect"
 local text_file = require "lunode.text_file"
@@ -56,18 +56,33 @@ function M.variables(thread, level, with_upvalues)
   return values, names
 end
 
+---@param name string
+---@param value any
+---@return string
+function M.describe(name, value)
+  return ("%s = %s"):format(name, (inspect.inspect(value, BRIEF)))
+end
+
+---@param what any  "node.lua:12"
+---@return { file: string, line: integer, text: string }?  `file` is the end of a path, from a "/" on
+function M.parse(what)
+  local file, line = (type(what) == "string" and what or ""):match "^(%S+%.lua):(%d+)$"
+  return file and { file = "/" .. file:gsub("^%./", ""), line = tonumber(line), text = what }
+end
+
 ---One string for each local variable of a frame, except for functions and lunode's objects.
 ---@param thread thread
 ---@param level integer
+---@param mask? fun(value: any, name: string): any
 ---@return string[]
-function M.describe_locals(thread, level)
+function M.describe_locals(thread, level, mask)
   local values, names = M.variables(thread, level + (thread == coroutine.running() and 1 or 0))
   local lines = {}
   for _, name in ipairs(names) do
     local value = values[name]
     local class = type(value) == "table" and rawget(debug.getmetatable(value) or {}, "__name")
-    if type(value) ~= "function" and not class then
-      lines[#lines + 1] = ("%s = %s"):format(name, (inspect.inspect(value, BRIEF)))
+    if type(value) ~= "function" and (not class or not tostring(class):find "^lunode" or class:find "msgpack") then
+      lines[#lines + 1] = M.describe(name, mask and mask(value, name) or value)
     end
   end
   return lines

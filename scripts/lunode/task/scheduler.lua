@@ -17,8 +17,9 @@
 local list = require "lunode.task.list"
 local loop = require "lunode.loop"
 local suggest = require "lunode.options.suggest"
+local watchdog = require "lunode.watchdog"
 
-local create, resume, yield, running = coroutine.create, coroutine.resume, coroutine.yield, coroutine.running
+local create, resume, yield, running = coroutine.create, watchdog.resume, coroutine.yield, coroutine.running
 local isyieldable = coroutine.isyieldable
 local pack = table.pack
 

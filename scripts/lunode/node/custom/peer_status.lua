@@ -56,4 +56,23 @@ function M.tables(links)
   }
 end
 
+---The links and their traffic in bytes, for `self.peers` at the prompt.
+---@param links lunode.node.custom.links
+---@return string
+function M.describe(links)
+  local header = { "PEER", "ADDRESS", "STATE", "SENT", "RECEIVED", "QUEUED", "CALLS", "PROBLEM" }
+  return require("lunode.repl.listing").columns(others(links) --[[@as any]], header, function(id)
+    local link, sent, received, queued, calls = links.outgoing[id], 0, 0, 0, 0
+    for _, conn in pairs { link and link.connection.conn, links.connector.incoming[id] } do -- sums have no order
+      local stats = conn:stats()
+      sent, received, queued = sent + stats.bytes_written, received + stats.bytes_read, queued + stats.queued
+    end
+    for _ in next, link and link.calls.entries or {} do
+      calls = calls + 1
+    end
+    local state = link and "connected" or "not connected"
+    return { id, links.members[id], state, sent, received, queued, calls, problems(links, id) }
+  end)
+end
+
 return M

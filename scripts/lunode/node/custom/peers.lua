@@ -20,6 +20,10 @@ local M = {}
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.peers", __inspect = function() return {} end }
 
+function metatable.__text(self)
+  return require("lunode.node.custom.peer_status").describe(self.member.links)
+end
+
 ---@class lunode.node.peer_callbacks
 ---@field on_connect? fun(id: string)  `write` can reach that member from now on
 ---@field on_read? fun(id: string, value: any)  called with each value that a member has written, in order
@@ -112,8 +116,9 @@ local function leave(waiter)
   waiter.object = false
 end
 
-local function wait(request, waiter)
-  request.task, waiter.object = waiter, request
+-- `to` is for the prompt's tasks().
+local function wait(request, waiter, to)
+  request.task, request.to, waiter.object = waiter, to, request
   local outcome = scheduler.park(waiter, leave)
   waiter.object = false
   return outcome
@@ -182,7 +187,7 @@ local function gather(member, what, waiter, name, args, options, count)
   end
   bytes = "" -- luacheck: ignore 311 (a waiting task must not keep them)
   if request.replies and #ids >= (count or 1) then
-    wait(request, waiter)
+    wait(request, waiter, ids)
   else
     finish(request)
     task.sleep(RETRY_PAUSE)
@@ -227,7 +232,7 @@ function methods:call(id, name, args, options)
     task.sleep(RETRY_PAUSE)
     return nil, err
   end
-  return wait(request, waiter), request.replies or nil
+  return wait(request, waiter, id), request.replies or nil
 end
 
 ---Calls a method on all members at once, and waits until each call has succeeded or failed.

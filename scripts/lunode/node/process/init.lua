@@ -40,8 +40,8 @@ local LINGER = 3 -- seconds that the process outlives its node at most, so that 
 ---@field help fun(): string
 ---@field start fun(settings: table): lunode.node.running?, string?, integer?  else why not, and the exit code
 ---@field greeting fun(node: table, settings: table): string
----@field console fun(node: table, settings: table): table<string, any>, lunode.repl.console_options  what somebody
----  who attaches has at hand, and the console's own options; with `followed`, a lunode.node.followed
+---@field console fun(node: table, settings: table): table<string, any>, lunode.repl.console_options, function?  the
+---  values at the prompt; the console's options, with `followed`, a lunode.node.followed; lunode.repl.host's `script`
 ---@field collect fun(node: table, writer: lunode.metrics.writer)
 ---@field view fun(node: table): lunode.page.view  of the page about it
 ---@field overview? fun(): table  loads lunode.groups.overview, for a kind that can be sharded
@@ -142,7 +142,7 @@ local function open_console(kind, node, settings)
     return text == node.requirepass or settings.cluster ~= nil and text == settings.cluster.secret
       or text == settings.alternate_secret
   end)
-  local objects, given = kind.console(node, settings)
+  local objects, given, script = kind.console(node, settings)
   -- What somebody computes there must not cost a member the leadership: the others wait for its heartbeats.
   given.turn = node.cluster and node.cluster:election_timeout() / 3
   given.methods = given.methods or {}
@@ -150,7 +150,8 @@ local function open_console(kind, node, settings)
     add_backups(node, given)
   end
   local path = settings.console or settings.data .. "/console.sock"
-  local console, err = require("lunode.repl.console").listen(path, objects, given)
+  local host = { member = settings.id, script = script }
+  local console, err = require("lunode.repl.console").listen(path, objects, given, host)
   if not console then
     local say = settings.console and M.complain or logger.warn
     say(("cannot open the console: %s (--console PATH, --no-console)"):format(err))
@@ -288,6 +289,7 @@ function M.main(kind, words)
   logger.level = settings.log_level
   loop.on_error(logger.traceback)
   warn_of_misspelt(kind.options)
+  require("lunode.repl.stalls").start(settings.log_format)
   local node, signals, on_hangup
   -- A reload during a long start must not end the process. The signal is delivered once the loop runs.
   local hangup = reconfigure.has_files(settings) and loop.signal("HUP", function(name)

@@ -1,0 +1,121 @@
+-- Splits the bytes of a socket into messages, and describes them without their passwords, for `trace`.
+
+local decoded = require "lunode.sim.decoded"
+local inspect = require "lunode.repl.inspect"
+local msgpack = require "lunode.msgpack"
+local resp = require "lunode.resp"
+local secrets = require "lunode.repl.secrets"
+
+local M = {}
+
+local BRIEF = { depth = 3, items = 8, bytes = 100, size = 240, width = math.huge }
+local IS_HANDSHAKE = { hello = true, challenge = true, proof = true, welcome = true }
+
+---@class lunode.repl.message
+---@field name string?  nil: a reply
+---@field values any[]  the arguments, or the result
+---@field id any  pairs a call with its reply: a msgid, "order" in the Redis protocol, or "last" in unknown ones
+---@field is_error boolean?
+---@field is_hidden boolean?
+---@field bytes string?
+
+local function tail(list)
+  return table.move(list, 2, math.min(#list, 64), 1, {})
+end
+
+local function from_msgpack(frame, socket, _, bytes)
+  local kind = frame[1]
+  if kind == 0 and type(frame[3]) == "string" then
+    local name, args = frame[3], type(frame[4]) == "table" and frame[4] or { frame[4] }
+    if name == "service.call" and type(args[1]) == "string" and type(args[2]) == "table" then
+      name, args = args[1], args[2]
+    end
+    return { name = name, values = args, id = frame[2] }
+  elseif kind == 1 and #frame == 4 then
+    local is_error = frame[3] ~= msgpack.null
+    return { values = { frame[is_error and 3 or 4] }, id = frame[2], is_error = is_error }
+  elseif kind == 2 and type(frame[2]) == "string" and type(frame[3]) == "table" then
+    return { name = frame[2], values = frame[3] }
+  elseif kind == "message" and socket.member then -- without the entries, which may have passwords
+    return { name = "raft", values = { decoded.text(bytes) } }
+  elseif type(kind) == "string" then
+    return { name = kind, values = tail(frame), is_hidden = IS_HANDSHAKE[kind] }
+  end
+  return { name = "message", values = { frame } }
+end
+
+local function from_resp(value, _, is_request)
+  local fields = type(value) == "table" and value or {}
+  if is_request and type(fields[1]) == "string" then
+    return { name = fields[1]:upper(), values = tail(value), id = "order" }
+  end
+  return { values = { fields.err or fields.ok or value }, id = "order", is_error = fields.err ~= nil }
+end
+
+-- HTTP headers are left out. In a stream, the bytes after a password's keyword may come with the next read.
+local function from_bytes(bytes, socket, is_request)
+  local head, id = bytes:sub(1, 4096), socket.kind ~= "udp" and "last" or nil
+  local method, target = head:match "^(%u+) (%S+) HTTP/1"
+  local status, body = head:match "^HTTP/1%.%d (%d%d%d)", head:match "\r\n\r\n(.+)"
+  local is_hidden = socket.expects_secret and is_request
+  if is_request or not socket.expects_secret then
+    socket.expects_secret = id and not bytes:find("\n", -1) and (is_hidden or secrets.is_sensitive(bytes:sub(-200)))
+      or method and not body and secrets.is_sensitive(target)
+  end
+  if method or status then
+    return { name = method, values = { target or tonumber(status), body }, id = id, is_error = (status or "") >= "400" }
+  end
+  return { name = (is_request or not id) and "bytes" or nil, values = { bytes }, id = id, is_hidden = is_hidden }
+end
+
+-- The leading elements of a list whose end was not recorded.
+local function decode_start(decode, bytes, position)
+  local list, at = {}, bytes:match("^[\x91-\x9f]()", position) or bytes:match("^%*%d+\r\n()", position)
+  while math.type(at) and #list < 8 do
+    list[#list + 1], at = decode(bytes, at)
+  end
+  list[#list + 1] = "…"
+  return list[2] and list, #bytes + 1
+end
+
+---@param bytes string
+---@param position integer
+---@param socket table  see lunode.repl.trace
+---@param is_request boolean  the bytes come from the side that has connected
+---@param is_cut boolean  they are only the beginning
+---@return lunode.repl.message, integer next_position
+function M.read(bytes, position, socket, is_request, is_cut)
+  local is_msgpack = bytes:find("^[\x80-\x9f\xdc\xde]", position)
+  local decode = is_msgpack and msgpack.decode or bytes:find("^[*$+:_%%~>,#=-]", position) and resp.decode
+  local value, after
+  if decode then
+    value, after = decode(bytes, position)
+    if value == nil and is_cut then
+      value, after = decode_start(decode, bytes, position)
+    end
+  end
+  after = value ~= nil and after or #bytes + 1 ---@cast after integer
+  bytes = bytes:sub(position, after - 1)
+  local message = value == nil and from_bytes(bytes, socket, is_request)
+    or (is_msgpack and from_msgpack or from_resp)(value, socket, is_request, bytes)
+  message.bytes = bytes
+  return message, after
+end
+
+---@param message lunode.repl.message
+---@param call? lunode.repl.message  which it answers
+---@return string
+function M.describe(message, call)
+  local asked, words = call or message, {}
+  if message.is_hidden or not message.is_error and (secrets.is_sensitive(asked.name or "")
+    or call and call.id ~= "last" and secrets.is_sensitive(tostring(call.values[1]):match "^%a*$" or "")) then
+    return "(redacted)"
+  end
+  local values = secrets.masked(message.values)
+  for i = 1, math.min(#values, BRIEF.items) do
+    words[i] = inspect.inspect(values[i], BRIEF)
+  end
+  return table.concat(words, " ") .. (#values > #words and " …" or "")
+end
+
+return M

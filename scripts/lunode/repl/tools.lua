@@ -1,0 +1,105 @@
+-- The tools that look into a live process, with their arguments and limits. A script's variable of the same name goes
+-- first at the prompt, so they are also the fields of `tools`. Guide: docs/guide/incidents.md.
+
+local collections = require "lunode.collections"
+local inspect = require "lunode.repl.inspect"
+local listing = require "lunode.repl.listing"
+local loop = require "lunode.loop"
+local secrets = require "lunode.repl.secrets"
+local suggest = require "lunode.options.suggest"
+
+local M = {}
+
+local LIMITS = { seconds = 3600, count = 10000 }
+local MAX_HEX = 4096 -- bytes
+
+---@class lunode.repl.run
+---@field ends number  on loop.clock
+---@field count integer
+---@field emit fun(time: number, text: string)  prints a line of the timeline
+
+local is_running = {} ---@type table<string, true?>  by the name of a tool
+
+-- Checks the limits, and reserves the tool until the result is closed.
+local function start(session, name, options, seconds, count)
+  options = type(options) == "table" and options or { seconds = options }
+  suggest.check(name, options, { "count", "seconds" }, 0)
+  for key, value in pairs(options) do
+    if type(value) ~= "number" or not (value > 0 and value <= LIMITS[key]) then
+      error(("%s: %s must be above 0 and at most %d, got %s"):format(name, key, LIMITS[key], inspect.inspect(value)), 0)
+    end
+  end
+  if is_running[name] then
+    error(("%s is already running in this process; wait until it has ended"):format(name), 0)
+  end
+  seconds, count = options.seconds or seconds, math.ceil(options.count or count)
+  session:extend(seconds)
+  local function emit(time, text)
+    if not session.format.json then
+      local stamp = ("%s.%06d"):format(os.date("!%H:%M:%S", math.floor(time)), math.floor(time % 1 * 1e6))
+      session.print(("%s  %s\n"):format(stamp, inspect.escape(text)), { time = time })
+    end
+  end
+  local run = { seconds = seconds, ends = loop.clock() + seconds, count = count, emit = emit }
+  is_running[name] = true
+  return setmetatable(run, { __close = function() is_running[name] = nil end })
+end
+
+local function hex(bytes)
+  if type(bytes) ~= "string" then
+    error(("hex: expected a string, as in hex(t:read()), got %s"):format(type(bytes)), 0)
+  end
+  local lines, shown = {}, secrets.shown(bytes)
+  for at = 1, math.min(#shown, MAX_HEX), 16 do
+    local row = shown:sub(at, at + 15)
+    lines[#lines + 1] = ("%04x  %-48s %s"):format(at - 1, ("%02x "):rep(#row):format(row:byte(1, -1)),
+      (row:gsub("[^ -~]", ".")))
+  end
+  lines[#lines + 1] = #shown > MAX_HEX and ("… and %d more bytes"):format(#shown - MAX_HEX) or nil
+  return listing.new(lines, function() return table.concat(lines, "\n") end)
+end
+
+---@param session table  a lunode.repl.session
+---@param variables lunode.repl.variables
+---@param console? string  the path of the session's console
+---@return table<string, function>
+function M.new(session, variables, console)
+  local tools = { hex = hex }
+  function tools.stalls()
+    return require("lunode.repl.stalls").list()
+  end
+  function tools.timers()
+    return require("lunode.repl.activity").timers()
+  end
+  function tools.vars(place)
+    return variables:list(place and tostring(place))
+  end
+  function tools.enter()
+    error('enter "n1" must be alone on its line, and needs `lunode attach` with several members', 0)
+  end
+  function tools.heap(options)
+    local run <close> = start(session, "heap", options, 60, 1)
+    local roots, self = collections.merge({}, variables:list()), rawget(session.given, "self")
+    roots["self.state"] = type(self) == "table" and rawget(self, "state") or nil
+    return require("lunode.repl.heap").take(roots, run.seconds)
+  end
+  function tools.probe(place, condition, options)
+    if type(condition) == "table" or type(condition) == "number" then
+      condition, options = nil, condition
+    end
+    local run <close> = start(session, "probe", options, 10, 3)
+    return require("lunode.repl.line_probe").run(place, condition, variables:list(), run)
+  end
+  function tools.trace(text, options)
+    if type(text) == "number" then -- a number of records, as in the simulator
+      text, options = "", { count = text }
+    elseif text ~= nil and type(text) ~= "string" then
+      text, options = nil, text
+    end
+    local run <close> = start(session, "trace", options, text and 10 or 3, 10)
+    return require("lunode.repl.trace").run(text, console, run)
+  end
+  return tools
+end
+
+return M

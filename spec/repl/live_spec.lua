@@ -1,0 +1,203 @@
+-- The tools for a live process, through `lunode attach`: one scenario on every kind of node.
+
+local json = require "lunode.json"
+local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
+local process = require "lunode.test.process"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local COMMON = [[
+local loop = require "lunode.loop"
+local kept, heap, limit = {}, "mine", 5
+function tick() end
+local function work(item, password)
+  local size = #item + #heap
+  kept[#kept + 1] = item == "leak" and ("x"):rep(1 << 20) or nil
+  return size + limit
+end
+local function hang(how)
+  if how == "lua" then coroutine.wrap(function() while true do pcall(tick) end end)() end
+  if how == "c" then ("a"):rep(200):find(("a-"):rep(20) .. "b") end
+  if how == "shell" then os.execute "until [ -e go ]; do sleep 0.05; done" end
+end
+for _ = 1, 7 do loop.timer(900, tick, 900) end
+local first, second
+do local n = 1 function first() return n end end
+do local n = 2 function second() return n end end
+local function handle(_, item) return item == "hang" and hang "lua" or work(item, "hunter2") + first() + second() end
+]]
+
+local KINDS = {
+  ["custom node"] = { "run", "app.lua", script = [[
+    return require("lunode.node").define { name = "app", start = function(self) self:serve { work = handle } end }]] },
+  service = { "run", "app.lua", script = [[
+    return require("lunode.service").define { name = "app", read = { work = handle } }]] },
+  kv = { "kv", "--load", "app.lua", client = "redis", script = [[
+    require("lunode.kv").command("WORK", { arity = 2, run = handle })]] },
+  script = { "run", "app.lua", script = [[
+    assert(require("lunode.rpc").serve(arg[4], { work = handle }))
+    loop.signal("TERM", loop.stop)
+    assert(os.execute "mkdir data" and require("lunode.repl").listen "data/console.sock")]] },
+}
+
+local function start(kind)
+  local node = { dir = tmp.dir(), address = "127.0.0.1:" .. ports.free(), http = "127.0.0.1:" .. ports.free() }
+  tmp.write(node.dir .. "/app.lua", COMMON .. kind.script)
+  local words = { lunode.bin, cwd = node.dir, table.unpack(kind) }
+  table.move({ "--data", "data", "--listen", node.address, "--http", node.http }, 1, 6, #words + 1, words)
+  node.process = process.start(words)
+  function node.eval(code, ...)
+    local _, out, err = lunode.run { "attach", "data", "-e", code, cwd = node.dir, ... }
+    return out .. err
+  end
+  -- Evaluates an expression while a client repeats some calls.
+  function node.during(calls, code, ...)
+    return node.eval(([[local c = %s "%s"
+      local load <close> = task.spawn(function() while true do %s task.sleep(0.005) end end)
+      return %s]]):format(kind.client or "peer", node.address, calls, code), ...)
+  end
+  function node.logs(pattern)
+    wait.till(function() return node.process:stderr():find(pattern) end, 60, pattern)
+  end
+  wait.till(function()
+    assert(not node.process:stderr():find "^lunode: ", node.process:stderr())
+    return node.eval "1" == "1\n"
+  end, 30, "the console")
+  return node
+end
+
+for name, kind in pairs(KINDS) do
+  describe("the prompt of a " .. name, function()
+    it("shows variables, timers, memory, calls and the locals at a line", function()
+      local node = start(kind)
+      assert.equal('5, "mine", <function app.lua:3>\n', node.eval "limit, heap, tick")
+      assert.matches("\nkept = {}\nlimit = 5\n", node.eval "vars()")
+      assert.matches("the tool is tools.heap", node.eval "heap()")
+      assert.matches("several variables 'n', used at app.lua:16, app.lua:17", node.eval 'patch("n", 0)')
+      assert.equal("2, 1, 3\n", node.eval 'patch("n", 3, "app.lua:17"), first(), vars("app.lua:17").n')
+      assert.matches("\n7 +900 s +app.lua:14\n", node.eval "timers()")
+
+      assert.matches("PATH\n102%d +%+102%d +1 +kept%[%*%]\n",
+        node.during("", 'tools.heap() and c:work "leak" and tools.heap()'))
+
+      local calls = 'c:work "k1" c:work "k12" pcall(c.nope, c)'
+      local out = node.during(calls, 'trace("k1", { count = 4, seconds = 60 })'):lower()
+      assert.matches('<%- 127.0.0.1:%d+  work "k1"\n', out)
+      assert.matches("%-> 127.0.0.1:%d+  work = 15  %([%d.]+ ms%)\n", out)
+      assert.not_matches("k12", out)
+      assert.matches("nope error ", node.during(calls, 'trace("error", { count = 4, seconds = 60 })'):lower())
+
+      out = node.during(calls, 'probe("app.lua:7", "size > limit + 1", { count = 1, seconds = 60 })')
+      assert.matches('^[%d:.]+  app.lua:7  item = "k12", password = %(redacted%), size = 7\n1 of %d passes', out)
+      out = node.during(calls, [[probe("app.lua:7", "size == 7 or (function() while true do end end)()", 60)]])
+      assert.matches("the condition raised in %d: too many instructions", out)
+      assert.equal("15\n", node.during("", '(c:work "k1")'))
+      assert.not_matches("too many", node.process:stderr())
+    end)
+
+    it("logs an endless callback while it runs, and SIGTERM ends it", function()
+      local node = start(kind)
+      node.eval 'local fn = hang package.loaded["lunode.loop"].timer(0.1, function() fn "lua" end)'
+      node.logs "the loop has been blocked for %d+ ms at [^\n]*app.lua:10"
+      node.process:kill "TERM"
+      assert.equal(1, (node.process:wait(60)))
+      node.logs "app.lua:10[^\n]*; exiting"
+    end)
+  end)
+end
+
+describe("the stall log", function()
+  local function hang(node, how)
+    node.eval(('local fn = hang package.loaded["lunode.loop"].timer(0.1, function() fn "%s" end)'):format(how))
+  end
+
+  it("names a line that waits in a system call, lists it and counts it", function()
+    local node = start(KINDS["custom node"])
+    hang(node, "shell")
+    node.logs "in a C function at app.lua:12"
+    tmp.write(node.dir .. "/go", "")
+    assert.matches("\n1 +%d%d%d%d+ +%d+ s ago +app.lua:12", node.eval "stalls()")
+    assert.matches("\nlunode_loop_stalls_total [1-9]",
+      require("lunode.http").get("http://" .. node.http .. "/metrics").body)
+  end)
+
+  it("lets SIGTERM end a pattern match", function()
+    local node = start(KINDS["custom node"])
+    hang(node, "c")
+    node.logs "in a C function at app.lua:11"
+    node.process:kill "TERM"
+    assert.equal(1, (node.process:wait(60)))
+  end)
+end)
+
+describe("a live tool", function()
+  it("ends when its console disconnects, and leaves no hook, also across a reload", function()
+    local node = start(KINDS["custom node"])
+    local HOOK = "(debug.gethook(debug.getregistry()[1]))"
+    for signal, code in pairs { KILL = 'probe("app.lua:7", "false", %s)', INT = 'trace("nothing", %s)' } do
+      local other = lunode.start { "attach", "data", "-e", 'print "on" ' .. code:format(900), cwd = node.dir }
+      wait.till(function() return other:stdout() ~= "" and node.eval(code:format(-1)) end, 30)
+      assert.equal(0, (lunode.run { "reload", "data", cwd = node.dir }))
+      assert.matches("already running", node.eval(code:format(0.01)))
+      other:kill(signal)
+      wait.till(function() return not node.eval(code:format(0.01)):find "already running" end, 30)
+    end
+    assert.equal('nil, "", 0\n', node.eval(HOOK .. ', require("lunode.probe").take_tapped()'))
+    node.eval 'patch("limit", 100)'
+    assert.equal("109\n", node.during("", '(c:work "k1")'))
+  end)
+
+  it("shares the hook with profile and with a service's limits", function()
+    local node = start(KINDS.service)
+    assert.equal("3, true\n", node.during('c:work "k"', [[(function()
+      local other = task.spawn(profile, 0.3)
+      local hits = #probe("app.lua:7", { seconds = 60 })
+      return hits, other:join().cpu >= 0 end)()]]):match "[^\n]*\n$")
+  end)
+
+  it("traces raw TCP, UDP and HTTP, without passwords", function()
+    local node = start(KINDS.kv)
+    local out = node.during(([[
+      pcall(c.auth, c, "ann", "hunter2") pcall(c.call, c, "HELLO", "2", "AUTH", "ann", "hunter2")
+      c:call("ACL", "SETUSER", "bob", ">hunter2") c:set("user", '{"password":"hunter2"}')
+      local t, u = tcp "%s", udp "%s" t:send "AUTH hunter2\r\n" t:line() t:close() u:send "beat" u:close()
+      http.get("http://%s/nope?token=hunter2", { headers = { authorization = "Basic hunter2" } })
+    ]]):format(node.address, node.address, node.http), 'trace("", { count = 60, seconds = 60 })', "--format", "json")
+    assert.not_matches("hunter2", out)
+    local lines = {}
+    for i, line in ipairs(json.decode(out).lines) do
+      lines[i] = line.text
+    end
+    for _, text in ipairs { "  AUTH (redacted)", '"AUTH (redacted)"', '"beat"', 'GET "/nope?token', "GET error 404" } do
+      assert.matches(text, table.concat(lines, "\n"), 1, true)
+    end
+  end)
+
+  it("refuses wrong arguments", function()
+    for code, text in pairs {
+      ['probe "app"'] = "expected a line", ['probe("a.lua:1", "x ==")'] = "condition:1:", ["heap(-1)"] = "above 0",
+      ["trace { cont = 1 }"] = "did you mean count", ["hex(1)"] = "expected a string",
+    } do
+      assert.matches(text, (select(3, lunode.run { "repl", "-e", code })))
+    end
+  end)
+
+  it("gives each repetition of watch the whole time limit", function()
+    local node = start(KINDS.script)
+    assert.equal("1\n", node.eval('watch("1", 0.7, 3)', "--timeout", "1"))
+    assert.matches("timed out", node.eval('watch("task.sleep(900)")', "--timeout", "0.1"))
+  end)
+end)
+
+describe("the prompt", function()
+  it("knows bare help and exit, methods, bytes and addresses", function()
+    local _, out, err = process.run { "sh", "-c", [[printf '%s\n' "$@" | "$0" repl]], lunode.bin,
+      "help", 'help(udp "9")', "help(task.channel(1).send)", 'hex "a\\0"', "type(tcp_client)", "exit", "error 'late'" }
+    assert.equal("", err)
+    assert.matches('timers%(%).*u:read%(seconds%).*channel:send%(.*\n0000  61 00 +a%.\n"table"\n$', out)
+    for _, verb in ipairs { "repl", "attach" } do
+      assert.matches('type n = peer "127.0.0.1:7000"', (select(3, lunode.run { verb, "127.0.0.1:7000" })))
+    end
+  end)
+end)

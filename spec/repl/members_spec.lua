@@ -1,0 +1,103 @@
+-- `lunode attach` with several consoles, here and through an sshd on loopback.
+
+local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
+local process = require "lunode.test.process"
+local terminal = require "spec.support.terminal"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local SCRIPT = [[
+local task = require "lunode.task"
+return require("lunode.node").define { name = "app", start = function(self)
+  local other = self.id == "n1" and "n2" or "n1"
+  self.peers:serve { add = function(_, n) return n + 1 end, hold = function() task.sleep(900) end }
+  for _, name in ipairs { "add", "hold" } do
+    task.spawn(function()
+      while true do
+        self.peers:call(other, name, { 1 }, { timeout = 900 })
+        task.sleep(0.05)
+      end
+    end)
+  end
+end }]]
+
+local function start()
+  local dir, nodes, addresses = tmp.dir(), {}, { "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free() }
+  tmp.write(dir .. "/app.lua", SCRIPT)
+  for i, data in ipairs { "a", "b c" } do
+    nodes[i] = lunode.start { "run", "app.lua", "--data", data, "--id", "n" .. i, "--cluster-listen", addresses[i],
+      "--cluster-init", ("n1=%s,n2=%s"):format(table.unpack(addresses)), cwd = dir }
+  end
+  local function attach(...)
+    local _, out, err = lunode.run { "attach", "a", "b c", cwd = dir, ... }
+    return out .. err
+  end
+  wait.till(function() return attach("-e", "tasks()"):find "handling hold.*handling hold" end, 60)
+  return attach, dir, nodes
+end
+
+local function start_sshd()
+  local dir, port = tmp.dir(), ports.free()
+  for _, key in ipairs { "host", "user" } do
+    assert.equal(0, (process.run { "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", dir .. "/" .. key }))
+  end
+  local function write(name, text)
+    return tmp.write(dir .. "/" .. name, (text:gsub("%$(%u+)", { DIR = dir, PORT = port })))
+  end
+  write("known", "[127.0.0.1]:$PORT " .. tmp.read(dir .. "/host.pub"))
+  write("config", "HostName 127.0.0.1\nPort $PORT\nIdentityFile $DIR/user\nIdentitiesOnly yes\nIdentityAgent none\n"
+    .. "UserKnownHostsFile $DIR/known\nBatchMode yes\n")
+  process.run { "chmod", "+x", write("ssh", '#!/bin/sh\nexec /usr/bin/ssh -F "$DIR/config" "$@"\n') }
+  process.run { "mkdir", "-p", "/run/sshd" } -- only root's sshd needs it
+  local sshd = process.start { "/usr/sbin/sshd", "-D", "-e", "-f", write("server", "ListenAddress 127.0.0.1:$PORT\n"
+    .. "HostKey $DIR/host\nAuthorizedKeysFile $DIR/user.pub\nAuthenticationMethods publickey\nStrictModes no\n"
+    .. "PidFile none\n") }
+  wait.till(function() return sshd:stderr():find "listening" end, 30, "sshd")
+  return { PATH = dir .. ":" .. os.getenv "PATH" }, sshd
+end
+
+describe("attach with several consoles", function()
+  it("names the members, selects one, and prints help and equal errors once", function()
+    local attach, dir = start()
+    assert.equal('"n1"\n"n2"\nMEMBER  RESULT\nn1      "n1"\nn2      "n2"\n',
+      attach("-e", 'enter "n2"', "-e", "other", "-e", "n1.other", "-e", "enter()", "-e", "self.id"))
+    assert.matches("the members are n1, n2", attach("-e", 'enter "n3"'))
+    assert.equal(1, select(2, attach("-e", "help"):gsub("\ntimers%(%)", "")))
+    assert.equal("MEMBER  RESULT\nn1,n2   error: prompt:1: no\nfailed on n1, n2\n", attach("-e", 'error "no"'))
+    attach("-e", 'profile(0.01, "cpu.txt")')
+    assert.truthy(tmp.read(dir .. "/cpu.n1.txt") and tmp.read(dir .. "/cpu.n2.txt"))
+    assert.matches("waiting for the reply to hold from n2\n", attach("-e", "tasks()"))
+    assert.matches(" n2\n.* n2\n.* n1\n.* n1\n", attach("-e", "connections()"))
+    assert.matches("n2 +127.0.0.1:%d+ +connected +[1-9]%d+ +[1-9]", attach("-e", "self.peers"))
+    assert.matches("n1  %-> n2  add 1\n.*n2  <%- n1  add 1\n.*n2  %-> n1  add = 2.*n1  <%- n2  add = 2",
+      attach("-e", 'trace("add", { count = 60, seconds = 60 })'))
+  end)
+
+  it("names a member that is stuck or down, while the others answer", function()
+    local attach, _, nodes = start()
+    nodes[1]:kill "STOP"
+    local out = attach("gone", "-e", "1")
+    nodes[1]:kill "CONT"
+    assert.matches("\na +down: no response[^\n]*\nn2 +1\ngone +down: there is no console", out)
+  end)
+
+  it("goes through ssh, which survives Ctrl-C and ends with the prompt", function()
+    local _, dir = start()
+    local env, sshd = start_sshd()
+    local at = ("%s@127.0.0.1:%s"):format(select(2, process.run { "id", "-un" }):match "%S+", dir)
+    local _, out = lunode.run { "attach", at .. "/a", at .. "/none", at, "-e", "self.id", env = env }
+    assert.matches('\nn1 +"n1"\n[^\n]*down: ssh [^\n]*failed[^\n]*none[^\n]*\n[^\n]*down: ssh cannot open', out)
+
+    local t = terminal.start { lunode.bin, "attach", at .. "/a/console.sock", at .. "/b c", env = env }
+    t:wait("cluster>", 60)
+    t:run 'mine = self.id trace("add", { count = 9999, seconds = 900 })'
+    t:wait "n2  <- n1  add 1"
+    t:key "C-c"
+    t:wait "interrupted"
+    t:run 'mine .. "!"'
+    t:wait '"n2!"'
+    t:run "exit"
+    wait.till(function() return select(2, sshd:stderr():gsub("Disconnected from user", "")) == 5 end, 30, "ssh's end")
+  end)
+end)
