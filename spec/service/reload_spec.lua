@@ -136,9 +136,10 @@ describe("a reload", function()
         return "ok"
       end })
     end)
-    local fields = [[write = { go = function(ctx) ctx:effect "call" end }, effects = { call = (function(client)
-      return function() return assert(client:get "/").body end
-    end)(require("lunode.http").client "http://hook") }]]
+    local fields = [[keys = {}, write = { go = function(ctx) ctx:effect "call" end },
+      effects = { call = (function(client)
+        return function() return assert(client:get "/").body end
+      end)(require("lunode.http").client "http://hook") }]]
     local cluster = start(world, fields, 1)
     cluster:call("n1", "go")
     cluster:till("the request", function() return requests == 1 end)
