@@ -90,7 +90,7 @@ local function observe_member(world, member)
     world:sometimes("RPC calls wait for those of their connection", conn and conn.gate and conn.queue.first)
     world:sometimes("a connection is paused by its queue of calls", conn and conn.crowded)
   end)
-  precede(member, "finish_all", function(_, list, last)
+  precede(member.ledger, "finish_all", function(_, list, last)
     world:sometimes("a call ends on a full connection", last > 0 and list[last].conn and list[last].conn.full)
   end)
   local serving, has_served = member.serving, false
