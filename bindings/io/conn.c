@@ -2,6 +2,7 @@
 #include "conn.h"
 
 #include "tap.h"
+#include "tcp_memory.h"
 #include "tls_option.h"
 
 #include <errno.h>

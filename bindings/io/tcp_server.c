@@ -2,6 +2,7 @@
 #include "tcp_server.h"
 
 #include "conn.h"
+#include "tcp_memory.h"
 #include "tls_option.h"
 
 #include <errno.h>

@@ -65,15 +65,6 @@ size_t ln_tcp_server_connections(const struct ln_tcp_server *server);
 /* Bytes that its connections have not sent, or not consumed, at the end of the last flush phase. */
 size_t ln_tcp_server_queued(const struct ln_tcp_server *server);
 
-/* A stream's part of that; -1 if the stream is another server's, or aborted. */
-ssize_t ln_tcp_server_queued_by(const struct ln_tcp_server *server, const struct ln_stream *s);
-
-/* As ln_stream_set_shared_cap, for all its streams that have no such cap of their own. */
-void ln_tcp_server_set_shared_cap(struct ln_tcp_server *server, size_t bytes);
-
-/* How many streams that cap has closed since the last call. */
-size_t ln_tcp_server_take_capped(struct ln_tcp_server *server);
-
 /* Bytes that its connections have received and sent, those that have ended included. */
 void ln_tcp_server_traffic(const struct ln_tcp_server *server, uint64_t *read, uint64_t *written);
 

@@ -143,9 +143,6 @@ const struct ln_stream_limits *ln_stream_limits(const struct ln_stream *s);
 void ln_stream_set_shared_cap(struct ln_stream *s, size_t bytes);
 size_t ln_stream_shared_cap(const struct ln_stream *s);
 
-/* How much consumed input the owner still holds. It counts for ln_tcp_server_queued. */
-void ln_stream_charge(struct ln_stream *s, size_t bytes);
-
 /* TCP_NODELAY, on unless set otherwise. While connecting, it is remembered. LN_OK, -EINVAL, … */
 int ln_stream_set_nodelay(struct ln_stream *s, bool on);
 

@@ -11,6 +11,7 @@
 
 #include "system.h"
 #include "tcp_gate.h"
+#include "tcp_memory.h"
 #include "tcp_silence.h"
 #include "tcp_stream.h"
 
