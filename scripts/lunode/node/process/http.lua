@@ -2,20 +2,15 @@
 
 local M = {}
 
----Serves as long as the node runs: until it is told to end.
----@param address? { host: string, port: integer }  nil: nothing is served
+---@param address { host: string, port: integer }
 ---@param tls lunode.tls_options?
 ---@param node table       its `page_server` is the server
----@param ending string    the name of the node's method that ends it
 ---@param ready fun(): boolean, string?
 ---@param collect fun(writer: lunode.metrics.writer)
 ---@param view lunode.page.view
----@return boolean? ok
+---@return lunode.http.server?
 ---@return string? err
-function M.open(address, tls, node, ending, ready, collect, view)
-  if not address then
-    return true
-  end
+function M.open(address, tls, node, ready, collect, view)
   local metrics = require "lunode.metrics"
   metrics.collect(collect)
   local ok, server, err = pcall(metrics.listen, require("lunode.rpc.options").join(address.host, address.port), {
@@ -31,12 +26,7 @@ function M.open(address, tls, node, ending, ready, collect, view)
     local host = address.host
     driver:set_page((host == "0.0.0.0" or host == "::") and (":%d"):format(address.port) or server:address())
   end
-  local finish = node[ending]
-  node[ending] = function(...)
-    server:close()
-    return finish(...)
-  end
-  return true
+  return server
 end
 
 return M

@@ -55,12 +55,7 @@ function M.complain(text)
   io.stderr:write("lunode: ", logger.escape(secrets.redact(text)), "\n")
 end
 
----@param host string
----@param port integer
----@return string address
-function M.join(host, port)
-  return (host:find(":", 1, true) and "[%s]:%d" or "%s:%d"):format(host, port)
-end
+M.join = require("lunode.rpc.options").join
 
 -- ---------------------------------------------------------------- the surroundings
 
@@ -177,7 +172,7 @@ local function open_http(kind, node, settings)
       return overview.of(node.groups, node.topology or node.groups.topology)
     end
   end
-  local ok, err = http.open(settings.http, settings.http_tls, node, "close", ready, function(writer)
+  local server, err = http.open(settings.http, settings.http_tls, node, ready, function(writer)
     kind.collect(node, writer)
     if node.cluster or node.driver then
       require("lunode.metrics.parts").raft(writer, node.cluster or node.driver)
@@ -194,10 +189,7 @@ local function open_http(kind, node, settings)
         math.max(loop.time() - node.followed.to, 0))
     end
   end, view)
-  if not ok then
-    M.complain(err)
-  end
-  return ok
+  return server and close_with(node, server) or M.complain(err)
 end
 
 -- ---------------------------------------------------------------- signals
@@ -299,7 +291,7 @@ function M.main(kind, words)
   if not node then
     M.complain(message)
     return code or options.EXIT_FAILURE
-  elseif not (open_console(kind, node, settings) and open_http(kind, node, settings)) then
+  elseif not (open_console(kind, node, settings) and (not settings.http or open_http(kind, node, settings))) then
     node:close()
     loop.run()
     return options.EXIT_FAILURE
