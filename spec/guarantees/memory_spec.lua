@@ -1,5 +1,6 @@
 -- Clients that send without finishing, or ask without reading.
 
+local body = require "lunode.test.body"
 local listeners = require "spec.guarantees.listeners"
 local msgpack = require "lunode.msgpack"
 local resp = require "lunode.resp"
@@ -38,10 +39,13 @@ end
 local function flood(port, head, piece, bytes)
   local stream = connect(port)
   stream:write(head)
-  for _ = 1, bytes // #piece do
-    if not task.with_timeout(1, stream.write, stream, piece) then
-      break
-    end
+  stream.conn:write(piece:rep(bytes // #piece))
+  local left, since = nil, 0
+  while stream:is_open() and left ~= 0 and since < 100 do
+    task.sleep(0.02)
+    local now = stream.conn:stats().queued + stream.conn:unacknowledged()
+    left, since = now, now == left and since + 1 or 0
+    body.extend()
   end
   return stream
 end
@@ -96,7 +100,7 @@ end
 rows.real(it, "all clients together stay within --maxmemory-clients", {
   ["bare driver"] = listeners.NO_CLIENTS,
   all = function(cluster)
-    local ports, body = listeners.of_options(cluster), ("x"):rep(3 * MIB // 2)
+    local ports, upload = listeners.of_options(cluster), ("x"):rep(3 * MIB // 2)
     cluster.words = { "--maxmemory-clients", "2mb" }
     if cluster.script then
       listeners.add(cluster,
@@ -105,11 +109,11 @@ rows.real(it, "all clients together stay within --maxmemory-clients", {
     cluster:launch()
     cluster:insist("a large value", function(call) return call("put", "large", ("x"):rep(MIB - 100)) end)
     for protocol, port in pairs(ports) do
-      exceed(cluster, protocol .. " uploads", port, UPLOADS[protocol] .. body)
+      exceed(cluster, protocol .. " uploads", port, UPLOADS[protocol] .. upload)
       exceed(cluster, protocol .. " replies", port, reads(protocol, 12))
     end
     if cluster.script then
-      exceed(cluster, "the script's listener", cluster[1].port, body)
+      exceed(cluster, "the script's listener", cluster[1].port, upload)
     end
   end,
 })

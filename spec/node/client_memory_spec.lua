@@ -25,7 +25,7 @@ local PROTOCOLS = {
 }
 
 for name, protocol in pairs(PROTOCOLS) do
-  it("makes " .. name .. " wait above the default budget, and closes only a stalled client", function()
+  it("makes " .. name .. " wait above the default budget, and closes only a client that trickles", function()
     local world, peak, received, closed = sim.new(), 0, 0, 0
     world:node("server", function()
       local client_memory = require "lunode.node.client_memory"
@@ -46,7 +46,9 @@ for name, protocol in pairs(PROTOCOLS) do
             task.sleep(0.1)
             stream:write(("x"):rep(MIB // 16))
           end
-          task.sleep(99)
+          repeat
+            task.sleep(i == 0 and 1 or 99)
+          until not stream:write "x"
         end)
       end
     end)

@@ -3,7 +3,7 @@
 -- With a limit (--maxmemory-clients), the largest clients are closed after each loop iteration. One iteration can queue
 -- far more, as when many clients ask for a large value at once, so each listener also has a cap that writes check.
 --
--- Without one, a client that keeps sending or reading is never closed. Above WAIT_ABOVE the node reads from only the
+-- Without one, clients wait instead. Above WAIT_ABOVE the node reads from only the
 -- largest of its large clients, so that they finish one after the other, and it closes those that have stalled.
 
 local logger = require "lunode.logger"
@@ -20,6 +20,7 @@ local WEAK_KEYS = { __mode = "k" }
 local NO_CAP = 1 << 40
 local LARGE = 64 << 10 -- bytes; a client with fewer never waits
 local STALL = 10 -- seconds
+local MIN_PROGRESS = 1 << 20 -- bytes in that time, of the client for which the others wait
 local INTERVAL, STEP = 0.05, 8 << 20 -- seconds, and bytes of growth, between two checks while clients wait
 
 ---@class lunode.node.client_memory
@@ -117,7 +118,7 @@ end
 local function has_stalled(self, conn, must_wait)
   local stats, seen = conn:stats(), self.progress[conn]
   local bytes = stats.bytes_read + stats.bytes_written - conn:unacknowledged()
-  if not seen or seen.bytes ~= bytes or must_wait and stats.queued == 0 then
+  if not seen or bytes - seen.bytes >= (must_wait and 1 or MIN_PROGRESS) or must_wait and stats.queued == 0 then
     self.progress[conn] = { bytes = bytes, at = loop.now() }
   end
   return loop.now() - self.progress[conn].at > STALL
