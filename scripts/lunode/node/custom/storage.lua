@@ -215,7 +215,7 @@ local function open(self, engine)
   local ok, failure = pcall(replica.recover, replica)
   if not ok then
     replica:abandon()
-    return failure, "ECORRUPT"
+    return tostring(failure), "ECORRUPT"
   elseif (format.identity(self.handle) or {})[1] ~= format.WITH_LOG then
     -- Earlier releases ignore the log, so the engine must have the new format before the log has an entry.
     self:write(format.IDENTITY, msgpack.encode { format.WITH_LOG, self.name, self.options.id })
