@@ -138,14 +138,14 @@ describe("a reload", function()
     end)
     local fields = [[keys = {}, write = { go = function(ctx) ctx:effect "call" end },
       effects = { call = (function(client)
-        return function() return assert(client:get "/").body end
+        return function() return assert(client:get "/" and client:get "/").body end
       end)(require("lunode.http").client "http://hook") }]]
     local cluster = start(world, fields, 1)
     cluster:call("n1", "go")
     cluster:till("the request", function() return requests == 1 end)
     assert.equal(0, cluster.install(fields .. ", version = 2"):deploy("n1").exit)
     world:run(20)
-    assert.same({ 1, {} }, { requests, (cluster:call("n1", "service.failures", "PENDING")) })
+    assert.same({ 2, {} }, { requests, (cluster:call("n1", "service.failures", "PENDING")) })
   end)
 
   sim_it("indexes the rows that migrate moves into the first table", { seeds = 1 }, function(world)

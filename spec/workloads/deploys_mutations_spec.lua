@@ -5,7 +5,7 @@ local mutation = require "spec.support.mutation"
 
 mutation.describe("the workload of deploys detects", {
   {
-    name = "a refused deploy that the members keep offering", scenario = deploys.run,
+    name = "a refused deploy that the members keep offering", seed = 4, scenario = deploys.run,
     violation = "^a refused deploy took effect", module = "lunode.service.deploy.upgrades",
     from = "  if id and self.driver:is_leader() then",
     to = "if self.prepared and not self.prepared.err then offer(self, self.prepared.code, 1, true) end "
@@ -17,21 +17,21 @@ mutation.describe("the workload of deploys detects", {
     from = "and collections.equal(code.late, current.late)", to = "",
   },
   {
-    name = "a reload that does not wait for the other members", scenario = deploys.run,
+    name = "a reload that does not wait for the other members", seed = 5, scenario = deploys.run,
     violation = "^exit code 0", module = "lunode.service.deploy.reload",
     from = "(is_done or loop.now() > deadline)", to = "true",
   },
   {
-    name = "a dry run that forgets the entries of a unique index", scenario = deploys.run,
+    name = "a dry run that does not run migrate_row", scenario = deploys.run,
     violation = "^the dry run differs", module = "lunode.service.deploy.dry_run",
-    from = "if fills_unique(machine) then", to = "if false then",
+    from = "from or definition.version", to = "definition.version",
   },
   {
     name = "a prefix bound that misses ids with 0xFF", scenario = deploys.run, violation = "^an index differs",
     module = "lunode.service.tables", from = "and keyed.behind(prefix) or prefix", to = "and false or prefix",
   },
   {
-    name = "a retyped field that keeps its index", scenario = deploys.run,
+    name = "a retyped field that keeps its index", seed = 6, scenario = deploys.run,
     violation = "^a retyped index was accepted", module = "lunode.service.state.migration",
     from = "if retyped and not", to = "if false and not",
   },

@@ -236,7 +236,8 @@ end
 
 function M.run(world)
   local app = {
-    generation = 1, version = 1, steps = {}, settings = { vat = 7 }, fields = { a = "string", b = "integer" },
+    generation = 1, version = 2, steps = { [2] = true }, settings = { vat = 7 },
+    fields = { a = "string", b = "integer" },
     indexes = { a = { parts = { "a" }, is_unique = false } }, rate = 1,
   }
   local self = {

@@ -1,5 +1,5 @@
--- Deploys an application as an operator does, with members that object, are absent or crash, and checks that the exit
--- code and the dry run have told the truth.
+-- Deploys an application as an operator does, with members that object, are slow, absent or crash, and checks that the
+-- exit code and the dry run have told the truth.
 
 local collections = require "lunode.collections"
 local model = require "spec.workloads.deploys.model"
@@ -56,11 +56,13 @@ end
 local function reload_with_fault(run, app, is_refused)
   local cluster, random, world = run.cluster, run.random, run.world
   local name, victim = random:pick(cluster.names), random:pick(cluster.names)
-  local fault = random:pick { "none", "none", "absent", "prepared", "pending", is_refused and "rejected" or "running" }
+  local fault = random:pick { "none", "slow", "absent", "prepared", "pending", is_refused and "rejected" or "running" }
   local old, down = cluster:member(victim).machine.code_id, nil
   if fault == "absent" and victim ~= name and victim ~= app.objector then
     down = victim
     world:kill(victim)
+  elseif fault == "slow" then
+    world:fault { kind = "disk_latency", nodes = { victim }, seconds = 0.2, duration = 1 }
   end
   cluster:member(name).upgrades.prepared, cluster.members[victim].upgrades.prepared = nil, nil -- of the dry run
   local outcome = cluster:deploy(name, function()
