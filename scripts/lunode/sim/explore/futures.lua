@@ -56,15 +56,13 @@ end
 
 -- ---------------------------------------------------------------- which futures a search runs
 
-local FUTURES = 2 -- of a seed
-
-local function keep_for(world, mark, variant)
+local function keep_for(world, mark)
   local keep = {}
   for _, entry in ipairs(world.schedule) do
     keep[#keep + 1] = entry.at <= mark.at and entry.id or nil
   end
   for i = 0, strikes.FAULTS do
-    keep[#keep + 1] = mark.number * 1000 + variant * 100 + i
+    keep[#keep + 1] = mark.number * 1000 + 100 + i
   end
   return keep
 end
@@ -85,20 +83,20 @@ function M.chooser()
     return (total.futures + 1) * math.sqrt(total.count) / mark.left ^ 2
   end
   return function(world)
-    local reached, list = assert(world.marks).reached, {}
+    local reached = assert(world.marks).reached
     for _, mark in ipairs(reached) do
       local total = totals[mark.number] or { count = 0, futures = 0 }
       totals[mark.number], total.count = total, total.count + mark.count
     end
-    for variant = 1, reached[1] and FUTURES or 0 do
-      local best = reached[1]
-      for _, mark in ipairs(reached) do
-        best = cost(mark) < cost(best) and mark or best
-      end
-      local total = totals[best.number]
-      total.futures, list[variant] = total.futures + 1, keep_for(world, best, variant)
+    local best = reached[1]
+    if not best then
+      return {}
     end
-    return list
+    for _, mark in ipairs(reached) do
+      best = cost(mark) < cost(best) and mark or best
+    end
+    totals[best.number].futures = totals[best.number].futures + 1
+    return { keep_for(world, best) } -- more would take the time of calm seeds, which find more
   end
 end
 

@@ -84,6 +84,7 @@ function attempts:free_clients(delay)
   end
 end
 
+-- `has_members` implies that the test has no `kinds`, and clock steps are among the defaults for members.
 local function pick_allowed(plan, rng, kinds)
   local list = {}
   for _, kind in ipairs(kinds) do
