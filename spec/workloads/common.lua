@@ -20,6 +20,15 @@ local function write_pins(path, pins)
   tmp.write(path, table.concat(lines, "\n") .. "\n}\n")
 end
 
+---The options of a workload's sim_it. It is strict, but a few seeds cannot reach every situation or draw every fault.
+---@param seeds integer
+---@param full integer
+---@param ... string  patterns of the warnings that the workload causes on purpose
+---@return lunode.test.sim_options
+function M.options(seeds, full, ...)
+  return { seeds = seeds, full = full, strict = true, allow = { "^no seed reached", "the requested fault", ... } }
+end
+
 ---Declares a test for each bug.
 ---@param title string
 ---@param bugs table[]  each with a `name`, and the fields of spec.mutation except `seed`

@@ -2,5 +2,7 @@
 --
 --   lunode test --for 10m --jobs 4 --random spec/workloads/kv_spec.lua
 
-sim_it("lunode kv keeps its guarantees with all features in use", { seeds = 3, full = 200 },
+local common = require "spec.workloads.common"
+
+sim_it("lunode kv keeps its guarantees with all features in use", common.options(3, 200, "were empty"),
   require "spec.workloads.kv")
