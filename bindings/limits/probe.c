@@ -367,9 +367,13 @@ void ln_probe_detach(lua_State *L) {
 }
 
 bool ln_probe_interrupt(lua_State *L) {
-    if (has_other_hook(L) || listener.is_running)
+    /* Setting a hook restarts its count, which must not happen where that decides outcomes. */
+    if (listener.is_running || (has_other_hook(L) && !(ln_meter && ln_meter->counts_encoding)))
         return false;
-    lua_sethook(L, on_event, ln_probe_mask | SAMPLE_MASK | LUA_MASKCOUNT, 1);
+    if (has_other_hook(L))
+        lua_sethook(L, lua_gethook(L), lua_gethookmask(L) | SAMPLE_MASK, lua_gethookcount(L));
+    else
+        lua_sethook(L, on_event, ln_probe_mask | SAMPLE_MASK | LUA_MASKCOUNT, 1);
     return true;
 }
 

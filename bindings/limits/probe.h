@@ -20,8 +20,7 @@ void ln_probe_reset_hook(lua_State *L);
 void ln_probe_attach(lua_State *L);
 void ln_probe_detach(lua_State *L);
 
-/* For a signal handler: asks for an event at once. False: the thread has another hook, which stays.
- */
+/* For a signal handler: asks for an event soon. False: the thread's hook cannot be changed. */
 bool ln_probe_interrupt(lua_State *L);
 
 /* Stores the value at index as the listener for a key. REQUIRES: no call under limits is running.

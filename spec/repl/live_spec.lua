@@ -25,7 +25,7 @@ for _ = 1, 7 do loop.timer(900, tick, 900) end
 local first, second
 do local n = 1 function first() return n end end
 do local n = 2 function second() return n end end
-local function handle(_, item) return item == "hang" and hang "lua" or work(item, "hunter2") + first() + second() end
+local function handle(_, item) return hang(item) or work(item, "hunter2") + first() + second() end
 ]]
 
 local KINDS = {
@@ -122,6 +122,13 @@ describe("the stall log", function()
       require("lunode.http").get("http://" .. node.http .. "/metrics").body)
   end)
 
+  it("names the line of a handler that runs under limits", function()
+    local node = start(KINDS.kv)
+    node.eval 'loop.timer(0.1, function() task.spawn(command, "WORK", "shell") end)'
+    node.logs "in a C function at app.lua:12 in hang < app.lua:18"
+    tmp.write(node.dir .. "/go", "")
+  end)
+
   it("lets SIGTERM end a pattern match", function()
     local node = start(KINDS["custom node"])
     hang(node, "c")
@@ -137,7 +144,7 @@ describe("a live tool", function()
     local HOOK = "(debug.gethook(debug.getregistry()[1]))"
     for signal, code in pairs { KILL = 'probe("app.lua:7", "false", %s)', INT = 'trace("nothing", %s)' } do
       local other = lunode.start { "attach", "data", "-e", 'print "on" ' .. code:format(900), cwd = node.dir }
-      wait.till(function() return other:stdout() ~= "" and node.eval(code:format(-1)) end, 30)
+      wait.till(function() return other:stdout() ~= "" end, 30)
       assert.equal(0, (lunode.run { "reload", "data", cwd = node.dir }))
       assert.matches("already running", node.eval(code:format(0.01)))
       other:kill(signal)
@@ -165,6 +172,8 @@ describe("a live tool", function()
       http.get("http://%s/nope?token=hunter2", { headers = { authorization = "Basic hunter2" } })
     ]]):format(node.address, node.address, node.http), 'trace("", { count = 60, seconds = 60 })', "--format", "json")
     assert.not_matches("hunter2", out)
+    assert.matches('"AUTH %(redacted%)", password = %(redacted%), size = 16',
+      node.during('c:work "AUTH hunter2"', 'probe("app.lua:7", 60)'))
     local lines = {}
     for i, line in ipairs(json.decode(out).lines) do
       lines[i] = line.text

@@ -21,7 +21,7 @@ local LOCAL = [[
 dir=%s host=%s; exec 3<&0 >/dev/null 2>&1
 { cat <&3; ssh -F /dev/null -S "$dir/control" -O exit -- "$host"; rm -rf "$dir"; } | {
   ssh -M -T -S "$dir/control" -o ControlPersist=no -o ClearAllForwardings=yes -o RemoteCommand=none \
-    -o ConnectTimeout=10 -o ServerAliveInterval=10 %s -- "$host" %s; echo lunode-ended
+    -o ConnectTimeout=5 -o ServerAliveInterval=10 %s -- "$host" %s; echo lunode-ended
 } >"$dir/output" 2>&1 &]]
 
 ---@class lunode.cli.ssh

@@ -27,6 +27,17 @@ local function compile(condition, variables)
   end or error("probe: " .. err, 0)
 end
 
+-- After a local such as `line = "AUTH …"` or `command = "AUTH"`, the other strings may be its parts.
+local function describe(thread)
+  local follows = false
+  return source_lines.describe_locals(thread, 0, function(value, name)
+    local is_string = type(value) == "string"
+    local masked = secrets.masked(value, is_string and follows and "password" or name)
+    follows = follows or is_string and secrets.is_sensitive(value:match "^%a+%f[%s\0]" or "")
+    return masked
+  end)
+end
+
 ---@param text string  "FILE:LINE"
 ---@param condition string?
 ---@param variables table<string, any>  the script's, for the condition
@@ -45,7 +56,7 @@ function M.run(text, condition, variables, run)
       local ok, value = holds(thread)
       passes, failures, failure = passes + 1, failures + (ok and 0 or 1), ok and failure or not ok and value
       if ok and value then
-        hits[#hits + 1] = { time = loop.time(), locals = source_lines.describe_locals(thread, 0, secrets.masked) }
+        hits[#hits + 1] = { time = loop.time(), locals = describe(thread) }
       end
     end
   end)

@@ -88,7 +88,8 @@ function M.new(session, variables, console)
       condition, options = nil, condition
     end
     local run <close> = start(session, "probe", options, 10, 3)
-    return require("lunode.repl.line_probe").run(place, condition, variables:list(), run)
+    local visible = collections.merge({ self = rawget(session.given, "self") }, variables:list())
+    return require("lunode.repl.line_probe").run(place, condition, visible, run)
   end
   function tools.trace(text, options)
     if type(text) == "number" then -- a number of records, as in the simulator
