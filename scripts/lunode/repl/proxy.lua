@@ -9,13 +9,6 @@ local M = {}
 local links = setmetatable({}, { __mode = "k" }) -- object → link
 local helps = setmetatable({}, { __mode = "k" }) -- object or method → the name of its type, and its methods
 
----@param value any
----@return string? type  if the value is such an object, or one of its methods
----@return string? methods
-function M.describe(value)
-  return table.unpack(helps[value] or {})
-end
-
 local function signatures(letter, own)
   local lines = {}
   for i, key in ipairs(sorted.keys(own)) do
@@ -29,6 +22,14 @@ local function signatures(letter, own)
   return table.concat(lines, "\n")
 end
 
+---@param value any
+---@return string? type  if the value is such an object, or one of its methods
+---@return string? methods
+function M.describe(value)
+  local kind = helps[value]
+  return kind and kind.name, kind and signatures(kind.letter, kind.own)
+end
+
 ---Makes a type of objects.
 ---@param name string    of the type, as the prompt shows it
 ---@param letter string  of a variable, for the example in an error
@@ -37,7 +38,7 @@ end
 ---@param list_names? fun(link: table): string[]  what the peer knows, to complete names
 ---@return fun(link: table): table  makes an object for a link
 function M.type(name, letter, own, list_names)
-  local own_names, help = sorted.keys(own), { name, signatures(letter, own) }
+  local own_names, help = sorted.keys(own), { name = name, letter = letter, own = own }
   local metatable = {
     __name = name,
     __index = function(_, key)
