@@ -31,7 +31,7 @@ local function outlast(cluster, members, ...)
       for _, path in ipairs(segments(member)) do
         present[path], fresh[member] = true, fresh[member] or not known[path] and path
       end
-      local is_unlogged = not fresh[member] and sent > SEGMENT
+      local is_unlogged = words[1] == "touch" and not fresh[member] and sent > SEGMENT
       is_cut = is_cut and (is_unlogged or fresh[member] and not present[fresh[member]])
     end
     return is_cut, ("%d segments after %s"):format(#segments(members[1]), words[1])
