@@ -1,5 +1,5 @@
 -- An unhealthy member says so in its log, /readyz, its status and its metrics, and the remedy that it names works.
--- A bare driver has only the log: the HTTP endpoints belong to the program around it.
+-- A bare driver has the log and `status()`: the HTTP endpoints belong to the program around it.
 
 local data = require "spec.support.data"
 local disks = require "spec.guarantees.disks"
@@ -23,11 +23,14 @@ end
 
 -- Returns the message.
 local function await_report(cluster, member, state, cause)
-  local line = cluster:till("a message in the log", function()
+  cluster:till("a message in the log", function()
     return logged(cluster, member, cause)
   end, 30)
   if cluster.kind.family == "driver" then
-    return line
+    local status = assert(cluster:call(member, "status"))
+    assert.equal(state, status.state)
+    assert.matches(cause, status.problem)
+    return status.problem
   end
   cluster:till("the metric", function()
     local states = states_of(cluster, member)
@@ -52,8 +55,11 @@ local function cure(cluster, member, message)
   operator.remedy(cluster, member, message)
   cluster:write(3)
   cluster:check()
-  for _, each in ipairs(cluster.kind.family ~= "driver" and cluster or {}) do
+  for _, each in ipairs(cluster) do
     cluster:till(each.id .. " to be ready", function()
+      if cluster.kind.family == "driver" then
+        return assert(cluster:call(each, "status")).state == "ok"
+      end
       local status, text = cluster:get(each, "/readyz")
       return status == 200 and states_of(cluster, each) == "", text
     end)

@@ -627,7 +627,8 @@ function methods:format()
   return math.max(format, self.applier.format, self.options.oldest_format)
 end
 
----Returns the member's view of the cluster and of itself; see `status` in raft/core.lua.
+---Returns the member's view of the cluster and of itself; see `status` in raft/core.lua. `state` is "ok" or a
+---health state such as "damaged", and `problem` then names the cause and the remedy.
 ---@return table
 function methods:status()
   local status = self.core and self.core:status()
@@ -635,6 +636,8 @@ function methods:status()
   status.snapshot = self.storage.snapshot.index
   status.applied, status.is_leader = self.applied, self:is_leader()
   status.digest_mismatches = self.repair and self.repair.integrity and self.repair.integrity.mismatches or 0
+  status.problem = self.health.state ~= "ok" and not self.closed and self.health:problem() or nil
+  status.state = self.health.state
   status.waiting_for = self:is_bootstrapping() and self.peers.founding:missing() or nil
   return status
 end
