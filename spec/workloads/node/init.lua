@@ -40,9 +40,15 @@ end
 
 local actions = { backup = backups.make }
 
+-- A member whose store has failed within an entry takes no new code until it is rebuilt.
+local function may_refuse(run, err)
+  return err:find "shutting down" or err:find "is broken"
+    or run.victim and err:find(run.victim .. ": the state machine is in the middle of an entry", 1, true)
+end
+
 function actions.reload(run)
   local ok, err = run.cluster:reload(nil, run.rng:chance(0.5) and { id = run.rng:pick(CORE) } or nil)
-  assert(ok or err:find "shutting down" or err:find "is broken", err)
+  assert(ok or may_refuse(run, err), err)
 end
 
 function actions.failed_reload(run)
@@ -94,7 +100,7 @@ end
 
 local function set_members(run, ids)
   local ok, err = run.cluster:reload(nil, { members = ids })
-  assert(ok or err:find "shutting down" or err:find "is broken", err)
+  assert(ok or may_refuse(run, err), err)
   return ok
 end
 
