@@ -131,7 +131,7 @@ void ln_loop_post_all(struct ln_loop *loop);
 /* Whether the signal has a watcher. ln_signal_deliver calls them. */
 bool ln_signal_watched(const struct ln_loop *loop, int signum);
 void ln_signal_deliver(struct ln_loop *loop, int signum);
-/* Whether the signal has arrived, and its watchers are not called yet. Async-signal-safe. */
-bool ln_signal_pending(int signum);
+/* How often the signal has arrived since its watchers were called. Async-signal-safe. */
+unsigned ln_signal_pending(int signum);
 
 #endif

@@ -27,8 +27,9 @@ enum { /* milliseconds */
        TICK = 25,
        FIRST = 100,
        REPEAT = 60000,
-       IN_C = 900,          /* without a hook event */
-       AFTER_SIGNAL = 2000, /* more than the watchdog needs to abort a reload */
+       IN_C = 900,           /* without a hook event */
+       AFTER_SIGNAL = 10000, /* in which a long callback can end, for a graceful shutdown */
+       AFTER_SECOND = 2000,  /* with a second signal; the watchdog aborts a reload before that */
 };
 enum { MILLISECOND = 1000000, MAX_LEVELS = 40, STACK_BYTES = 600 };
 
@@ -152,6 +153,16 @@ static long blocking_call(void) {
     return end == text ? -1 : number;
 }
 
+/* A signal would make other calls, such as poll and nanosleep, fail with EINTR. */
+static bool is_restartable(long call) {
+    static const long calls[] = {-1,          SYS_wait4, SYS_waitid, SYS_openat,   SYS_read,
+                                 SYS_pread64, SYS_flock, SYS_fsync,  SYS_fdatasync};
+    for (size_t i = 0; i < sizeof calls / sizeof *calls; i++)
+        if (calls[i] == call)
+            return true;
+    return false;
+}
+
 static bool await_tick(void) {
     int64_t due = ln_clock_nanoseconds(CLOCK_MONOTONIC) + (int64_t)TICK * MILLISECOND;
     struct timespec at = {.tv_sec = due / LN_SECOND, .tv_nsec = due % LN_SECOND};
@@ -177,9 +188,10 @@ static void *run_watch(void *arg) {
         }
         long call = blocking_call();
         held += call >= 0 ? TICK : cpu - before;
-        if (!ln_signal_pending(SIGTERM) && !ln_signal_pending(SIGINT)) {
+        unsigned signals = ln_signal_pending(SIGTERM) + ln_signal_pending(SIGINT);
+        if (signals == 0) {
             signalled = held;
-        } else if (held - signalled >= AFTER_SIGNAL) {
+        } else if (held - signalled >= (signals > 1 ? AFTER_SECOND : AFTER_SIGNAL)) {
             signalled = held;
             watch.must_exit = true;
         }
@@ -187,8 +199,7 @@ static void *run_watch(void *arg) {
             continue;
         watch.held = held < INT32_MAX / 2 ? (int)held : INT32_MAX / 2;
         watch.running->stalled = callback;
-        /* A signal would cut a sleep short. */
-        if (watch.must_exit || (held >= watch.next && call != SYS_clock_nanosleep))
+        if (watch.must_exit || (held >= watch.next && is_restartable(call)))
             (void)pthread_kill(watch.loop_thread, STALL_SIGNAL);
     }
     return arg;

@@ -7,7 +7,7 @@
 static struct {
     _Atomic(struct ln_loop *) loop; /* that watches it */
     pthread_t thread;               /* that loop's */
-    atomic_bool come;
+    atomic_uint come;
 } caught[NSIG];
 
 /* Only the loop's thread posts: on any other one the loop could stop watching meanwhile. */
@@ -15,16 +15,16 @@ static void on_caught(int signum) {
     int saved = errno;
     if (!pthread_equal(caught[signum].thread, pthread_self()))
         pthread_kill(caught[signum].thread, signum);
-    else if (!atomic_exchange(&caught[signum].come, true))
+    else if (atomic_fetch_add(&caught[signum].come, 1) == 0)
         ln_async_post(&atomic_load(&caught[signum].loop)->signal_async);
     errno = saved;
 }
 
 bool ln_signal_take(int signum) {
-    return atomic_exchange(&caught[signum].come, false);
+    return atomic_exchange(&caught[signum].come, 0) > 0;
 }
 
-bool ln_signal_pending(int signum) {
+unsigned ln_signal_pending(int signum) {
     return atomic_load(&caught[signum].come);
 }
 
@@ -57,7 +57,7 @@ static int take_signal(struct ln_loop *loop, int signum) {
     sigemptyset(&one);
     sigaddset(&one, signum);
     sigfillset(&action.sa_mask);
-    atomic_store(&caught[signum].come, false);
+    atomic_store(&caught[signum].come, 0);
     atomic_store(&caught[signum].loop, loop);
     caught[signum].thread = pthread_self();
     if (sigaction(signum, &action, &loop->former_actions[signum]) != 0)

@@ -19,7 +19,7 @@ end
 local function hang(how)
   if how == "lua" then coroutine.wrap(function() while true do pcall(tick) end end)() end
   if how == "c" then ("a"):rep(200):find(("a-"):rep(20) .. "b") end
-  if how == "shell" then os.execute "until [ -e go ]; do sleep 0.05; done" end
+  if how == "shell" then os.execute "exec >&- 2>&-; until [ -e go ]; do sleep 0.05; done" end
 end
 for _ = 1, 7 do loop.timer(900, tick, 900) end
 local first, second
@@ -96,11 +96,12 @@ for name, kind in pairs(KINDS) do
       assert.not_matches("too many", node.process:stderr())
     end)
 
-    it("logs an endless callback while it runs, and SIGTERM ends it", function()
+    it("logs an endless callback while it runs, and two signals end it", function()
       local node = start(kind)
       node.eval 'local fn = hang package.loaded["lunode.loop"].timer(0.1, function() fn "lua" end)'
       node.logs "the loop has been blocked for %d+ ms at [^\n]*app.lua:10"
       node.process:kill "TERM"
+      node.process:kill "INT"
       assert.equal(1, (node.process:wait(60)))
       node.logs "app.lua:10[^\n]*; exiting"
     end)
@@ -129,11 +130,24 @@ describe("the stall log", function()
     tmp.write(node.dir .. "/go", "")
   end)
 
-  it("lets SIGTERM end a pattern match", function()
+  it("gives a callback time to finish after one SIGTERM, but not for ever", function()
+    for code = 0, 1 do
+      local node = start(KINDS.script)
+      hang(node, "shell")
+      node.logs "in a C function"
+      node.process:kill "TERM"
+      local _ = code == 0 and tmp.write(node.dir .. "/go", "")
+      assert.equal(code, (node.process:wait(60)))
+      tmp.write(node.dir .. "/go", "")
+    end
+  end)
+
+  it("lets signals end a pattern match", function()
     local node = start(KINDS["custom node"])
     hang(node, "c")
     node.logs "in a C function at app.lua:11"
     node.process:kill "TERM"
+    node.process:kill "INT"
     assert.equal(1, (node.process:wait(60)))
   end)
 end)

@@ -89,6 +89,11 @@ describe("attach with several consoles", function()
     local _, out = lunode.run { "attach", at .. "/a", at .. "/none", at, "-e", "self.id", env = env }
     assert.matches('\nn1 +"n1"\n[^\n]*down: ssh [^\n]*failed[^\n]*none[^\n]*\n[^\n]*down: ssh cannot open', out)
 
+    tmp.write(dir .. "/cluster.json", '{"format":1,"members":2,"groups":1,"host":"127.0.0.1","port":7000}')
+    process.run { "ln", "-s", "a", dir .. "/n1" }
+    _, out = lunode.run { "attach", at, "-e", "self.id", env = env }
+    assert.matches('\nn1 +"n1"\nn2 +down: ', out) -- as in the directory of `lunode up`
+
     local t = terminal.start { lunode.bin, "attach", at .. "/a/console.sock", at .. "/b c", env = env }
     t:wait("cluster>", 60)
     t:run 'mine = self.id trace("add", { count = 9999, seconds = 900 })'
@@ -98,6 +103,7 @@ describe("attach with several consoles", function()
     t:run 'mine .. "!"'
     t:wait '"n2!"'
     t:run "exit"
-    wait.till(function() return select(2, sshd:stderr():gsub("Disconnected from user", "")) == 5 end, 30, "ssh's end")
+    local function count(text) return select(2, sshd:stderr():gsub(text, "")) end
+    wait.till(function() return count "Disconnected from user" == count "Accepted publickey" end, 30, "ssh's end")
   end)
 end)

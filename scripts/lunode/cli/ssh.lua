@@ -18,7 +18,7 @@ local REMOTE = [[cd -- %s || exit; echo "lunode-dir $PWD"; cat cluster.json 2>/d
 
 -- As a background job, ssh can ask for a password and ignores Ctrl-C. It ends with our pipe, even after kill -9.
 local LOCAL = [[
-dir=%s host=%s; exec 3<&0 >/dev/null 2>&1
+dir=%s host=%s; trap '' HUP; exec 3<&0 >/dev/null 2>&1
 { cat <&3; ssh -F /dev/null -S "$dir/control" -O exit -- "$host"; rm -rf "$dir"; } | {
   ssh -M -T -S "$dir/control" -o ControlPersist=no -o ClearAllForwardings=yes -o RemoteCommand=none \
     -o ConnectTimeout=5 -o ServerAliveInterval=10 %s -- "$host" %s; echo lunode-ended
