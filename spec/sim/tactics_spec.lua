@@ -52,6 +52,27 @@ describe("a search of calm seeds", function()
   end)
 end)
 
+it("calm seeds leave the connections between other nodes alone", function()
+  for seed = 4, 10 do
+    local world = require("lunode.sim").new { seed = seed }
+    for _, name in ipairs { "a", "b", "c", "bystander" } do
+      world:node(name, function()
+        local socket = assert(require("lunode.udp").bind("0.0.0.0", 1, { on_message = type }))
+        require("lunode.tcp_server").listen("0.0.0.0", 1, { on_read = type })
+        require("lunode.loop").timer(0.05, function()
+          for i = 2, name == "a" and 3 or 0 do socket:send("beat", "127.1.0." .. i, 1) end
+        end, 0.05)
+      end)
+    end
+    local client = world:node("client", function()
+      require("lunode.tcp_client").connect("bystander", 1, { on_close = print })
+    end)
+    world:explore { duration = 4, nodes = { "a", "b", "c" } }
+    world:run(4)
+    assert.equal("", client:output())
+  end
+end)
+
 it("the page of a trace names the record of a violation", function()
   local world = require("lunode.sim").new()
   local h = require("lunode.sim.history").new { world = world }

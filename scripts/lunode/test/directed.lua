@@ -48,7 +48,7 @@ local function match_at(records, at)
   for i = #records, 1, -1 do
     local sent = records[i]
     local kind = sent.kind == "send" and sent.t <= at and sent.t > at - 2 * LEAD and decoded.kind(sent.data or "")
-    if kind and sent.t == at then
+    if kind and sent.t == at and not (match and kind == "reply") then -- a request says more
       match = { kind = "send", from = sent.from, to = sent.to, message = kind, after = math.max(0, at - LEAD) }
     elseif match and kind == match.message and sent.from == match.from and sent.to == match.to then
       match.after = math.max(match.after, (sent.t + at) / 2)

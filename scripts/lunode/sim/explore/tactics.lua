@@ -42,8 +42,10 @@ function attempts:inject(options, delay)
   local at = now + (delay or 0)
   if self.is_kept and at < plan.to then
     options.id, options.duration = entry.id, options.duration and math.min(options.duration, plan.to - at)
-    entry.text = (entry.duration and entry.text .. "; " or self.cause or "") .. options.text
-      .. (options.duration and (" for up to %.1f ms"):format(options.duration * 1000) or "")
+    local text = options.text .. (options.duration and (" for up to %.1f ms"):format(options.duration * 1000) or "")
+    if not entry.text:find(text, 1, true) then
+      entry.text = (entry.duration and entry.text .. "; " or self.cause or "") .. text
+    end
     entry.at, entry.duration = now, math.max(entry.duration or 0, at - now + (options.duration or 0))
     plan.world:at(at, function() self.faults[#self.faults + 1] = plan:begin(options) end)
   end
@@ -78,8 +80,8 @@ end
 function attempts:free_clients(delay)
   local plan = self.plan
   for _, node in ipairs(plan.allowed.reset and plan.world.nodes or {}) do
-    if not plan.targets[node] and not node.is_client then
-      self:inject({ kind = "reset", nodes = { node }, text = ("connections of %s reset"):format(node.name) }, delay)
+    for _, target in ipairs(not (plan.targets[node] or node.is_client) and plan.nodes or {}) do
+      self:inject({ kind = "reset", nodes = { node, target }, text = "connections of clients reset" }, delay)
     end
   end
 end
