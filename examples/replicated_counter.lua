@@ -12,6 +12,7 @@ local function start(self)
   state.counters = state.counters or {}
 
   local raft = self:replicate {
+    version = 1, -- raise it when `apply` changes, and keep the old behaviour for a lower `entry.version`
     apply = function(entry)
       local add = msgpack.decode(entry.payload) -- validated before it was proposed, so this cannot raise
       state.counters[add.name] = (state.counters[add.name] or 0) + add.n

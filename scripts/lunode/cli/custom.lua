@@ -99,6 +99,7 @@ local function collect(member, writer)
     parts.log(writer, member.storage.replica.log:stats())
   end
   writer:put("lunode_node_clients", "gauge", "Open client connections", clients)
+  parts.code(writer, member:report())
   peer_status.collect(member.links, writer)
 end
 
@@ -109,6 +110,9 @@ local function view(member)
         name = member.id, kind = member.name, service = member.name, address = member.self.address,
         problem = member.health:problem(),
       }
+    end,
+    code = function()
+      return member:report()
     end,
     tables = function()
       return peer_status.tables(member.links)

@@ -59,14 +59,14 @@ end
 ---What any kind of node reports of its script.
 ---@class lunode.code_report
 ---@field running string?  names the code that runs; members with the same code have the same name for it
----@field deploy "pending"|"rejected"|"stuck"|nil  the state of other code, or of the running code's migration
+---@field deploy "pending"|"rejected"|"stuck"|"mixed"|nil  the state of other code, or of the running code's data
 ---@field reason string?  for that state
 
 ---@param writer lunode.metrics.writer
 ---@param report lunode.code_report
 function M.code(writer, report)
   writer:put("lunode_code_info", "gauge", "The code that this member runs", 1, { code = report.running or "" })
-  for _, state in ipairs { "pending", "rejected", "stuck" } do
+  for _, state in ipairs { "pending", "rejected", "stuck", "mixed" } do
     writer:put("lunode_deploy", "gauge", "Whether a deploy is in this state on this member",
       report.deploy == state and 1 or 0, { state = state })
   end

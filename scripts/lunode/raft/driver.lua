@@ -72,7 +72,8 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---  affect
 ---@field restore? fun(pieces: fun(): string?)  replaces the state. The pieces are the snapshot's bytes, split anywhere
 ---@field attach? fun(store: lunode.store_handle): true?, string?, string?  replaces `snapshot` and `restore` if all
----  state is in the store, which must contain exactly the applied entries. Only the driver calls `advance` and `close`
+---  state is in the store, which must contain exactly the applied entries. Only the driver calls `advance` and `close`.
+---  If the directory still has a snapshot, `restore` is called once, after `attach`, to write it to the store
 ---@field canonical_rows? lunode.raft.canonical_rows  internal: equal states have equal rows, so members are compared
 
 ---@class lunode.raft.applied_entry
@@ -86,6 +87,7 @@ local LEAST_PATIENCE = 2.0 -- seconds of silence after which a connection counts
 ---@field bytes string  a string that contains the payload from position `at`; reading it there avoids a copy
 ---@field at integer
 ---@field format integer  the payload's format: the newest that all members supported when it was proposed
+---@field version integer  the highest `format` up to this entry: the version of a machine of `self:replicate`
 ---@field context any  the value that this member passed to `propose`, while the proposal is pending; otherwise nil
 
 ---@class lunode.raft.driver_options

@@ -49,7 +49,11 @@ local function main(given, values, on_start, on_reload)
     loop.signal(name, function() member:stop() end)
   end
   loop.signal("HUP", function()
-    on_reload(member, member:reload(given.members))
+    local refusal = member:reload(given.members)
+    if not member.cluster then
+      return on_reload(member, refusal)
+    end
+    loop.timer(0, function() on_reload(member, refusal) end) -- the time that saving the state takes passes first
   end)
 end
 

@@ -40,6 +40,13 @@ return {
     violation = "an outdated snapshot is read",
   },
   {
+    name = "a restart that applies old entries with new code",
+    module = "lunode.node.custom.replicated",
+    from = "return self.driver:save_state(pieces)",
+    to = "",
+    violation = "^entries are applied again",
+  },
+  {
     name = "a timer that a running handler sets again after a reload",
     module = "lunode.node.wrappers",
     from = "local function timer(set, fn, delay, on_time, ...)\n",

@@ -3,6 +3,7 @@
 --
 -- - the register is linearizable, and the journal has each acknowledged entry once, at its place;
 -- - each local write that was acknowledged, or made during a graceful shutdown, is on its member's disk;
+-- - after a reload or a graceful stop, a member applies no entry again, unless it has warned of that;
 -- - each backup can be restored, with all that was acknowledged before it;
 -- - after the faults, bursts of nested calls and bulk transfers succeed, one version of the script runs in each member,
 --   and all members know and reach each other.
@@ -46,9 +47,27 @@ local function may_refuse(run, err)
     or run.victim and err:find(run.victim .. ": the state machine is in the middle of an entry", 1, true)
 end
 
+local function expect_saved(run, id, state, index)
+  run.saved[id] = index and not state.is_unsaved and { state = state, index = index } or run.saved[id]
+end
+
+local function check_saved(run)
+  for _, id in ipairs(keys(run.saved)) do
+    local saved, member = run.saved[id], id ~= run.victim and run.cluster:get(id)
+    assert(not member or member.state == saved.state or member.state.started_at >= saved.index,
+      "entries are applied again after a reload or a graceful stop of " .. id)
+  end
+end
+
 function actions.reload(run)
-  local ok, err = run.cluster:reload(nil, run.rng:chance(0.5) and { id = run.rng:pick(CORE) } or nil)
+  local id = run.rng:chance(0.5) and run.rng:pick(CORE) or nil
+  local member = id and run.world:get(id).state == "up" and run.cluster:get(id)
+  local index = member and member.state.raft and member.state.raft.applied
+  local ok, err = run.cluster:reload(nil, { id = id })
   assert(ok or may_refuse(run, err), err)
+  if ok and index and run.cluster:get(id) == member and run.world:get(id).state == "up" then
+    expect_saved(run, id, member.state, index)
+  end
 end
 
 function actions.failed_reload(run)
@@ -74,6 +93,7 @@ function actions.restart(run)
     for _, name in ipairs(state.sessions) do
       run.marks[#run.marks + 1] = { name = name, id = id }
     end
+    expect_saved(run, id, state, state.raft and state.raft.applied)
     world:sometimes("a graceful stop", true)
     world:run(run.rng:between(0, 0.3))
     if not is_running(node) then
@@ -124,6 +144,7 @@ local function operate(run)
   end
   while names[1] and world.now < DURATION - QUIET do
     world:run(rng:between(0.01, 2, 2))
+    check_saved(run)
     actions[rng:pick(names)](run)
   end
 end
@@ -227,6 +248,7 @@ function M.run(world)
   local run = {
     world = world, rng = rng, core = CORE, machine = rng:pick { "none", "store", "snapshot" },
     pause = rng:pick { 0.01, 0.05 }, tokens = 0, marks = {}, entries = {}, jobs = {}, retired = {}, backups = {},
+    saved = {},
   }
   local strikes = rng:integer(0, 3)
   function run.on_mark(name, id)
@@ -247,6 +269,7 @@ function M.run(world)
   run.is_over = true
   workload:check()
   check_members(run)
+  check_saved(run)
   world:run(12) -- the calls that began during the faults end, and with them the old versions of the script
   check_load(run)
   for _, id in ipairs(CORE) do

@@ -1,5 +1,6 @@
 -- The custom node of the workload. It has a register on quorums behind forwarded calls, a replicated journal, bulk
 -- transfers between members, and a line protocol that acknowledges local writes from every kind of callback.
+local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local node = require "lunode.node"
 local task = require "lunode.task"
@@ -260,7 +261,16 @@ local function add_journal(self, clients)
   local machine, read = machine_of(self)
   machine.forward = true
   local raft = self:replicate(machine)
-  self.state.raft = raft
+  local state = self.state
+  if not state.raft then
+    state.started_at = raft.applied
+    local warn = logger.warn
+    function logger.warn(text, ...)
+      state.is_unsaved = state.is_unsaved or text:find "was not saved"
+      warn(text, ...)
+    end
+  end
+  state.raft = raft
   function clients.append(_, token)
     return raft:propose(token)
   end

@@ -1,6 +1,7 @@
 -- Loads the script of a custom node with node/script, and checks what it returns.
 
 local blame = require "lunode.blame"
+local hash = require "lunode.hash"
 local logger = require "lunode.logger"
 local ownership = require "lunode.node.ownership"
 local resources = require "lunode.node.resources"
@@ -17,6 +18,7 @@ local AFTER_SIGNAL = 1 -- seconds of CPU time
 
 ---@class lunode.node.custom.code: lunode.node.script  the caller calls `was_loaded` or `discard` on its resources
 ---@field name string
+---@field digest integer  of the script, and of the modules that it has required so far
 ---@field settings lunode.node.setting[]
 ---@field start fun(self: lunode.node.self)
 ---@field stop? fun(self: lunode.node.self)
@@ -63,12 +65,17 @@ function M.load(path, read, running, limit)
     return nil, find
   end
   local opened, traceback = resources.new(running and running.resources), nil
-  local code = { file = path, resources = opened, modules = {} }
+  local code = { file = path, resources = opened, modules = {}, digest = hash.of(0, text) }
+  local function find_module(name)
+    local source = find(name)
+    code.digest = code.digest + (source and hash.of(0, name, source) or 0) -- in any order
+    return source
+  end
   opened.is_loading, opened.is_whole, opened.predecessors = true, true, { running and running.resources }
   local ok, result = M.call(limit, ownership.bind(opened, scripts.run), function(err)
     traceback = debug.traceback()
     return tostring(err)
-  end, code, text, find)
+  end, code, text, find_module)
   if ok and M.is_definition(result) then
     code.name, code.settings, code.stop = result.name, result.settings, result.stop
     code.start = ownership.bind(opened, result.start)

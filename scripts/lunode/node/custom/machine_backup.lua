@@ -47,7 +47,7 @@ end
 local function bootstrap(own, rows, header, options)
   if header[1] ~= FORMAT then
     return nil, "the backup was written by a newer release of lunode; upgrade this one"
-  elseif (header[3] == "store") ~= options.is_store then
+  elseif not options.machine[header[3] == "store" and "attach" or "restore"] then
     return nil, "the backup has another kind of state machine; run the script that it was made with"
   elseif not adopt.founds_alone(options.id, options.init) then
     return nil, "a restored backup starts a new cluster: list only this member in --cluster-init; the others use --join"
@@ -59,7 +59,7 @@ local function bootstrap(own, rows, header, options)
   local ok, failure = adopt.run {
     rows = rows, log = log, dir = options.dir, index = math.max(header[2], 1), cluster = options.cluster,
     id = options.id, address = options.init[options.id],
-    pieces = not options.is_store and function() return (select(2, scan())) end or nil,
+    pieces = header[3] ~= "store" and function() return (select(2, scan())) end or nil,
     state = function()
       local row, value = scan()
       return row and row:sub(#ROW + 1), value
@@ -71,7 +71,7 @@ end
 
 ---Bootstraps a cluster if the store is a restored backup. The rows are deleted last, so a crash loses nothing.
 ---@param storage lunode.node.custom.storage
----@param options { dir: string, cluster: string, id: string, init: table<string, string>?, is_store: boolean }
+---@param options { dir: string, cluster: string, id: string, init: table<string, string>?, machine: table }
 ---@return string? err
 function M.adopt(storage, options)
   local own = storage.handle

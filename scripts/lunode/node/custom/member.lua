@@ -9,6 +9,7 @@ local membership = require "lunode.node.custom.membership"
 local peers = require "lunode.node.custom.peers"
 local ports = require "lunode.node.custom.ports"
 local resources = require "lunode.node.resources"
+local secrets = require "lunode.secrets"
 local settings = require "lunode.node.settings"
 local sorted = require "lunode.sorted"
 local storages = require "lunode.node.custom.storage"
@@ -43,6 +44,8 @@ local POLL = 0.01 -- seconds
 ---@field ids string[]
 ---@field is_member table<string, string|true>
 ---@field code lunode.node.custom.code?  once its `start` has succeeded
+---@field code_id string?  of that code, and of the modules that it had required by then
+---@field rejection string?  why the last reload has failed
 ---@field values table<string, any>?  of the settings
 ---@field store lunode.node.store
 ---@field storage lunode.node.custom.storage
@@ -109,6 +112,7 @@ end
 
 ---@class lunode.node.machine: lunode.raft.machine
 ---@field forward? boolean  `propose` succeeds on any member, and waits for a leader (default: only on the leader)
+---@field version? integer  1 … 255 (default 1). `entry.version` rises to it once all members have it
 
 ---Replicates a state machine among the members with Raft. Call it in `start`.
 ---@param machine lunode.node.machine
@@ -161,6 +165,13 @@ local function check_number(self, what, name)
   end
 end
 
+-- A reload may change the version of a state machine, but no other option.
+local function fixed_options(what, given)
+  local options = collections.merge({}, given)
+  options.version = what ~= "replicate" and options.version or nil
+  return ports.shape(options)
+end
+
 local function replicate(self, machine)
   if self.replicated then
     self.replicated:load(machine, self.saved)
@@ -200,7 +211,7 @@ function methods:register(what, name, given)
     check_number(self, what, name)
   elseif self.code and not old then
     error(what .. " is new in this version, which requires a restart", 3)
-  elseif old and what ~= "serve" and ports.shape(old.callbacks) ~= ports.shape(given) then
+  elseif old and what ~= "serve" and fixed_options(what, old.callbacks) ~= fixed_options(what, given) then
     error(("%s changes from { %s } to { %s }, which requires a restart"):format(key, ports.shape(old.callbacks),
       ports.shape(given)), 3)
   end
@@ -257,8 +268,9 @@ local function switch(self, code, staged)
       addresses[port.name] = port.address
     end
   end
+  self.code_id = ("%016x"):format(code.digest)
   if self.replicated then
-    self.replicated.callbacks = staged.replicate
+    self.replicated:switch(staged.replicate, self.code_id)
   end
   ports.refill(self.links.methods, staged["peers:serve"])
   self.code, self.links.callbacks = code, staged["peers:listen"] or {}
@@ -346,7 +358,17 @@ function methods:reload(list)
   if code and err then
     code.resources:discard()
   end
+  self.rejection = err and err:match "^[^\n]*"
   return err
+end
+
+---@return lunode.code_report
+function methods:report()
+  local report = self.replicated and self.replicated.code:report() or { running = self.code_id }
+  if self.rejection and report.deploy ~= "mixed" then
+    report.deploy, report.reason = "rejected", secrets.redact(self.rejection)
+  end
+  return report
 end
 
 ---@param options lunode.node.custom.options
@@ -444,7 +466,7 @@ local function shut_down(self)
     task.sleep(POLL)
   until not self.links:is_busy() or loop.now() >= deadline
   if self.replicated and not self.closed then
-    return self.replicated.admin:hand_over(function()
+    return self.replicated:stop(function()
       self:close()
     end)
   end

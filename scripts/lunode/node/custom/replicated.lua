@@ -7,6 +7,7 @@ local iterate = require("lunode.raft.storage.pieces").iterate
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local machine_backup = require "lunode.node.custom.machine_backup"
+local machine_code = require "lunode.node.custom.machine_code"
 local membership = require "lunode.node.custom.membership"
 local places = require "lunode.node.member"
 local ports = require "lunode.node.custom.ports"
@@ -21,12 +22,13 @@ local ELECTION_TIMEOUT = 1 -- seconds; members of 0.3.0 have no option for it, a
 ---@field driver lunode.raft.driver
 ---@field callbacks lunode.node.machine  of the code that runs
 ---@field admin lunode.raft.admin
+---@field code lunode.node.custom.machine_code  once the first `start` has succeeded
 ---@field private timer lunode.timer
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.custom.replicated" }
 
 -- Learners are listed too, so that the script can reach them while they catch up.
-local function follow_config(member, driver)
+local function follow_config(member, driver, on_tick)
   local seen
   return loop.timer(driver:heartbeat(), function()
     local config = driver:config()
@@ -39,6 +41,7 @@ local function follow_config(member, driver)
       membership.show(member, list)
       membership.commit(member)
     end
+    on_tick()
   end, driver:heartbeat())
 end
 
@@ -70,9 +73,19 @@ local MACHINE = { apply = true, attach = true, forward = true, restore = true, s
 local OPTIONS = {
   on_role = is_function, on_room = is_function, on_link = is_function, on_told = is_function, on_answer = is_function,
   on_failure = is_function, format = integer(1, 255), oldest_format = integer(1, 255), snapshot_bytes = integer(1),
-  log_keep = integer(0), segment_size = integer(4096, 1 << 30), store = is_store_options,
+  log_keep = integer(0), segment_size = integer(4096, 1 << 30), store = is_store_options, version = integer(1, 255),
 }
 local OF_NODE = " address cluster dir election_timeout heartbeat id join listen members secret self_repair tls "
+
+local function version_of(machine)
+  return math.tointeger(OPTIONS.version(machine.version) and machine.version
+    or OPTIONS.format(machine.format) and machine.format) or 1
+end
+
+local function version_error(machine, needed)
+  return version_of(machine) < needed and ("the cluster uses version %d of the state machine, but this script has "
+    .. "version %d; a version cannot be lowered, so run the newer script"):format(needed, version_of(machine)) or nil
+end
 
 -- Earlier releases ignored all other fields, and scripts keep their own data there. So a field that is not a valid
 -- option is only reported.
@@ -90,7 +103,25 @@ local function driver_options(machine)
         or "it is not an option" .. suggest.hint(name, suggest.names(collections.merge({ forward = true }, OPTIONS))))
     end
   end
+  options.format, options.version = version_of(machine), nil
   return options
+end
+
+-- After the start, the driver calls `attach` or `restore` only with another member's snapshot.
+local function observe(self, machine)
+  local replace = machine.attach and "attach" or "restore"
+  machine.apply = machine.apply and function(entry)
+    self.code:will_apply(entry.index)
+    return self.callbacks.apply(entry)
+  end
+  machine[replace] = machine[replace] and function(state)
+    if self.code then
+      local err = version_error(self.callbacks, self.driver:applied_version())
+      assert(not err, err)
+      self.code:forget()
+    end
+    return self.callbacks[replace](state)
+  end
 end
 
 ---@param member lunode.node.custom.member
@@ -106,16 +137,17 @@ function M.open(member, machine)
   end
   local given = collections.merge({ election_timeout = ELECTION_TIMEOUT }, options.cluster)
   local fault = machine_backup.adopt(member.storage, {
-    dir = options.dir .. "/raft", cluster = member.name, id = options.id, init = given.init,
-    is_store = machine.attach ~= nil,
+    dir = options.dir .. "/raft", cluster = member.name, id = options.id, init = given.init, machine = machine,
   })
   if fault then
     return nil, fault
   end
   local own = driver_options(ports.forward(self))
   local on_failure = own.on_failure
+  observe(self, own.machine)
   local driver, err = places.open(given, collections.merge(own, {
     id = options.id, cluster = member.name, dir = options.dir .. "/raft", listen = given.listen,
+    node = { code = function() return member:report() end },
     on_failure = function(...)
       call(on_failure, ...)
       options.on_failure((...))
@@ -124,30 +156,50 @@ function M.open(member, machine)
   if not driver then
     return nil, err
   end
+  err = version_error(machine, driver:applied_version())
+  if err then
+    driver:close()
+    return nil, err
+  end
   self.driver, self.admin = driver, driver:get_admin()
   driver:start_forwarding(places.patience(given), machine.forward)
-  self.timer = follow_config(member, driver)
+  self.timer = follow_config(member, driver, function()
+    self.code:tick()
+  end)
   return self
 end
 
----Takes a snapshot of the running machine, because its state may be in variables that a reload replaces.
----@return string[]? pieces  nil for a machine whose state is a store
+---A `start` has succeeded: its machine applies the entries from now on.
+---@param machine lunode.node.machine
+---@param id string  of the code
+function methods:switch(machine, id)
+  self.callbacks, self.code = machine, self.code or machine_code.new(self.driver, id)
+  self.code:switch(id, version_of(machine))
+end
+
+---Makes the state durable before the code can change, so that other code does not apply its entries again.
+---@return string[]? pieces  a snapshot, because a reload replaces the variables with the state; nil for a store
 function methods:save()
-  if self.callbacks.attach then
-    return nil
+  local pieces
+  local ok, failure, err = pcall(function()
+    pieces = not self.callbacks.attach and self.driver:read_snapshot() or nil
+    return self.driver:save_state(pieces)
+  end)
+  if err or not ok then
+    logger.warn("the state machine was not saved, so the next start applies entries again, with the code that it "
+      .. "finds: %s", err or "a reload keeps only what is in self.state, because snapshot fails: " .. tostring(failure))
   end
-  local ok, pieces = pcall(function() return self.driver:read_snapshot() end)
-  if not ok then
-    logger.warn("the new state machine has only what is in self.state, because snapshot fails: %s", tostring(pieces))
-  end
-  return ok and pieces or nil
+  return pieces
 end
 
 ---Gives a machine the current state, as the driver does at startup. Raises the machine's errors.
 ---@param machine lunode.raft.machine
 ---@param pieces string[]?  from `save`
 function methods:load(machine, pieces)
-  if machine.attach then
+  local refusal = version_error(machine, math.max(self.driver:format(), self.driver:applied_version()))
+  if refusal then
+    error(refusal, 0)
+  elseif machine.attach then
     local ok, err = machine.attach(self.driver.store)
     return ok or error("attach has refused the store: " .. tostring(err), 0)
   elseif pieces then
@@ -183,6 +235,18 @@ function methods:capture(own, fn)
   elseif not driver:collect_snapshot(on_pieces) then
     finish(nil, nil, "another snapshot is being read", "EINPROGRESS")
   end
+end
+
+---Hands the leadership over, and saves the state.
+---@param close fun()  must close the member, so that it applies no further entry
+function methods:stop(close)
+  self.admin:hand_over(function()
+    if not self.driver.closed then
+      self.code:keep(true)
+      self:save()
+    end
+    close()
+  end)
 end
 
 function methods:close()

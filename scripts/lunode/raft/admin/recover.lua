@@ -145,7 +145,7 @@ local function skip_lost_entries(self, term)
   local old = self.disk.snapshot
   self.disk:put_snapshot({
     name = old.name, index = self.committed, term = term, config = self.config:encode(), chunks = 0, data = old.data,
-    time = math.max(old.time, self.time or 0),
+    time = math.max(old.time, self.time or 0), version = old.version,
   }, function() end)
   local ok, err = self.disk.metadata.store:commit(true)
   if not ok then

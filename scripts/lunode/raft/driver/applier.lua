@@ -27,6 +27,7 @@ M.LATER = setmetatable({}, { __name = "lunode.raft.later" })
 ---@field term integer  of the last applied entry
 ---@field config string  the last one applied, encoded
 ---@field format integer  the newest one of an applied entry
+---@field version integer  the same, but equal on all members: snapshots carry it, and only entries raise it
 ---@field told_applied integer  the index that the core has heard of
 ---@field to_apply lunode.raft.entry[]  committed entries that wait for room in the store
 ---@field is_in_apply boolean
@@ -45,7 +46,7 @@ function M.new(driver, options, health)
   return setmetatable({
     driver = driver, options = options, health = health, term = 0, config = "", format = 1, told_applied = 0,
     to_apply = {}, is_in_apply = false, applies_on = false, after_entry = nil, commit_at_apply = 0, failures_before = 0,
-    machine = options.machine, applied = 0, store = nil,
+    machine = options.machine, applied = 0, store = nil, version = 1,
   }, metatable)
 end
 
@@ -78,7 +79,7 @@ function methods:describe(name)
   local driver = self.driver
   return {
     name = name, index = driver.applied, term = self.term, config = self.config, time = driver.time,
-    chunks = 0,
+    chunks = 0, version = self.version,
   }
 end
 
@@ -87,7 +88,7 @@ function methods:stand_at(meta)
   local driver = self.driver
   driver.applied, self.term, self.config = meta.index, meta.term, meta.config
   driver.time, self.told_applied, self.to_apply = meta.time, meta.index, {}
-  self.applied, self.applies_on = meta.index, false
+  self.applied, self.applies_on, self.version = meta.index, false, meta.version or 1
 end
 
 ---Stands behind an entry: all that is known of the state but the state itself.
@@ -97,6 +98,7 @@ function methods:note_applied(entry)
   if entry.type == core.COMMAND then
     local clock, _, format = HEAD:unpack(entry.payload)
     driver.time, self.format = math.max(driver.time, clock), math.max(self.format, format)
+    self.version = math.max(self.version, format)
   elseif entry.type == core.CONFIG then
     self.config = entry.payload
   end
@@ -130,6 +132,7 @@ local function apply(self, entry)
     ok, result = xpcall(self.machine.apply, debug.traceback, setmetatable({
       index = entry.index, term = entry.term, time = math.max(driver.time, clock), clock = clock, seed = seed,
       format = format, bytes = entry.payload, at = HEAD_BYTES + 1, context = self.requests:context_of(entry),
+      version = math.max(self.version, format),
     }, applied_entry))
     self.is_in_apply = false
     if driver:halt_if_failed(self.failures_before) then

@@ -157,6 +157,42 @@ function M:collect_snapshot(fn)
   return true
 end
 
+---Internal: makes the state durable before it returns, so that a restart applies none of its entries again.
+---@param parts string[]?  from `read_snapshot`, unless the state is a store
+---@return boolean? ok, string? err
+function M:save_state(parts)
+  if self.closed or self.health.is_halted or self:is_within_entry() then
+    return nil, "the state is incomplete"
+  elseif self.core and self:is_full() then
+    return nil, "the disk is full"
+  elseif self.store then
+    return self.store:commit(true)
+  end
+  return self.state:save(parts)
+end
+
+---Internal: the version of the last applied entry.
+---@return integer
+function M:applied_version()
+  return self.applier.version
+end
+
+---Internal: what `keep_note` has stored.
+---@param name string
+---@return string?
+function M:note(name)
+  return self.storage:note(name)
+end
+
+---Internal: stores a fact about this member, outside the replicated state.
+---@param name string
+---@param text string
+function M:keep_note(name, text)
+  if not self.closed then
+    self.storage:keep_note(name, text)
+  end
+end
+
 ---Internal: whether the state machine has applied only a part of an entry.
 ---@return boolean
 function M:is_within_entry()
@@ -332,6 +368,14 @@ end
 ---@param address string  "HOST:PORT" of its status page; without a host, the one at which the members reach it
 function M:set_page(address)
   self.admin.page = address
+end
+
+---Internal: a reload has changed the newest format that a member supports.
+---@param id string  of any member, including this one
+---@param format integer
+function M:set_format(id, format)
+  self.options.format = id == self.id and format or self.options.format
+  self.transport:set_format(id, format)
 end
 
 ---Keeps `format()` from falling below a format that is being proposed, as it would if a member has not been met since a

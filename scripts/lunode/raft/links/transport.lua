@@ -519,6 +519,16 @@ function methods:hint(id)
   return self.hints[id]
 end
 
+---@param id string  of a peer, or of this member
+---@param format integer  replaces the one of the handshake
+function methods:set_format(id, format)
+  if id == self.options.id then
+    self.options.format = format
+  else
+    self.formats[id] = format
+  end
+end
+
 ---Which format of entries' payloads it knew, when it was met last; 1, the oldest, where it was not.
 ---@param id string
 ---@return integer

@@ -195,6 +195,29 @@ local function stand_in(self, err, code)
   return self
 end
 
+-- Fills a new store from the snapshot that the machine has made before it had one. The snapshot stays in force until
+-- the last write, so the next start repeats this after an error or a crash. Raises.
+local function import_snapshot(self)
+  local disk, machine = self.storage, self.applier.machine
+  local meta, chunks = disk.snapshot, disk:chunks(disk.snapshot)
+  local _, err, code = stores.remove(self.dir .. "/" .. self.name)
+  assert(not err or code == "ENOENT", err)
+  local store <close> = assert(open_store(self, self.name, true))
+  local is_attached, refusal = machine.attach(store)
+  assert(is_attached, refusal or "attach has refused the store")
+  machine.restore(function()
+    assert(store:room() or store:commit())
+    return chunks()
+  end)
+  assert(store:advance(meta.index))
+  assert(store:commit(true))
+  meta = collections.merge({}, meta)
+  meta.name, meta.chunks, meta.data = "", 0, self.name
+  disk:put_snapshot(meta, disk:when_durable())
+  assert(disk.metadata.store:commit(true))
+  logger.info("raft: moved the snapshot up to entry %d into a store", meta.index)
+end
+
 ---Opens the store in force, and brings the driver to where it stands.
 ---@param parts lunode.raft.state_parts
 ---@return lunode.raft.data?
@@ -208,11 +231,18 @@ function M.open(parts)
   }, parts), metatable)
   self.copies = copies.new(self)
   local path = self.dir .. "/" .. self.name
-  if meta.chunks > 0 then
-    return nil, ("%s contains the snapshot of a state machine that is not a store"):format(self.dir), "EFOREIGN"
+  local has_snapshot = meta.name ~= "" and not meta.data
+  if has_snapshot and not self.applier.machine.restore then
+    return nil, ("%s contains the snapshot of a state machine that is not a store; to move it into one, give the "
+      .. "machine a `restore` that writes to the store"):format(self.dir), "EFOREIGN"
   elseif self.options.store and self.options.store.engine == "memory" then
     return nil, "the memory engine is not durable, and a member must retain what it has acknowledged; "
       .. "use leveldb or rocksdb", "EINVAL"
+  elseif has_snapshot then
+    local ok, err = pcall(import_snapshot, self)
+    if not ok then
+      return nil, ("the snapshot in %s cannot be moved into a store: %s"):format(self.dir, err), "ECALLBACK"
+    end
   end
   for _, name in ipairs(NAMES) do
     store_repair.mend(self.dir .. "/" .. name) -- opening reports what this cannot repair
@@ -363,9 +393,13 @@ function methods:describe_at(index)
     from = mark.index <= index and mark or from
   end
   local meta = { name = "", index = from.index, term = from.term, config = from.config, time = from.time, chunks = 0 }
+  meta.version = from.version or 1
   for at, payload, kind, term in self.storage.log:entries(from.index + 1, index) do
     meta.index, meta.term, meta.config = at, term, kind == core.CONFIG and payload or meta.config
-    meta.time = kind == core.COMMAND and math.max(meta.time, (core.HEAD:unpack(payload))) or meta.time
+    if kind == core.COMMAND then
+      local clock, _, format = core.HEAD:unpack(payload)
+      meta.time, meta.version = math.max(meta.time, clock), math.max(meta.version, format)
+    end
   end
   assert(meta.index == index, "the log does not reach a snapshot's entry")
   return meta

@@ -178,7 +178,7 @@ end
 local function finish(self, making)
   local disk, cut = self.storage, self.storage.snapshot.index
   self.making = nil
-  if disk.snapshot ~= making.previous then -- one was installed meanwhile
+  if disk.snapshot ~= making.previous then -- one was installed or saved meanwhile
     local ok, err = disk:drop(making.meta.name)
     return not ok and self.storage.fail(err) or nil
   end
@@ -288,6 +288,32 @@ end
 function methods:read_all()
   self:read_ahead() -- a machine need not support two at a time
   return drain(read(self.applier.machine), {})
+end
+
+---Stores a snapshot of the current state, and waits for the disk. It supersedes one that is being made.
+---@param parts string[]  from `read_all`
+---@return boolean? ok, string? err
+function methods:save(parts)
+  local disk, making = self.storage, self.making
+  if self.applier.applied > 0 and not self.installing then -- otherwise the stored snapshot is not older than the state
+    local meta = self.applier:describe(disk:new_name(self.applier.applied))
+    for chunk in M.split(M.iterate(parts)) do
+      meta.chunks = meta.chunks + 1
+      local ok, err = disk:put_chunk(meta.name, meta.chunks, chunk)
+      if not ok then
+        return nil, err
+      end
+    end
+    finish(self, { meta = meta, previous = disk.snapshot })
+    self.making = making
+    if self.durable >= disk.log:first() then -- a member that stops does not get to the cut in `finish`
+      self.compact(self.durable)
+    end
+  end
+  if disk.is_closed then
+    return nil, self.failure()
+  end
+  return disk.metadata.store:commit(true)
 end
 
 -- ---------------------------------------------------------------- sent

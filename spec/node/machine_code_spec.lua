@@ -1,0 +1,171 @@
+-- Changing the code of a replicated state machine, in the simulator.
+local sim = require "lunode.sim"
+local tmp = require "lunode.test.tmp"
+
+local SCRIPT = [[
+return require("lunode.node").define { name = "test", start = function(self)
+  local state, balance, rows = self.state, 0, nil
+  local function get() return rows and tonumber(rows:get "balance" or 0) or balance end
+  local function set(n) if rows then rows:put("balance", tostring(n)) else balance = n end end
+  state.raft = self:replicate {
+    forward = true,
+    apply = function(entry) set(get() + 100 - (%s)) end,
+    restore = function(pieces) set(tonumber(pieces())) end,
+    %s, %s
+  }
+  state.get = get
+  require("lunode.logger").warn = function(...) state.log = (state.log or "") .. string.format(...) end
+  require("lunode.loop").timer(0, function()
+    local job = state.job
+    state.job = nil
+    return job and job(state.raft)
+  end, 0.1)
+end }]]
+local KINDS = {
+  snapshot = "snapshot = function() return tostring(balance) end",
+  store = "attach = function(store) rows = store return true end",
+}
+
+local world, cluster, path
+
+local function write(kind, fee, more)
+  tmp.write(path, SCRIPT:format(fee, KINDS[kind], more or ""))
+end
+
+local function inside(id, job)
+  cluster:get(id).state.job = job
+  world:run(4)
+end
+
+local function deposit()
+  inside("n1", function(raft) raft:propose("", function(_, err) assert(not err, err) end) end)
+end
+
+local function start(kind)
+  world, path = sim.new(), tmp.dir() .. "/node.lua"
+  write(kind, 1)
+  cluster = world:cluster(path, 3)
+  world:run(4)
+  deposit()
+end
+
+local function restart(id)
+  world:restart(id)
+  world:run(4)
+end
+
+-- Each member's balance, and its deploy state in the cluster's status.
+local function summary()
+  local list = {}
+  world:run(1)
+  inside("n1", function(raft)
+    raft:get_admin():status(function(status)
+      for i, row in ipairs(status.members) do
+        list[i] = row.deploy
+      end
+    end, require("lunode.collections").map_of)
+  end)
+  for i, id in ipairs(cluster.ids) do
+    list[i] = cluster:get(id).state.get() .. list[i]
+  end
+  return table.concat(list, " ")
+end
+
+for _, kind in ipairs { "snapshot", "store" } do
+  describe("new code of a " .. kind .. " machine", function()
+    before_each(function() start(kind) end)
+
+    it("applies no entry again after a reload and a power failure", function()
+      write(kind, 2)
+      assert(cluster:reload())
+      world:crash "n3"
+      restart "n3"
+      deposit()
+      assert.equal("197 197 197", summary())
+    end)
+
+    it("applies no entry again after a clean stop, and is pending until all have it", function()
+      cluster:stop "n3"
+      write(kind, 2)
+      restart "n3"
+      assert.equal("99pending 99pending 99pending", summary())
+      assert.matches("n3 runs a different script", cluster:get "n1".state.log)
+      assert(cluster:reload())
+      assert.equal("99 99 99", summary())
+    end)
+
+    it("is reported if it replays entries after a crash", function()
+      cluster:get "n1".state.job = function(raft) raft:propose("", function() end) end
+      assert(world:run_until(function() return cluster:get "n3".state.get() == 198 end, 5))
+      world:crash "n3"
+      write(kind, 2)
+      restart "n3"
+      assert.matches("^198pending 198pending 19[67]mixed$", summary())
+      assert.matches("n3 may have applied entries", cluster:get "n3".state.log)
+    end)
+
+    it("is reported on a member that has lagged, until that is rebuilt", function()
+      cluster:stop "n3"
+      deposit()
+      write(kind, 2)
+      assert(cluster:reload())
+      restart "n3"
+      cluster:stop "n3"
+      restart "n3"
+      assert.equal("198 198 197mixed", summary())
+      inside("n1", function(raft) raft:get_admin():change({ kind = "rebuild", id = "n3" }, function() end) end)
+      assert.equal("198 198 198", summary())
+    end)
+
+    it("gets a higher version once all members have it, and never a lower one again", function()
+      write(kind, "entry.version", "version = 2")
+      for _, id in ipairs(cluster.ids) do
+        deposit()
+        assert(cluster:reload(nil, { id = id }))
+      end
+      world:run(1)
+      deposit()
+      assert.equal("494 494 494", summary())
+      for _, id in ipairs(cluster.ids) do
+        cluster:stop(id)
+      end
+      restart "n1"
+      restart "n2"
+      deposit() -- neither knows the version of n3
+      restart "n3"
+      write(kind, 1)
+      assert.matches("cannot be lowered", select(2, cluster:reload()))
+      assert.equal("592rejected 592 592", summary())
+      cluster:stop "n3"
+      assert.error_matches(function() restart "n3" end, "cannot be lowered")
+    end)
+  end)
+end
+
+describe("a snapshot machine", function()
+  before_each(function() start "snapshot" end)
+
+  it("moves into a store in a rolling restart", function()
+    write("store", 1, "version = 2")
+    for _, id in ipairs(cluster.ids) do
+      cluster:stop(id)
+      restart(id)
+      deposit()
+    end
+    write("store", 1, "version = 2, restore = nil")
+    for _, id in ipairs(cluster.ids) do
+      cluster:stop(id)
+      restart(id)
+    end
+    assert.equal("396 396 396", summary())
+  end)
+
+  it("keeps its snapshot if the move fails", function()
+    cluster:stop "n3"
+    write("store", 1, "restore = function() set(5) error 'a typo' end")
+    assert.error_matches(function() restart "n3" end, "cannot be moved into a store: .*a typo")
+    write("snapshot", 1)
+    restart "n3"
+    assert.equal("99 99 99", summary())
+  end)
+end)
