@@ -13,11 +13,11 @@ local AT_LEAST = 20
 
 -- In the ordinary run: bugs of different kinds, each with its expected violation and a seed that detects it.
 local FEW = {
-  ["a vote that a crash takes back"] = { "gives a vote in term %d+ that is not durable", 1 },
+  ["a vote that a crash takes back"] = { "gives a vote in term %d+ that is not durable", 3 },
   ["the leader counts what it has only stored"] = { "commits %d+, which %d+ of %d+ voters hold durably", 3 },
-  ["an old append truncates newer entries"] = { "acknowledges %d+ in term %d+, and holds", 2 },
+  ["an old append truncates newer entries"] = { "acknowledges %d+ in term %d+, and holds", 3 },
   ["a removed leader counts itself"] = { "commits %d+, which %d+ of %d+ voters hold durably", 13 },
-  ["a late snapshot takes the state back"] = { "^a snapshot takes n%d+ back to", 346 },
+  ["a late snapshot takes the state back"] = { "^a snapshot takes n%d+ back to", 449 },
   ["reading before the term's first entry is committed"] = { "^linearizability: read %d+ at n%d+ may miss entry", 5 },
 }
 

@@ -44,7 +44,6 @@ describe("raft.new", function()
       { { now = "x" }, "now is missing" },
       { { heartbeat = 2 }, "election_timeout must exceed heartbeat" },
       { { heartbeat = 0 }, "election_timeout must exceed heartbeat" },
-      { { clock_drift = 0.5 }, "clock_drift" },
       { { applied = 3 }, "the log holds 1 to 0, and the state machine has applied 3" },
       { { log = memory_log.new(5, 1) }, "the log holds 6 to 5, and the state machine has applied 0" },
       { { log = memory_log.new(5, 2), applied = 5, hard_state = { term = 1 } }, "the hard state has term 1" },

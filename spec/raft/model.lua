@@ -20,7 +20,6 @@ local prng = require "spec.support.prng"
 local M = {}
 
 local ELECTION_TIMEOUT, HEARTBEAT = 0.6, 0.15
-local CLOCK_DRIFT = 1.2
 
 local methods = {}
 local metatable = { __index = methods }
@@ -199,7 +198,7 @@ function methods:add_node(id, members)
     end,
     election_timeout = ELECTION_TIMEOUT, heartbeat = HEARTBEAT,
     max_message_bytes = self.message_bytes, max_inflight = self.max_inflight, max_inflight_bytes = 4096,
-    cache_bytes = self.cache_bytes, lease_reads = self.lease_reads, clock_drift = CLOCK_DRIFT, max_promote_lag = 5,
+    cache_bytes = self.cache_bytes, max_promote_lag = 5,
   }
   n.boots, n.held, n.tick_serial = 0, {}, 0
   n.clock_offset, n.clock_rate = self:between(0, 100), self:between(0.92, 1.08)
@@ -511,7 +510,6 @@ local function draw(world)
   world.max_inflight = chance:pick { 1, 3, 20 }
   world.cache_bytes = chance:pick { 0, 1 << 20 }
   world.short_reigns = chance:pick { 0, 0.2, 0.7 }
-  world.lease_reads = chance:odds(0.4)
   world.fault_gap = chance:pick { 0.3, 0.6, 1.5 }
   world.client_gap = chance:pick { 0.05, 0.15, 0.3 }
   local churn = chance:pick { 0, 8, 20 }

@@ -95,8 +95,6 @@ local defaults = {
   max_reads = 10000,
   max_promote_lag = 1000,
   cache_bytes = 32 << 20,
-  lease_reads = false,
-  clock_drift = 1.1,
 }
 
 local function check(condition, text, ...)
@@ -128,9 +126,6 @@ end
 ---@field max_reads? integer  that wait for their index (default 10,000)
 ---@field max_promote_lag? integer  a learner this many entries behind cannot be promoted (default 1,000)
 ---@field cache_bytes? integer  of entries kept in memory until they are applied (default 32 MiB)
----@field lease_reads? boolean  answer reads without asking a quorum while the lease holds (6.4.1; default false). Only
----  safe where no server's clock runs faster than another's by more than the factor `clock_drift`
----@field clock_drift? number  (default 1.1)
 
 ---@param options lunode.raft.options
 ---@return lunode.raft
@@ -151,7 +146,6 @@ function M.new(options)
   check(type(o.random) == "function", "random is missing")
   check(type(o.now) == "number", "now is missing")
   check(o.election_timeout > o.heartbeat and o.heartbeat > 0, "election_timeout must exceed heartbeat, both positive")
-  check(o.clock_drift >= 1, "clock_drift must be a factor of at least 1")
   local view = log.new(o.log, o.cache_bytes)
   check(applied >= view.first - 1 and applied <= view.last,
     "the log holds %d to %d, and the state machine has applied %d: reset the log to start after that entry",
@@ -180,8 +174,7 @@ function M.new(options)
     config_index = applied,
     configs = { { index = applied, config = o.config } },
     -- Elections.
-    heard = o.now, -- from a leader. As if there had been one: a lease given before a restart is kept (6.4.1)
-    quiet = o.lease_reads and state.term > 0, -- votes for nobody until an election timeout after `heard`
+    heard = o.now, -- when a leader was last heard, or the start
     election_deadline = 0.0,
     votes = {}, -- id → granted
     transfer_campaign = false, -- this election was asked for by the leader
@@ -197,7 +190,6 @@ function M.new(options)
     transferee = nil,
     transferee_told = false,
     transfer_deadline = 0.0,
-    lease_void = false, -- a transfer of this term may still elect somebody who asks no lease
     -- Reads.
     round = 0, -- of heartbeats, for reads; the last one begun
     round_reads = nil, -- those that the round will confirm
@@ -238,7 +230,7 @@ function methods:become_follower(term, leader)
   self.role, self.leader = "follower", leader
   self.votes, self.transfer_campaign = {}, false
   self.peers, self.peer_list = {}, {}
-  self.transferee, self.lease_void, self.uncommitted_bytes = nil, false, 0
+  self.transferee, self.uncommitted_bytes = nil, 0
   self:reset_election_timer()
 end
 
@@ -263,7 +255,7 @@ function methods:become_leader()
   assert(self.role == "candidate", "invariant: only a candidate is elected")
   self.role, self.leader = "leader", self.id
   self.votes = {}
-  self.transferee, self.lease_void, self.uncommitted_bytes = nil, false, 0
+  self.transferee, self.uncommitted_bytes = nil, 0
   self.round, self.round_reads, self.waiting_reads = 0, nil, {}
   -- 6.4: what was committed in earlier terms is known only when an entry of this one is.
   self.busy_until = -math.huge
@@ -482,7 +474,7 @@ function events:applied(event)
 end
 
 function events:campaign()
-  if self:has_leader() then -- to which it may have promised a lease
+  if self:has_leader() then
     self:refuse("campaign", nil, "there is a leader")
   elseif not self:is_promotable() then
     self:refuse("campaign", nil, "it cannot be leader now")

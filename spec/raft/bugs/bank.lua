@@ -203,15 +203,7 @@ return {
     module = CORE, from = "self.context = (o.random() * (1 << 40)) // 1 | 0", to = "self.context = 0",
   },
   {
-    name = "a lease counts from the answer", transcript = "lease", module = LEADER,
-    from = "p.lease_from = math.max(p.lease_from, m.sent)", to = "p.lease_from = self.now",
-  },
-  {
-    name = "a lease outlives a transfer", transcript = "lease_transfer", module = LEADER,
-    from = "self.lease_void, self.transferee_told = true, true", to = "self.transferee_told = true",
-  },
-  {
-    name = "votes are given while a leader is heard", transcript = "lease", module = CORE,
+    name = "votes are given while a leader is heard", transcript = "leader_heard", module = CORE,
     from = "and not m.transfer and self:has_leader() then", to = "and false then",
   },
 }

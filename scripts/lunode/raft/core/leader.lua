@@ -223,9 +223,7 @@ end
 -- Only a server that has the whole log can win.
 local function transfer_if_ready(self, p)
   if self.transferee == p.id and not self.transferee_told and p.match == self.log.last then
-    -- Its election asks nobody to wait for this leader's silence, and this message may arrive late: the lease is over
-    -- for the rest of the term.
-    self.lease_void, self.transferee_told = true, true
+    self.transferee_told = true
     self:send("timeout_now", p.id, { handicap = (p.handicap or 0) > 0 and p.handicap or nil })
   end
 end
@@ -324,7 +322,6 @@ function on:heartbeat_response(m, p)
   if m.sent > self.now or m.round > self.round then
     return self:drop(m, "it answers a heartbeat that was never sent")
   end
-  p.lease_from = math.max(p.lease_from, m.sent)
   p.round = math.max(p.round, m.round)
   p.handicap = m.handicap or 0
   p:report_space(m)

@@ -16,7 +16,6 @@ local M = {}
 ---@field paused boolean  probing, and an answer is awaited
 ---@field heard number  when something last came from it
 ---@field sent_at number  when entries were last sent to it
----@field lease_from number  when the latest heartbeat that it answered was sent
 ---@field round integer  the latest round of heartbeats that it answered
 ---@field full boolean  its disk soon takes no more entries
 ---@field free integer?  its free bytes, less those that were sent since it reported them; nil if it has plenty
@@ -47,7 +46,6 @@ function M.new(id, voter, session, next_index, now)
     next = next_index,
     paused = false,
     heard = now, sent_at = now,
-    lease_from = -math.huge,
     round = 0,
     full = false,
     commit_sent = 0,

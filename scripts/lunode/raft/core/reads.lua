@@ -20,16 +20,6 @@ local function refuse(self, read, reason)
   end
 end
 
--- 6.4.1: a quorum has promised, when it answered a heartbeat sent at `from`, to let nobody else lead for an election
--- timeout. Its clocks may run faster than this one, by the factor `clock_drift` at most.
-local function has_lease(self)
-  if not self.options.lease_reads or self.lease_void then
-    return false
-  end
-  local from = self:quorum_value("lease_from", self.now)
-  return self.now < from + self.options.election_timeout / self.options.clock_drift
-end
-
 ---Whether an entry of its term is committed. Before, a leader does not know what is (6.4, step 1).
 local function knows_commit(self)
   return self.commit >= self.noop_index
@@ -64,9 +54,7 @@ end
 
 ---@param read { id: any }|{ from: string, context: integer }
 function M:take_read(read)
-  if knows_commit(self) and has_lease(self) then
-    return answer(self, read, self.commit)
-  elseif self.reads_count >= self.options.max_reads then
+  if self.reads_count >= self.options.max_reads then
     if read.from then
       return self:send("read_response", read.from, { context = read.context, reject = true })
     end
