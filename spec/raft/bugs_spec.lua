@@ -45,7 +45,7 @@ describe("the bug bank", function()
   end)
 
   it("says so when a bug has nothing to break any more", function()
-    local ok, err = pcall(load_with { name = "none", module = "lunode.raft.core.log", from = "not there", to = "" },
+    local ok, err = pcall(load_with { name = "none", module = "lunode.raft.core.log", from = "no_such_text", to = "" },
       "spec.raft.model")
     assert.is_false(ok)
     assert.matches("the patch does not apply", err)
