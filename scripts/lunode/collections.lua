@@ -1,4 +1,6 @@
--- Operations on lists and maps that Lua's table library lacks. Internal; for sorted keys see lunode.sorted.
+-- Operations on lists, maps and keys that Lua's library lacks. Internal; for sorted keys see lunode.sorted.
+local byte, char, sub = string.byte, string.char, string.sub
+
 local M = {}
 
 ---Copies the entries of `source` into `target`, replacing those with the same keys.
@@ -79,6 +81,17 @@ function M.lower_bound(list, key)
     end
   end
   return low
+end
+
+---The first key after all keys that begin with the prefix.
+---@param prefix string  with a byte other than 0xFF
+---@return string
+function M.prefix_end(prefix)
+  local n = #prefix
+  while byte(prefix, n) == 0xFF do
+    n = n - 1
+  end
+  return sub(prefix, 1, n - 1) .. char(byte(prefix, n) + 1)
 end
 
 return M

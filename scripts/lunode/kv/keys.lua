@@ -78,6 +78,7 @@
 -- the format is an older one, a node writes "6" with its first entry; members of a cluster, once all of them read it.
 --
 -- While a copy is being made (node.backup), its format is "unfinished".
+local collections = require "lunode.collections"
 local marks = require "lunode.node.marks"
 local slot = require "lunode.slot"
 
@@ -367,16 +368,7 @@ function M.is_version_to_come(version, last)
   return version > last and version >> M.VERSION_BITS == last >> M.VERSION_BITS
 end
 
----Just past the rows that begin with `prefix`, which holds a byte other than 0xFF.
----@param prefix string
----@return string
-function M.past(prefix)
-  local n = #prefix
-  while byte(prefix, n) == 0xFF do
-    n = n - 1
-  end
-  return sub(prefix, 1, n - 1) .. char(byte(prefix, n) + 1)
-end
+M.past = collections.prefix_end
 
 ---Whether the row of an element may be one of several elements of a list: where it is a list's, it is.
 ---@param row string

@@ -1,5 +1,6 @@
 -- `self.store`, as the script of a custom node sees it. storage.lua commits its writes.
 
+local collections = require "lunode.collections"
 local format = require "lunode.node.custom.store_format"
 local msgpack = require "lunode.msgpack"
 local suggest = require "lunode.options.suggest"
@@ -89,11 +90,7 @@ end
 ---@return fun(): string?, any
 function methods:scan_prefix(prefix, options)
   local first = row_of(self, prefix, "scan_prefix")
-  local last = #first
-  while first:byte(last) == 0xFF do -- ends at ROW at the latest
-    last = last - 1
-  end
-  return (walk(self, first, first:sub(1, last - 1) .. string.char(first:byte(last) + 1), options))
+  return (walk(self, first, collections.prefix_end(first), options))
 end
 
 ---Syncs the writes so far now, blocking the loop. Call it before sending a UDP datagram that depends on them, because

@@ -7,6 +7,7 @@
 --
 -- Other rows are every member's of the group, as in any service.
 
+local collections = require "lunode.collections"
 local errors = require "lunode.rpc.errors"
 local slots = require "lunode.slot"
 local transaction = require "lunode.service.state.transaction"
@@ -155,13 +156,7 @@ function M.key_position(row, is_spread)
   return row:byte() < 0x40 and row:sub(3, 3) == "d" and 6 + (">I2"):unpack(row, 4) or nil
 end
 
----What comes behind all rows that begin so.
----@param prefix string
----@return string
-function M.behind(prefix)
-  local head = prefix:gsub("\xff+$", "")
-  return head:sub(1, -2) .. string.char(head:byte(-1) + 1)
-end
+M.behind = collections.prefix_end
 
 ---The first key that has rows, from a place on.
 ---@param store lunode.store_handle
