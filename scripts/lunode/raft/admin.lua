@@ -118,8 +118,8 @@ local function own_status(admin)
   for i, peer in ipairs(status.peers or {}) do
     own.peers[i] = { id = peer.id, state = peer.state, match = peer.match, silent_for = peer.silent_for }
   end
-  for _, id in ipairs(driver:config().ids) do
-    own.unreached[#own.unreached + 1] = id ~= driver.id and not driver:is_connected(id) and id or nil
+  for _, id in ipairs(driver:others()) do
+    own.unreached[#own.unreached + 1] = not driver:is_connected(id) and id or nil
   end
   return own
 end
@@ -363,14 +363,12 @@ function methods:status(fn, map)
       fn(whole_status(self, answers, map))
     end
   end
-  for _, id in ipairs(self.core.config.ids) do
-    if id ~= driver.id then
-      waits = waits + 1
-      self:ask(id, STATUS_PATIENCE, function(own)
-        answers[id] = type(own) == "table" and own or nil
-        one_less()
-      end, "status")
-    end
+  for _, id in ipairs(driver:others()) do
+    waits = waits + 1
+    self:ask(id, STATUS_PATIENCE, function(own)
+      answers[id] = type(own) == "table" and own or nil
+      one_less()
+    end, "status")
   end
   loop.defer(one_less)
 end

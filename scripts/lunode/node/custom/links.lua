@@ -5,6 +5,7 @@
 -- Release 0.3.0 ignores two additions: the handshake's `disk` identifies the process, and the notification
 -- "$/members" carries the sender's member list.
 
+local collections = require "lunode.collections"
 local dispatch = require "lunode.rpc.dispatch"
 local greeting = require "lunode.rpc.greeting"
 local link = require "lunode.node.custom.link"
@@ -209,10 +210,7 @@ end
 ---@param members table<string, string|true>  addresses by id
 function methods:set_members(members)
   local old, connector, dropped = self.members, self.connector, {}
-  self.members = {}
-  for id, address in pairs(members) do -- into another table: the order does not show
-    self.members[id] = address
-  end
+  self.members = collections.merge({}, members)
   self.list = membership.text_of(members)
   for _, id in ipairs(sorted.keys(old)) do
     self.former[id] = not members[id] or self.former[id]

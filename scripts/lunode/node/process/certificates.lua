@@ -1,5 +1,6 @@
 -- The certificate of a running node: validates new files before any listener switches to them, and reports expiry in
 -- the log and as a metric. The reports include the certificates of its script (node/tls).
+local collections = require "lunode.collections"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local node_tls = require "lunode.node.tls"
@@ -102,10 +103,7 @@ end
 ---@param read table  the new settings
 ---@return string? err  why the old certificate stays
 function methods:reload(read)
-  local node, wanted = self.node, {}
-  for key, value in next, self.settings do -- which listeners use TLS cannot change
-    wanted[key] = value
-  end
+  local node, wanted = self.node, collections.merge({}, self.settings) -- which listeners use TLS cannot change
   for _, key in ipairs(M.KEYS) do
     wanted[key] = read[key]
   end

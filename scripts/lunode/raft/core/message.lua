@@ -26,6 +26,7 @@
 -- `session` is the leader's number for its progress of one peer over one connection, given back with each answer.
 
 local config = require "lunode.raft.core.config"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
@@ -107,12 +108,7 @@ end
 -- The names of each type's fields as a list: every message is checked, and a list is faster to walk than a map.
 local names_of = {}
 for kind, fields in pairs(M.fields) do
-  local names = {}
-  for name in pairs(fields) do
-    names[#names + 1] = name
-  end
-  table.sort(names)
-  names_of[kind] = names
+  names_of[kind] = sorted.keys(fields)
 end
 
 local of_an_entry = { prev_term = true, log_term = true, last_term = true }

@@ -117,10 +117,8 @@ function methods:now()
   local config, change = driver:config(), time - now - self.own
   if change > CHANGE or change < -CHANGE then
     self.own, self.changed_at, self.config = time - now, now, config
-    for _, id in ipairs(not driver.closed and config.ids or {}) do
-      if id ~= driver.id then
-        self:ask(id, true)
-      end
+    for _, id in ipairs(not driver.closed and driver:others() or {}) do
+      self:ask(id, true)
     end
     agree(self)
   elseif config ~= self.config then
