@@ -58,12 +58,7 @@ function methods.changes_users(_, payload)
 end
 
 function methods:submit(words)
-  local writes = self.node.writes
-  if writes.submit_own then
-    writes:submit_own("acl", table.unpack(words))
-  elseif writes:ready() then
-    writes:internal("acl", table.unpack(words))
-  end
+  self.node.writes:submit_own("acl", table.unpack(words))
 end
 
 -- ---------------------------------------------------------------- what the node knows

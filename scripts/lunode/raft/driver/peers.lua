@@ -205,11 +205,9 @@ local function accept(self, who, fn)
       accept(self, who, fn)
     end))
   end
-  local known, err = disk_of(self, id)
+  local known = disk_of(self, id)
   if self.driver:was_removed(id) then
     fn(WAS_REMOVED:format(id))
-  elseif err then
-    fn(err)
   elseif known and known ~= disk then
     fn(("%s has a different disk than before, so it has lost its data; remove it, and add it under another id%s")
       :format(id, self.founding.is_active and "; if the cluster has never had a leader, start all members again "
