@@ -182,9 +182,9 @@ local bugs = {
   {
     name = "the log is reset before the copy is in force", module = "lunode.raft.driver.effects",
     scenario = cut_during_install, violation = CORRUPT,
-    from = "self.storage:put_snapshot(meta, self:when_durable(function()",
+    from = "self.storage:put_snapshot(meta, self.storage:when_durable(function()",
     to = "local function put(fn) self.journal:reset(asked, function() self.storage:put_snapshot(meta, fn) end) end\n"
-      .. "put(self:when_durable(function()",
+      .. "put(self.storage:when_durable(function()",
   },
   {
     name = "the log is cut before it is known elsewhere what it told", module = "lunode.raft.storage.data",

@@ -468,7 +468,7 @@ function M.open(options)
     self:close()
     return nil, err, code, reason
   end
-  disk.log:sync(self:when_durable(function() -- what a killed process had only written counts from now on
+  disk.log:sync(disk:when_durable(function() -- what a killed process had only written counts from now on
     start(self)
   end))
   return self

@@ -148,7 +148,7 @@ end
 local function finish(self)
   local driver = self.driver
   self.ending = true
-  self.storage:keep_founding(self.disks, config_of(self), driver:when_durable(function()
+  self.storage:keep_founding(self.disks, config_of(self), self.storage:when_durable(function()
     self:close()
     driver:begin()
     if not driver.closed then

@@ -119,7 +119,7 @@ local function on_joined(self, frame)
   if verdict == "voter" then
     tell(self, "this member is a voter now")
     self.address = nil
-    self.storage:keep_joined(self.driver:when_durable())
+    self.storage:keep_joined(self.storage:when_durable())
   elseif verdict == "refused" then
     local is_move = self.request == "move"
     tell(self, "the cluster at %s refuses this member%s: %s", self.asked, is_move and "'s new address" or "",

@@ -18,13 +18,6 @@ local traceback = debug.traceback
 
 -- ---------------------------------------------------------------- the state machine
 
----Makes the callback of a write that the member cannot do without: it fails the member, or calls `fn` if that is open.
----@param fn? fun()
----@return fun(err: string?)
-function M:when_durable(fn)
-  return self.storage:when_durable(fn)
-end
-
 ---Drops the log's entries up to an index, which a durable snapshot covers. On a full disk a later call does it.
 ---@param index integer
 function M:compact(index)
@@ -134,7 +127,7 @@ local function install(self, asked)
   if meta.data then
     self.repair:will_replace_store(self.state.name, meta.data) -- its notes are written before the snapshot's row
   end
-  self.storage:put_snapshot(meta, self:when_durable(function()
+  self.storage:put_snapshot(meta, self.storage:when_durable(function()
     self.journal:reset(asked, function()
       self.applier:stand_at(meta)
       if self.state:installed(meta) then

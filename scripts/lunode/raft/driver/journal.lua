@@ -95,7 +95,7 @@ function methods:begin_sync()
   end
   self.writing = nil
   self.syncing[#self.syncing + 1], batch.began = batch, loop.now()
-  local ok, err = self.storage.log:sync(self.driver:when_durable(function()
+  local ok, err = self.storage.log:sync(self.storage:when_durable(function()
     assert(table.remove(self.syncing, 1) == batch, "invariant: syncs complete in order")
     self.send(batch.after)
     self.driver:step(batch.persisted)
@@ -118,7 +118,7 @@ function methods:reset(asked, fn)
   end
   local ok, err, code = disk.log:truncate_prefix(asked.index, asked.log_term)
   if ok then
-    ok, err, code = disk.log:sync(self.driver:when_durable(fn))
+    ok, err, code = disk.log:sync(self.storage:when_durable(fn))
   end
   if storage.is_full(code) then
     loop.timer(AGAIN, function()

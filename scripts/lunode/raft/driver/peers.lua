@@ -201,7 +201,7 @@ local function accept(self, who, fn)
   if not configs.is_id(id) then
     return fn "the id is invalid"
   elseif self.storage.group == "" and who.group ~= "" then
-    return self.storage:adopt(who.group, self.driver:when_durable(function()
+    return self.storage:adopt(who.group, self.storage:when_durable(function()
       accept(self, who, fn)
     end))
   end
