@@ -110,8 +110,9 @@ end)
 describe("a new group that has no map in its log yet", function()
   local function role_with(listed)
     local config = require("lunode.raft.core.config").decode "voter a 10.0.0.1:1\nremoved b 10.0.0.2:1\n"
-    local driver = setmetatable({ id = "a", applied_term = 1, core = { role = "leader", term = 1, config = config } },
-      { __index = require "lunode.raft.driver.queries" })
+    local driver = setmetatable({
+      id = "a", applier = { term = 1 }, core = { role = "leader", term = 1, config = config },
+    }, { __index = require "lunode.raft.driver.queries" })
     local place = { name = "g1", ownership = { ranges = {} }, map = maps.new "shop" }
     local map = maps.register(maps.new "shop", "g1", listed, "10.0.0.2:1")
     return require("lunode.groups.admission").new(place, driver, {}):judge(map)
