@@ -34,7 +34,7 @@ local function record(world, steps)
     local stop = fault.stop
     steps[#steps + 1], step.options = options.id and step, collections.merge({}, options)
     step.options.id, step.options.text = nil, nil
-    function fault.stop()
+    function fault.stop(_)
       step.options.duration = fault.active and world.now - step.at or step.options.duration
       stop(fault)
     end

@@ -86,7 +86,7 @@ function M.watch(kind, node, settings)
 end
 
 local function validate(self, wanted, is_member)
-  local certificate, err = inspect(wanted)
+  local certificate, err = inspect(wanted) ---@type table?, string?
   if not certificate then
     return nil, err
   end

@@ -128,6 +128,7 @@ function methods:warning(warning)
   return list[1] and table.concat(list, ". Also, ")
 end
 
+---@return lunode.rpc.error
 local function abort(self, message, seconds)
   local upgrades, machine, code = self.upgrades, self.upgrades.machine, self.code
   local failure = { id = code and code.id, version = code and code.definition.version, message = message }

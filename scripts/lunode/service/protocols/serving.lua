@@ -165,7 +165,7 @@ function methods:look()
   resources.close_unused(own.definition.name, self, code and code.resources, own.resources)
   local serve = code and code.definition.serve
   settle(self)
-  if not serve then
+  if not (code and serve) then
     close_previous(self)
   elseif not self.set and loop.now() >= self.starts_at and member.machine.has_write_sets then
     self.set, self.start = resources.new(code.resources), { at = loop.now(), has_returned = false }
