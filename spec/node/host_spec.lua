@@ -146,6 +146,27 @@ for kind, start in pairs(KINDS) do
       assert.equal(1, printed(world, "dials"))
     end)
 
+    for what, ask in pairs {
+      ["an RPC call"] = 'rpc.peer "backend:90":call("get", {}, { callback = again })',
+      ["an HTTP request"] = 'http.get("http://backend:90/", { timeout = 4, callback = again })',
+      ["an HTTP client"] = 'http.client "http://backend:90":get("/", { timeout = 4, callback = again })',
+      ["a Redis command"] = 'require("lunode.redis").connect "backend:90":send(again, "PING")',
+      ["an etcd request"] = 'require("lunode.etcd").connect { endpoints = { "http://backend:90" } }:get("k", again)',
+    } do
+      it("ends old code that sets its next timer in the callback of " .. what, function()
+        local world = sim.new()
+        world:node("backend", function() require("lunode.tcp_server").listen("0.0.0.0", 90, {}) end)
+        start(world, ([[local function poll()
+            local function again() print "answered" loop.timer(0.1, poll) end
+            print "polls"
+            %s
+          end
+          loop.timer(0.1, poll)]]):format(ask)) ""
+        world:run(20)
+        assert.same({ 1, 1 }, { printed(world, "polls"), printed(world, "answered") })
+      end)
+    end
+
     it("lets a running handler finish with its timer, its task and its connection", function()
       local world = sim.new()
       world:node("backend", function()
@@ -284,6 +305,30 @@ describe("a custom node", function()
       world:run(1)
       assert(cluster:reload(node_script ""))
       assert.same({ own = 1 }, cluster:get "n1".addresses)
+    end)
+  end
+
+  for _, ask in ipairs { 'raft:propose("x", again)', "raft:read(again)" } do
+    it("gives the callback of " .. ask .. " to the code that has passed it", function()
+      local world = sim.new()
+      local function script(version)
+        return node_script(([[local raft = self:replicate {
+            forward = true, apply = function() end, snapshot = function() return "" end, restore = function() end,
+          }
+          self.state.later = self.state.later or function(fn) loop.timer(0.1, fn) end
+          local function poll()
+            local function again() self.state.later(poll) end
+            print "%s polls"
+            %s
+          end
+          poll()]]):format(version, ask))
+      end
+      local cluster = world:cluster(script "old", 3)
+      world:run(0.3) -- the request waits for the first leader
+      assert(cluster:reload(script "new"))
+      world:run(10)
+      assert.equal(1, printed(world, "old polls"))
+      assert.is_true(printed(world, "new polls") > 10)
     end)
   end
 

@@ -133,6 +133,38 @@ local function client(set, fn, ...)
   return set:add(nil, outside(set, fn, ...))
 end
 
+---Gives the callbacks of an object's methods to the code that passes them. Otherwise one that completes after a reload
+---would count as the new code, and a loop of the old code that sets its next timer there would never end.
+---@param set lunode.node.resources  of any version of the script
+---@param positions table<string, integer>  by method, the argument that is a callback, or options with callbacks
+---@param object table?
+---@return any object, any ...
+function M.bind_methods(set, positions, object, ...)
+  for name, at in pairs(object and positions or {}) do -- into another table: the order does not show
+    local method = assert(object)[name]
+    rawset(assert(object), name, function(self, ...)
+      local owner = select(at, ...) and set:for_caller()
+      if not owner then
+        return method(self, ...)
+      end
+      local args = table.pack(...)
+      args[at] = bind_callbacks(owner, ownership.bind(owner, args[at]))
+      return method(self, table.unpack(args, 1, args.n))
+    end)
+  end
+  return object, ...
+end
+
+local function client_with(positions)
+  return function(set, ...)
+    return M.bind_methods(set, positions, client(set, ...))
+  end
+end
+
+local function request(set, fn, ...)
+  return fn(bind_callbacks(set, ...))
+end
+
 local function callback(set, fn, ...)
   return set:add(release, fn(...))
 end
@@ -188,9 +220,9 @@ end
 local WRAPPERS = {
   ["lunode.file"] = { read = read_file, write = outside },
   ["lunode.process"] = { run = outside, start = outside },
-  ["lunode.etcd"] = { connect = client },
+  ["lunode.etcd"] = { connect = client_with { call = 2, lease = 2, watch = 2 } },
   ["lunode.loop"] = { timer = timer, defer = defer, before_sleep = callback, signal = callback },
-  ["lunode.redis"] = { connect = client },
+  ["lunode.redis"] = { connect = client_with { send = 1, subscribe = 2, psubscribe = 2 } },
   ["lunode.service"] = { connect = client, shards = client },
   ["lunode.socket"] = { tcp = client },
   ["lunode.tcp_client"] = {
@@ -204,9 +236,9 @@ local WRAPPERS = {
   ["socket.core"] = { tcp = client, connect = client }, -- as lunode.socket installs them
   ssl = { wrap = client },
   ["lunode.http"] = {
-    websocket = client,
+    websocket = client, request = request, get = request,
     client = function(set, fn, ...) -- it connects at its first request
-      return set:add(nil, fn(...))
+      return M.bind_methods(set, { request = 3 }, set:add(nil, fn(...)))
     end,
     listen = function(set, fn, address, routes, options)
       if type(routes) == "table" then
@@ -219,7 +251,7 @@ local WRAPPERS = {
     end,
   },
   ["lunode.rpc"] = {
-    peer = client,
+    peer = client_with { call = 3 },
     serve = function(set, fn, address, served, options)
       set.served[served or set] = true
       return listen_on_address(set, stop_listening, fn, address, served, bind_callbacks(set, options))

@@ -16,6 +16,7 @@ local storages = require "lunode.node.custom.storage"
 local stores = require "lunode.node.custom.store"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
+local wrappers = require "lunode.node.wrappers"
 
 local M = {}
 
@@ -181,6 +182,7 @@ local function replicate(self, machine)
     self.cluster, self.links.is_replicated = self.replicated.driver, true
     self.health = self.cluster:get_health()
     self.storage:join(self.health)
+    wrappers.bind_methods(self.starting.resources, { propose = 2, read = 1, change = 2, transfer = 2 }, self.cluster)
   end
   return self.cluster
 end
