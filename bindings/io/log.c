@@ -4,6 +4,7 @@
 #include "lua_process.h"
 
 #include <errno.h>
+#include <sys/statvfs.h>
 
 #define LOG_TYPE     "lunode.log_handle"
 #define ENTRIES_TYPE "lunode.log_entries"
@@ -402,6 +403,16 @@ static int log_open_guarded(lua_State *L) {
     return open_log(L, (enum ln_log_guard)(LN_LOG_GUARDED + luaL_checkoption(L, 3, NULL, guards)));
 }
 
+/* Nothing if that is unknown. The simulator chooses the sizes of its logs itself. */
+static int log_free_bytes_at(lua_State *L) {
+    const char *dir = luaL_checkstring(L, 1);
+    struct statvfs v;
+    if (ln_process_of(L)->simulated || statvfs(dir, &v) != 0 || v.f_blocks == 0)
+        return 0;
+    lua_pushnumber(L, (lua_Number)v.f_bavail * (lua_Number)v.f_frsize);
+    return 1;
+}
+
 /* ---- checking */
 
 static int log_scrub(lua_State *L) {
@@ -550,6 +561,7 @@ int luaopen_lunode_log(lua_State *L) {
 }
 
 int luaopen_lunode_raft_guarded_log(lua_State *L) {
-    static const luaL_Reg functions[] = {{"open", log_open_guarded}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"open", log_open_guarded}, {"free_bytes", log_free_bytes_at}, {NULL, NULL}};
     return open_module(L, functions);
 }

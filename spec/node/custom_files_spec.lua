@@ -79,6 +79,29 @@ describe("the own store of a self:replicate member", function()
     assert.equal("1 used test n1\n", tmp.read(dir .. "/data/USAGE"))
   end)
 
+  it("counts as used if the process has died before it could note its first row", function()
+    local member = start()
+    inside "self.store:put('k', 1)"
+    stop(member)
+    tmp.write(dir .. "/data/USAGE", "1 empty test n1\n")
+    stop(start())
+    assert.equal("1 used test n1\n", tmp.read(dir .. "/data/USAGE"))
+  end)
+
+  it("fits on a small disk, however much is overwritten", function()
+    local small, why_not = data.small_disk "48m" -- of which Raft's log takes 32
+    if not small then
+      return pending(why_not)
+    end
+    data.sh("ln -s %s %s/data", small, dir)
+    local member = start()
+    inside "for i = 1, 300 do self.store:put('k', { i, ('x'):rep(100000) }) require('lunode.task').sleep(0.001) end"
+    member:kill "KILL"
+    member:wait(60)
+    start()
+    assert.equal("300\n", inside "self.store:get('k')[1]")
+  end)
+
   it("is replaced while the member runs, but never once the script has written to it", function()
     local member = start()
     data.sh("rm -r %s/data/store", dir)

@@ -7,6 +7,7 @@
 local barrier = require "lunode.barrier"
 local file_io = require "lunode.file_io"
 local format = require "lunode.node.custom.store_format"
+local guarded_log = require "lunode.raft.guarded_log" --[[@as lunode.raft.guarded_log]]
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local marks = require "lunode.node.marks"
@@ -21,6 +22,9 @@ local rename = stores["rename"] or os.rename -- the first only in the simulator
 local M = {}
 
 local MAX_ENTRY = 16 << 20 -- bytes; the loop waits while a larger batch is written to the engine
+-- With less free space than SMALL_DISK, the usual log would take the room of the rows. It then has segments of
+-- SMALL_LOG bytes, and is emptied whenever it has grown by that much.
+local SMALL_DISK, SMALL_LOG = 256 << 20, 256 << 10
 local TICK, POLL = 0.1, 0.002 -- seconds
 local DAMAGE = { ECORRUPT = true, EIO = true, ENOENT = true }
 local UNRECOGNIZED = { EFOREIGN = true, EVERSION = true, EINVAL = true, ENOSYS = true } -- as after a flip in FORMAT
@@ -42,6 +46,7 @@ local REMEDY = "self.store has no second copy: to continue with an empty one, mo
 ---@field package offset integer  a batch's mark minus the index of its entry
 ---@field package usage "empty"|"changing"|"used"  what the file USAGE says
 ---@field package is_volatile boolean  the engine is "memory", so nothing is logged
+---@field package cut_at integer?  on a small disk: the log is emptied when it has written this many bytes
 ---@field package end_iteration fun()
 ---@field package check_health fun()
 ---@field package timer lunode.timer  also keeps the process running if the script has opened nothing
@@ -124,8 +129,12 @@ end
 
 local function end_iteration(self)
   local replica = self.replica
+  local written = self.is_open and self.cut_at and replica.log:stats().written_bytes
   if not self.is_open then
     return
+  elseif written and written + self.bytes > self.cut_at then
+    self.cut_at = written + SMALL_LOG
+    return self:sync()
   elseif self.bytes > MAX_ENTRY or self.is_volatile or select(3, self.handle:room()) == "EAGAIN" then
     return self:sync() -- a script cannot be told to wait, so this is the backpressure
   end
@@ -202,8 +211,9 @@ local function accept(self, rows)
 end
 
 local function open(self, engine)
+  self.cut_at = (guarded_log.free_bytes(self.options.dir) or SMALL_DISK) < SMALL_DISK and SMALL_LOG or nil
   local replica, err, code = replicas.open_accepted({
-    dir = self.path, sync = "always", engine = engine,
+    dir = self.path, sync = "always", engine = engine, segment = self.cut_at,
     apply = function(entry) format.apply(self.handle, entry.payload) end,
     release = function(index) release(self, index + self.offset) end,
     on_failure = function(failure) self.options.on_failure("the store cannot be written: " .. failure) end,
