@@ -5,8 +5,11 @@
 
 #include <assert.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
 
 enum { MOST_UNWRITTEN = 4 << 20, RESERVE = 64 * 1024, SMALLEST_TAIL = 4096 };
 
@@ -272,8 +275,37 @@ int ln_log_truncate_prefix(struct ln_log *log, uint64_t index, uint64_t term) {
     return rc;
 }
 
+static bool is_deleted(int fd) {
+    struct stat st;
+    return !ln_is_simulated(fd) && fstat(fd, &st) == 0 && st.st_nlink == 0;
+}
+
+/* No file can be created in a deleted directory. The new one takes the number of its descriptor,
+ * which the thread uses too. */
+static int replace_directory(struct ln_log *log) {
+    int dir_fd = -1, lock_fd = -1;
+    int rc = ln_log_dir_open(ln_loop_process(log->loop), log->dir, true, &dir_fd);
+    if (rc == LN_OK)
+        rc = ln_log_dir_lock(dir_fd, &lock_fd);
+    if (rc == LN_OK) {
+        close(log->lock_fd);
+        log->lock_fd = lock_fd;
+        rc = dup3(dir_fd, log->dir_fd, O_CLOEXEC) < 0 ? -errno : LN_OK;
+    }
+    if (dir_fd >= 0)
+        close(dir_fd);
+    if (rc != LN_OK)
+        return ln_log_refuse(log, rc, "creating the directory of the log");
+    ln_log_mark_renew(log);
+    return LN_OK;
+}
+
 int ln_log_roll(struct ln_log *log) {
-    int rc = log->status == LN_OK ? next_segment(log, 0, 0) : log->status;
+    int rc = log->status == LN_OK && is_deleted(log->dir_fd) ? replace_directory(log) : log->status;
+    if (rc == LN_OK)
+        rc = next_segment(log, 0, 0);
+    if (rc == LN_OK && is_deleted(log->fd)) /* it had been created in advance */
+        rc = next_segment(log, 0, 0);
     if (rc == LN_OK) {
         plan_removal(log);
         ln_log_will_flush(log);

@@ -97,6 +97,23 @@ rows.real(it, "a deleted directory is reported, and the remedy works", {
   end,
 })
 
+rows.real(it, "a running node replaces a deleted `log/`", {
+  all = function(cluster)
+    cluster:launch()
+    cluster:fill(5)
+    local member = cluster[1]
+    data.sh("cd %s && rm -r $(ls -d raft/log 2>/dev/null || find . -type d -name log)", member.dir)
+    cluster:write(3)
+    cluster:till("the repair", function()
+      return logged(cluster, member, "the damaged log is replaced")
+    end, 40)
+    cluster:write(3)
+    cluster:stop(member, "KILL")
+    cluster:start(member)
+    cluster:check()
+  end,
+})
+
 rows.real(it, "a full disk is reported, and the remedy works", {
   all = function(cluster)
     local member = cluster[1]
