@@ -21,6 +21,7 @@
 -- An entry that cannot be written or synced ends the node before a reply leaves: nobody knows what the disk has. A full
 -- disk does not. `room` says so before anything has changed, and writes are taken again when there is space.
 local buggify = require "lunode.buggify"
+local file_io = require "lunode.file_io"
 local guarded_log = require "lunode.raft.guarded_log" --[[@as lunode.raft.guarded_log]]
 local healths = require "lunode.raft.health"
 local log_scrub = require "lunode.raft.repair.log_scrub"
@@ -50,6 +51,8 @@ local SLOW_SYNC = 2
 
 -- Bytes of log after which the store is flushed, even if the entries have changed too few rows to cause a flush.
 local UNFLUSHED = 64 << 20
+
+local LOGGED = "/LOGGED"
 
 local RETRY = 0.002 -- seconds
 
@@ -130,6 +133,20 @@ local OPTIONS = {
   "apply", "cache", "dir", "engine", "hold", "limit", "on_failure", "on_room", "overlay", "release", "segment", "sync",
 }
 
+---Whether a node has run from the directory. Without its log, the directory would otherwise look like a backup.
+---@param dir string
+---@return boolean
+function M.expects_log(dir)
+  return file_io.read_now(dir .. LOGGED, 4096) ~= nil
+end
+
+---Makes the loss of the log an error from now on. If the disk is full, that waits for a later start.
+function methods:expect_log()
+  if not M.expects_log(self.dir) then
+    file_io.write(self.dir .. LOGGED, "", tonumber("600", 8), function() end)
+  end
+end
+
 ---Opens the store and the log in a directory. Call `recover` next.
 ---@param options lunode.replica_options
 ---@return lunode.replica? replica
@@ -142,7 +159,7 @@ function M.open(options)
     elseif is_custom_nodes(rows) then
       return nil, ("%s is the store of a custom node"):format(options.dir), "EFOREIGN"
     end
-    return "guarded"
+    return M.expects_log(options.dir) and "expected" or "guarded"
   end)
 end
 
@@ -199,6 +216,10 @@ function M.open_accepted(options, accept)
   if guard then
     self.log, err, code = guarded_log.open(options.dir .. "/log",
       { segment_size = options.segment, create = guard ~= "expected" }, guard)
+  end
+  if guard == "expected" and code == "ENOENT" then
+    err, code = ("the log in %s is missing, and with it the latest writes; restore a backup, or save the older writes "
+      .. "with `lunode backup`"):format(options.dir), "ECORRUPT"
   end
   if not self.log then
     self.store:close()

@@ -123,3 +123,20 @@ rows.real(it, "without a second copy, a damaged file is harmless or reported", {
     end
   end,
 })
+
+rows.real(it, "without a second copy, a node that has lost its `log/` does not start", {
+  all = function(cluster)
+    local member = cluster[1]
+    cluster[2], cluster[3], cluster.init = nil, nil, cluster.init and "n1=" .. member.bus
+    cluster:launch()
+    cluster:write(10)
+    assert.equal(0, cluster:stop(member))
+    files.delete_log(member.dir)
+    for _ = 1, 2 do -- the first attempt must not hide the loss
+      assert.equal(1, (cluster:lunode("check", member.dir)))
+      cluster:start(member)
+      cluster:till("the refusal", function() return not cluster:is_running(member) end, 20)
+      assert.matches("the log in", member.process:stderr())
+    end
+  end,
+})

@@ -62,6 +62,11 @@ function M.delete(path)
   assert(os.remove(path))
 end
 
+---Deletes the directory of the log that has the clients' writes: `raft/` sorts before `store/`.
+function M.delete_log(dir)
+  data.sh("rm -r %s", M.list(dir, M.SEGMENT)[1]:match "^(.*)/")
+end
+
 ---Gets the member's rows into the engine's tables, as on a node that has run for a while.
 function M.age(cluster, member)
   cluster:check(member)

@@ -102,7 +102,7 @@ rows.real(it, "a running node replaces a deleted `log/`", {
     cluster:launch()
     cluster:fill(5)
     local member = cluster[1]
-    data.sh("cd %s && rm -r $(ls -d raft/log 2>/dev/null || find . -type d -name log)", member.dir)
+    files.delete_log(member.dir)
     cluster:write(3)
     cluster:till("the repair", function()
       return logged(cluster, member, "the damaged log is replaced")

@@ -9,8 +9,10 @@ local history = require "lunode.cli.history"
 local interruptible = require "lunode.cli.interruptible"
 local log = require "lunode.log"
 local member = require "lunode.cli.member"
+local metadata = require "lunode.raft.storage.metadata"
 local readable = require "lunode.cli.readable"
 local readable_service = require "lunode.cli.readable_service"
+local replica = require "lunode.replica"
 local store = require "lunode.store"
 local task = require "lunode.task"
 local view = require "lunode.cli.view"
@@ -99,7 +101,10 @@ local function check_log(report)
   if count > MOST then
     damages[#damages + 1] = ("log: and %d more"):format(count - MOST)
   end
-  if result then
+  if (code == "ENOENT" or result and result.segments == 0 and count == 0)
+    and (replica.expects_log(report.dir) or metadata.has_copy(report.dir)) then
+    damage "it is missing, and with it the latest writes"
+  elseif result then
     result.damages, result.ok, result.commands = nil, nil, commands
     report.log, report.foreign = result, foreign > 0 and foreign or nil
   elseif code == "ENOENT" then

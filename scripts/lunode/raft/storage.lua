@@ -331,10 +331,11 @@ local function replace_log(self, dir, options, damage)
   return ok, err, code
 end
 
--- A member has a log before it meets a peer.
+-- A member has a log before it meets a peer, and before it writes the copy of its metadata.
 local function open_log(self, options)
   local dir, given = options.dir .. "/log", { segment_size = options.segment_size }
-  local handle, err, code = guarded_log.open(dir, given, self:knows_peers() and "expected" or "guarded")
+  local is_expected = self:knows_peers() or self.metadata.had_copy
+  local handle, err, code = guarded_log.open(dir, given, is_expected and "expected" or "guarded")
   if handle and self:note "replacing log" then
     handle:close()
     return nil, ("the repair of the log in %s was interrupted; move its *.log files and SYNCED elsewhere, rename each "

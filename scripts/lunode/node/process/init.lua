@@ -28,6 +28,7 @@ local LINGER = 3 -- seconds that the process outlives its node at most, so that 
 ---@field failed string?        why it had to end
 ---@field requirepass string?
 ---@field cluster lunode.raft.driver?  of a member of a cluster
+---@field replica lunode.replica?  the log of a standalone node
 ---@field links lunode.node.custom.links?  a custom node's connections for `peers`, with or without `cluster`
 ---@field client_memory lunode.node.client_memory?  if it enforces a budget itself; otherwise it gets the process's
 ---@field copies lunode.node.copies?
@@ -298,6 +299,8 @@ function M.main(kind, words)
   end
   if settings.cluster then
     reconfigure.set_node_secrets(node, settings)
+  elseif node.replica then
+    node.replica:expect_log()
   end
   limit_clients(node, settings)
   local reloader = reconfigure.new(kind, node, words, settings, watch_certificates(kind, node, settings))

@@ -30,6 +30,7 @@ local DAMAGE = { ECORRUPT = true, EIO = true }
 ---@class lunode.raft.metadata
 ---@field store lunode.store_handle  also has the chunks of snapshots, which are not copied
 ---@field rows table<string, string>  read-only
+---@field had_copy boolean  of its own, when it was opened
 ---@field private dir string
 ---@field private text string?  of the newest copy
 ---@field private syncing integer
@@ -131,7 +132,9 @@ end
 ---@return string? err, lunode.code? code
 function M.open(dir, owner)
   local self = setmetatable({ dir = dir, store = nil, rows = nil, text = nil, syncing = 0, failures = 0 }, metatable)
-  local ok, err, code = open(self, read_copy(dir, owner))
+  local copy = read_copy(dir, owner)
+  self.had_copy = copy ~= nil
+  local ok, err, code = open(self, copy)
   if not ok and self.store then
     self.store:close()
   end
