@@ -144,8 +144,11 @@ end
 ---@return string? retyped  an indexed field whose stored values may have another type than the new one
 function M.changes(machine, view, definition)
   local schema, old, added = definition.tables or { tags = NONE, indexes = NONE }, {}, {}
-  local reshards = steps.next(definition, "migrate", machine.version) and definition.spread ~= machine.is_spread
+  local migrates = steps.next(definition, "migrate", machine.version)
   local converts = steps.next(definition, "migrate_row", machine.version)
+  local reshards = migrates and definition.spread ~= machine.is_spread
+  -- `migrate` may insert records into an empty table, whose indexed fields `migrate_row` then sets.
+  local may_have_records = reshards or machine.is_spread or migrates and converts
   local has_removed, retyped = false, nil
   for _, tag in ipairs((M.catalog(machine) or NONE).tags or NONE) do
     old[tag] = not reshards -- that drops all entries
@@ -154,7 +157,7 @@ function M.changes(machine, view, definition)
   for _, tag in ipairs(machine.version and schema.tags or NONE) do
     local index = schema.indexes[tag]
     local part = retyped_part(machine, view, index, old[tag], converts)
-    if (part or not old[tag]) and (reshards or machine.is_spread or not M.is_unused(view, "d", index)) then
+    if (part or not old[tag]) and (may_have_records or not M.is_unused(view, "d", index)) then
       added[tag], retyped = true, retyped or part
     end
   end

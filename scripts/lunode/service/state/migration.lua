@@ -7,7 +7,6 @@
 -- Row "m" exists from the entry at which the new code takes over until the last row is converted. If `from` is the
 -- current version, the migration only fills indexes.
 
-local collections = require "lunode.collections"
 local indexes = require "lunode.service.state.indexes"
 local msgpack = require "lunode.msgpack"
 local steps = require "lunode.service.state.steps"
@@ -99,8 +98,8 @@ function M.convert(machine, from, row, bytes)
   elseif new == nil then
     new = value
   end
-  local fault = table_ and definition.tables.conform(table_, new)
-  if fault and not collections.equal(new, (decode(bytes, at, write_set.LARGE))) then -- else it was so before
+  local fault = table_ and definition.tables.conform(table_, new, (decode(bytes, at, write_set.LARGE)))
+  if fault then
     error("migrate_row returned an invalid record: " .. fault, 0)
   elseif table_ and entries ~= indexes.complete_entries(machine, table_, new) then -- lookups would miss the old rows
     error("migrate_row cannot change a field of an existing index; store the result in a new field, and index that", 0)

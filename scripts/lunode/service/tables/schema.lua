@@ -1,5 +1,6 @@
 -- Compiles the `tables` of a service's definition, and validates records against them. Touches no rows.
 
+local collections = require "lunode.collections"
 local hash = require "lunode.hash"
 local indexes = require "lunode.service.state.indexes"
 local msgpack = require "lunode.msgpack"
@@ -12,7 +13,6 @@ local M = {}
 
 local MAX_TABLES, MAX_FIELDS, MAX_INDEXES, MAX_PARTS = 256, 256, 16, 8
 local NAME = "^%a[%w_]*$"
-local NONE = {}
 local TYPES = { "boolean", "integer", "number", "string", "table" }
 
 ---@class lunode.service.table_definition
@@ -34,7 +34,7 @@ local TYPES = { "boolean", "integer", "number", "string", "table" }
 ---@field tables table<string, lunode.service.table>  raises an error for an unknown name
 ---@field indexes table<string, lunode.service.index>  by tag
 ---@field tags string[]  sorted
----@field conform fun(table: lunode.service.table, record: any): string?  for the layers below this one
+---@field conform fun(table: lunode.service.table, record: any, before: any): string?  for the layers below this one
 ---@field fingerprint integer  identifies the set of indexes; 0: there are none
 
 ---Raises the error that the caller of an operation gets.
@@ -203,17 +203,46 @@ function M.validate(self, record, base, replaced_by)
   return clean
 end
 
+local function has_lost_field(record, before)
+  for name in next, before do -- the result does not depend on the order
+    if record[name] == nil then
+      return true
+    end
+  end
+  return false
+end
+
+-- A stored value may be older than its rule, so a migration answers only for what it changes. If it drops a field while
+-- another stays missing, it has probably lost the value that it meant to move.
+local function is_inherited(record, before, field)
+  local new, old = record[field.name], before[field.name]
+  if new == nil and old == nil then
+    return field.is_optional or not has_lost_field(record, before)
+  end
+  return collections.equal(new, old) and math_type(new) == math_type(old)
+end
+
 ---Validates the declared fields of a stored value, and gives them the form in which a write would store them.
 ---@param self lunode.service.table
 ---@param record any
----@return string? fault  then the record is unchanged
-function M.conform(self, record)
-  local ok, result = pcall(M.validate, self, type(record) == "table" and NONE or record, record)
-  if not ok then
-    return type(result) == "table" and result.message or error(result, 0)
+---@param before? any  the value that a migration has made it from; the fields that it has not changed are skipped
+---@return string? fault
+function M.conform(self, record, before)
+  local was_map = type(before) == "table"
+  if type(record) ~= "table" then
+    return (was_map or before == nil) and self.name .. ": a record must be a map of fields, got " .. type(record) or nil
   end
   for _, field in ipairs(self.fields) do
-    record[field.name] = result[field.name]
+    local value = record[field.name]
+    if field.plain ~= field.type_of(value) and not (was_map and is_inherited(record, before, field)) then
+      value = (value ~= null or nil) and value
+      local fault = value == nil and not field.is_optional and "is required"
+        or value ~= nil and M.fault_of(field, value)
+      if fault then
+        return ("%s.%s %s"):format(self.name, field.name, fault)
+      end
+      record[field.name] = value and field.type == "integer" and value | 0 or value
+    end
   end
 end
 
