@@ -1,6 +1,8 @@
 -- The built-in operation service.failures: lists deferred work, and retries and drops the work that has failed.
 -- It has no key, so in a sharded service each group answers for its own.
 
+local arguments = require "lunode.service.tables.arguments"
+local collections = require "lunode.collections"
 local deferred = require "lunode.service.state.deferred"
 local errors = require "lunode.rpc.errors"
 local keyed = require "lunode.service.state.keyed"
@@ -119,27 +121,31 @@ end
 ---@param pause? fun()  is called after each page of marks; without it, the search ends after MAX_EXAMINED
 ---@return string?
 function M.orphans(machine, new, pause)
-  local old, removed = machine.code and machine.has_write_sets and machine.code.definition, {}
+  local old, rules = machine.code and machine.has_write_sets and machine.code.definition, new.argument_rules or {}
+  local changed = {} -- how many items each change breaks
   for _, kind in ipairs(old and { "deferrable", "effects" } or {}) do
     for name in pairs(assert(old)[kind]) do -- into another table: the order does not show
-      removed[kind .. " " .. name] = not new[kind][name] and 0 or nil
+      local has_new_rules = kind == "deferrable" and rules[name]
+        and not collections.equal(rules[name], (assert(old).argument_rules or {})[name])
+      changed[kind .. " " .. name] = (has_new_rules or not new[kind][name]) and 0 or nil
     end
   end
   local parts, is_partial = {}, false
-  local function count(kind, name)
+  local function count(kind, name, record, gets_outcome)
     local what = name and kind .. " " .. name
-    if removed[what] then
-      removed[what] = removed[what] + 1
+    if changed[what]
+      and not (new[kind][name] and arguments.accepts(rules[name], deferred.arguments(record), gets_outcome)) then
+      changed[what] = changed[what] + 1
     end
   end
-  for _, index in ipairs(next(removed) and { CALLS, EFFECTS } or {}) do
+  for _, index in ipairs(next(changed) and { CALLS, EFFECTS } or {}) do
     local marks = 0 -- those of cancelled work count too, as they may be the most
     for mark in machine.store:scan(index, keyed.behind(index)) do
       local record = deferred.find(machine.store, mark)
       if record and deferred.is_served(machine, record) then
-        count(deferred.kind(record) == "effect" and "effects" or "deferrable", record.name)
-        count("deferrable", record.effect and record.effect.done)
-        count("deferrable", record.effect and record.effect.failed)
+        count(deferred.kind(record) == "effect" and "effects" or "deferrable", record.name, record, false)
+        count("deferrable", record.effect and record.effect.done, record, true)
+        count("deferrable", record.effect and record.effect.failed, record, true)
       end
       marks = marks + 1
       if pause and marks % PAGE == 0 then
@@ -150,13 +156,15 @@ function M.orphans(machine, new, pause)
       end
     end
   end
-  for _, what in ipairs(sorted.keys(removed)) do
-    parts[#parts + 1] = removed[what] > 0 and ("%s (%d)"):format(what:match " (.*)", removed[what]) or nil
+  for _, what in ipairs(sorted.keys(changed)) do
+    local kind, name = what:match "(%S+) (.*)"
+    parts[#parts + 1] = changed[what] > 0
+      and ("%s%s (%d)"):format(name, new[kind][name] and " with its old `arguments`" or "", changed[what]) or nil
   end
-  return parts[1] and ("the new code lacks what pending work needs: %s. That work will fail; to run it, restore the "
-    .. "name and retry it with service.failures"):format(table.concat(parts, ", "))
-    or is_partial and ("the new code removes an operation or an effect, and only the first %d items of pending work "
-      .. "were checked for it; --dry-run checks all"):format(MAX_EXAMINED) or nil
+  return parts[1] and ("the new code lacks what pending work needs: %s. That work will fail; to run it, restore "
+    .. "what it needs and retry it with service.failures"):format(table.concat(parts, ", "))
+    or is_partial and ("the new code removes or changes an operation or an effect, and only the first %d items of "
+      .. "pending work were checked for it; --dry-run checks all"):format(MAX_EXAMINED) or nil
 end
 
 return M

@@ -62,6 +62,20 @@ local function checked(operation, fields, handler)
   end
 end
 
+---Whether an operation's rules accept these arguments.
+---@param fields table[]
+---@param args table  with `n`
+---@param is_partial boolean  one more follows, whose value is not known yet
+---@return boolean
+function M.accepts(fields, args, is_partial)
+  for at = 1, is_partial and math.min(args.n, #fields) or #fields do
+    if not pcall(check, "", fields[at], args[at]) then
+      return false
+    end
+  end
+  return args.n + (is_partial and 1 or 0) <= #fields
+end
+
 -- The one spelling of a shard key that the handler gets as a number or a boolean.
 local function key_text(field, value)
   if type(value) == "string" then
