@@ -6,12 +6,14 @@ local codes = require "lunode.service.code"
 local collections = require "lunode.collections"
 local executors = require "lunode.service.path.executor"
 local indexes = require "lunode.service.state.indexes"
+local keyed = require "lunode.service.state.keyed"
 local loop = require "lunode.loop"
 local migration = require "lunode.service.state.migration"
 local migrators = require "lunode.service.deploy.migrator"
 local pendings = require "lunode.service.state.pending"
 local reloads = require "lunode.service.deploy.reload"
 local repair = require "lunode.service.deploy.repair"
+local state_rows = require "lunode.service.state.rows"
 local stores = require "lunode.store"
 local switches = require "lunode.service.deploy.switch"
 local task = require "lunode.task"
@@ -169,6 +171,14 @@ local function convert(self, report, from, cursor)
   return step.row .. "\0"
 end
 
+local function compare(self, report, row, before, after)
+  note_change(self, report.migrate, row, before, after)
+  self.rows = self.rows + 1
+  if self.rows % SLICE == 0 then
+    pause(self)
+  end
+end
+
 local function rehearse(self, report)
   open(self)
   local machine, definition, refusal = self.machine, self.code.definition, nil
@@ -182,11 +192,15 @@ local function rehearse(self, report)
     return refusal
   end
   self.stage = "comparing the writes of migrate"
+  local drops_keyless = definition.spread and not machine.is_spread
   for row, bytes in self.staged and self.staged:writes(true) or function() end do
-    note_change(self, report.migrate, row, machine.store:get(row), bytes or nil)
-    self.rows = self.rows + 1
-    if self.rows % SLICE == 0 then
-      pause(self)
+    if not (drops_keyless and row:sub(1, 1) == state_rows.PREFIX) then
+      compare(self, report, row, machine.store:get(row), bytes or nil)
+    end
+  end
+  if drops_keyless then
+    for row, bytes in machine.store:scan(state_rows.PREFIX, keyed.behind(state_rows.PREFIX)) do
+      compare(self, report, row, bytes, nil)
     end
   end
   local from, _, cursor = migration.state(pending) ---@type integer?, integer, string?
@@ -202,6 +216,15 @@ local function rehearse(self, report)
   while cursor do
     cursor = convert(self, report, from or definition.version, cursor)
   end
+end
+
+local function warn_of_unasked(reload, warning)
+  local ids = {}
+  for _, id in ipairs(reload.upgrades.driver:config().ids) do
+    ids[#ids + 1] = not reload.answers.prepare[id] and id or nil
+  end
+  return ids[1] and ("%sthe files of %s were not checked: a member that is down or runs 0.4.0 takes no part"):format(
+    warning and warning .. ". Also, " or "", table.concat(ids, ", ")) or warning
 end
 
 ---Removes the temporary store of a dry run, which a crash leaves behind.
@@ -233,6 +256,9 @@ function M.run(member, seconds, on_progress)
     local refusal = rehearse(self, report)
     report.refusal = objection and refusal and objection .. ". Also, " .. refusal or objection or refusal
     report.warning = reload:warning(report.warning)
+  end
+  if not objection then
+    report.warning = warn_of_unasked(reload, report.warning)
   end
   return report
 end
