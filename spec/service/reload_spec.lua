@@ -36,9 +36,10 @@ local function start(world, fields, members)
       world:run(1)
     end
   end
-  function cluster.state()
+  function cluster.state(name)
     world:run(5)
-    return { cluster:member("n1").machine.version, cluster:member("n1").upgrades:report().deploy }
+    local member = cluster:member(name or "n1")
+    return { member.machine.version, member.upgrades:report().deploy }
   end
   return cluster
 end
@@ -98,6 +99,34 @@ describe("a rejected deploy", function()
     assert.same({ 1, "rejected" }, cluster.state())
   end)
 
+  sim_it("is recorded as soon as there is a leader again", { seeds = 1 }, function(world)
+    local cluster = start(world, "").install "version = 2"
+    world:kill "n2"
+    world:kill "n3"
+    assert.equal(1, cluster:deploy("n1").exit)
+    world:restart "n2"
+    world:restart "n3"
+    cluster:settle()
+    world:run(2)
+    world:kill "n1"
+    assert.same({ 1, "rejected" }, cluster.state "n2")
+  end)
+
+  sim_it("outlasts a clean restart and another rejection, until code takes over", { seeds = 1 }, function(world)
+    local cluster = start(world, "", 1)
+    for version = 2, 3 do
+      assert.equal(1, cluster.install("migrate = function() error 'no' end, version = " .. version):deploy("n1").exit)
+    end
+    cluster.install("").state()
+    world:get("n1"):signal "TERM"
+    world:run(5)
+    world:restart "n1"
+    cluster:settle()
+    assert.equal(2, #cluster:member("n1").machine.rejections)
+    assert.equal(0, cluster.install("version = 2"):deploy("n1").exit)
+    assert.same({}, cluster:member("n1").machine.rejections)
+  end)
+
   it("is read from a row of format 1", function()
     assert.same({ { id = 5, version = 2, message = "no", tokens = { 7 } } },
       rejections.decode(tmp.read "spec/formats/rejections-1"))
@@ -125,6 +154,70 @@ describe("a reload", function()
     } do
       assert.matches(case[2], cluster.install(case[1]):deploy("n1").warning, 1, true)
     end
+  end)
+
+  sim_it("runs the top level at most twice, and only the real one's timers", { seeds = 1 }, function(world)
+    local cluster = start(world, "", 1)
+    local counts, timer = world:get("n1"):require "lunode.sorted", "require('lunode.loop').timer(0, tick)"
+    local top = [[local counts = package.loaded["lunode.sorted"]
+      local function tick() counts.ticks = counts.ticks + 1 end
+      counts.runs = counts.runs + 1 ]]
+    for _, case in ipairs {
+      { "", "", { 1, 0 } }, { "serve = type", "", { 2, 0 } },
+      { "", timer, { 2, 1 } }, { "serve = type", timer, { 2, 1 } },
+    } do
+      cluster.files.n1, counts.runs, counts.ticks = kit.source(BASE .. case[1], top .. case[2]), 0, 0
+      cluster:dry_run "n1"
+      counts.runs = 0
+      assert.same({ 0, 1 }, { cluster:deploy("n1").exit, (cluster:call("n1", "vat")) })
+      assert.same(case[3], { counts.runs, counts.ticks })
+    end
+  end)
+
+  sim_it("warns of pending work that the new arguments refuse", { seeds = 1 }, function(world)
+    local fields = [[keys = {}, private = { job = type, done = type },
+      effects = { e = function() return nil, "no" end },
+      write = { go = function(ctx)
+        ctx:after(999, "job", { "x" })
+        ctx:after(999, "job", { "5" })
+        ctx:effect("e", { 1 }, { done = "done" })
+      end }, arguments = { %s }]]
+    local cluster = start(world, fields:format "", 1)
+    cluster:call("n1", "go")
+    for _, case in ipairs {
+      { 'job = { "integer" }', "job 1" }, { "job = {}", "job 2" }, { 'job = { "string", "string" }', "job 2" },
+      { 'done = { "string", "table" }', "done 1" }, { 'job = { "string" }, done = { "integer", "table" }', "" },
+    } do
+      local warning = cluster.install(fields:format(case[1])):deploy("n1").warning or ""
+      assert.equal(case[2], (warning:gsub(".*needs: (%a+) with its old `arguments` %((%d)%)%..*", "%1 %2")))
+    end
+  end)
+
+  sim_it("with keep_undeclared lets put keep the fields that it does not name", { seeds = 1 }, function(world)
+    local cluster = start(world, "", 1)
+    cluster:call("n1", "put", "", "t/1", { a = 5, b = 1 })
+    cluster.install('tables = { t = { fields = { a = "integer" }, keep_undeclared = true } }'):deploy "n1"
+    cluster:call("n1", "on", "", "put", { id = "1", a = 6 })
+    assert.same({ a = 6, b = 1 }, cluster:call("n1", "get", "", "t/1"))
+  end)
+
+  sim_it("lets migrate_row set a new index's field in the records that migrate inserts", { seeds = 1 }, function(world)
+    local cluster = start(world, "", 1).install [[version = 2,
+      tables = { t = { fields = { a = "integer?" }, unique = { "a" } } }, migrate_row = function(_, row) row.a = 5 end,
+      migrate = function(ctx) return ctx.tables.t:find("a", 5) or ctx.tables.t:insert { id = "1" } end]]
+    assert.equal(0, cluster:deploy("n1").exit)
+    assert.same({ 2 }, cluster.state())
+    assert.equal("1", cluster:call("n1", "on", "", "find", "a", 5).id)
+  end)
+
+  sim_it("on trial reports the rows that sharding deletes, and the absent members", { seeds = 1 }, function(world)
+    local cluster = start(world, "")
+    cluster:call("n1", "put", "", "a", 5)
+    world:kill "n3"
+    world:run(3)
+    local report = cluster.install("version = 2, sharded = true, migrate = function() end"):dry_run "n1"
+    assert.same({ count = 1, { key = "a", before = 5 } }, report.migrate)
+    assert.matches("the files of n3 were not checked", report.warning)
   end)
 
   sim_it("lets a running effect finish with the client of the script's top level", { seeds = 1 }, function(world)
@@ -186,6 +279,21 @@ for _, topology in ipairs { { "standalone", 1, "" }, { "sharded", { g1 = 3 }, "s
       assert.same({ cents = 1999 }, cluster:call(name, "get", "k", "t/2"))
     end)
 
+    sim_it("leaves the fields that are older than their rules as they are", { seeds = 1 }, function(world)
+      local cluster = start(world, topology[3], topology[2])
+      local name = cluster.names[1]
+      local fields = 'a = { type = "string", max = 1 }, b = "string", c = "integer", d = "integer"'
+      local step = "version = 2, migrate_row = function(_, row) %s end"
+      cluster:call(name, "put", "k", "t/1", { a = "long", c = 2.0, old = 1 })
+      for _, slip in ipairs { 'row.a = "longer"', "row.b, row.old = row.odl, nil", "return 5" } do
+        assert.equal(1, cluster.install(TABLE:format(fields, "", step:format(slip))):dry_run(name).failures.count)
+      end
+      local report = cluster.install(TABLE:format(fields, "", step:format "row.d = 1")):dry_run(name)
+      assert.same({ 0, 1, 0 }, { report.failures.count, report.misfits.count, cluster:deploy(name).exit })
+      local row = cluster:call(name, "get", "k", "t/1")
+      assert.same({ { a = "long", c = 2, d = 1, old = 1 }, "float" }, { row, math.type(row.c) })
+    end)
+
     sim_it("uses a new table's index, and schedules nothing in a dry run", { seeds = 1 }, function(world)
       local cluster = start(world, topology[3], topology[2])
       local name = cluster.names[1]
@@ -231,6 +339,13 @@ describe("lunode reload", function()
     assert.matches('"rejected","version 2 [^"]*odd row"', get "/api/status")
     assert.matches("code on n1: version 1 .*\nrejected deploy on n1: version 2 .*odd row",
       (select(2, lunode.run { "cluster", "status", "--node", address })))
+  end)
+
+  it("--dry-run exits with 1 if the online migration would stop", function()
+    tmp.write(script, kit.source(BASE .. [[version = 2, migrate = function(ctx) ctx.store:put("a", 1) end,
+      migrate_row = function() error "odd row" end]]))
+    local code, output, errors = lunode.run { "reload", "--dry-run", data }
+    assert.matches('^1 .*row "a": .*odd row.*would get stuck', code .. " " .. output .. errors)
   end)
 
   it("--dry-run shows its progress, and stops at Ctrl-C", function()

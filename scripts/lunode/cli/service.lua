@@ -362,7 +362,10 @@ function M.main(read_code, definition, file, words)
     changes = CHANGES, renew = read_script, set_tls = members.methods.set_tls,
     options_now = function()
       local code = read_code(true)
-      list = code and source:options(code.definition.settings) or list
+      if code then
+        code.resources:end_trial()
+        list = source:options(code.definition.settings) or list
+      end
       return list
     end,
     help = function()

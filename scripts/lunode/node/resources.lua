@@ -5,6 +5,7 @@
 -- that are running finish, with its outgoing connections and with the timers and tasks that they have started. It is
 -- closed: whatever its code still starts is stopped at once.
 
+local collections = require "lunode.collections"
 local file_io = require "lunode.file_io"
 local hash = require "lunode.hash"
 local listeners = require "lunode.node.listeners"
@@ -392,6 +393,13 @@ function methods:discard()
   M.close_unused ""
 end
 
+---Discards a service's code that was loaded on trial, if it may have opened something. Otherwise it can still be used.
+function methods:end_trial()
+  if self.is_rehearsal and collections.index_of(in_use, self) then
+    self:discard()
+  end
+end
+
 ---The top level of the script has ended.
 ---@param name string?  of its service; nil: it has failed
 function methods:was_loaded(name)
@@ -430,12 +438,7 @@ end
 function methods:for_caller()
   local owner = ownership.find(self)
   if owner and not owner.is_whole and (owner.name or owner.is_loading) then -- of a service's code, not of its `serve`
-    for _, set in ipairs(in_use) do
-      if set == owner then
-        return owner
-      end
-    end
-    in_use[#in_use + 1] = owner
+    in_use[collections.index_of(in_use, owner) or #in_use + 1] = owner
   end
   return owner
 end

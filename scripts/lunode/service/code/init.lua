@@ -27,8 +27,9 @@ local INSTRUCTIONS, BYTES = 100000000, 1 << 30 -- for all that runs until the sc
 ---@field settings table<string, any>?  on this member; nil until `configure` has read them
 ---@field late table<string, string>  this member's texts of the modules that it requires after it has loaded
 ---@field find fun(name: string): string?  finds further ones
+---@field spare lunode.service.code?  what a trial has loaded, until `copy` uses it instead of running the script again
 
----Returns what a member's file has now. The result of a trial is only for `prepare`: it has opened nothing.
+---Returns what a member's file has now. The result of a trial is only for `prepare`; see `load`.
 ---@alias lunode.service.code_reader fun(is_trial?: boolean): lunode.service.code?, string?
 
 ---Finds a module that code from the log requires after it has loaded. `reader` and the simulator replace it.
@@ -134,13 +135,13 @@ end
 ---@param path string
 ---@param text string
 ---@param find? fun(name: string): string?  the text of a script that it requires; nil: it is none of the service's own
----@param is_trial? boolean  it takes no port, and what it opens is closed at once
+---@param is_trial? boolean  it takes no port, and the caller calls `resources:end_trial` before the loop runs again
 ---@return lunode.service.code?
 ---@return string? err
 function M.load(path, text, find, is_trial)
   local code, err = make(path:match "[^/]+$" or path, text, {}, find or function() end, is_trial)
   if code and is_trial then
-    code.resources:discard()
+    code.spare = code
   end
   return code, err
 end
@@ -156,8 +157,12 @@ end
 ---@return lunode.service.code?
 ---@return string? err
 function M.copy(code, is_real)
-  local copy, err = load_packed(code.packed, not is_real)
+  local copy, err = code.spare, nil
+  if not copy or copy.resources.is_retired then
+    copy, err = load_packed(code.packed, not is_real)
+  end
   if copy then
+    code.spare, copy.resources.is_rehearsal = nil, not is_real
     copy.settings, copy.late, copy.find = code.settings, collections.merge({}, code.late), code.find
   end
   return copy, err
@@ -204,6 +209,7 @@ function M.prepare(found, source, current)
   local values, err = source:read(found.definition.settings, true)
   local code = collections.merge({}, found)
   code.find, code.settings = M.find, values
+  found.spare = nil -- the reader may return it again much later, when what its top level has computed is stale
   code.late = read_late(code, current.late)
   for _, name in ipairs(sorted.keys(code.late)) do
     if not err and current.late[name] and code.late[name] ~= current.late[name] then

@@ -21,6 +21,8 @@ local switches = require "lunode.service.deploy.switch"
 
 local M = {}
 
+local OBJECT_AGAIN = 1 -- seconds
+
 ---@class lunode.service.offer
 ---@field token integer
 ---@field is_reload boolean
@@ -36,6 +38,7 @@ local M = {}
 ---@field offer lunode.service.offer  of `own`
 ---@field prepared { token: integer, code: lunode.service.code?, err: string? }?
 ---@field failure { id: integer?, version: integer?, message: string }?  of a deploy that this member has not offered
+---@field objects_at number  when the leader is next asked to record `failure`
 ---@field warning string?  about `own` (check.lua)
 ---@field users_warning string?  the last one that was logged
 ---@field facts lunode.raft.facts
@@ -60,7 +63,7 @@ function M.new(member, read_code, source, own)
   local self = setmetatable({
     member = member, driver = member.driver, machine = member.machine, read_code = read_code, source = source,
     own = own, offer = { token = methods.new_token(), is_reload = false }, prepared = nil, failure = nil, warning = nil,
-    users_warning = nil, facts = nil, linked = {}, is_deciding = false, faults = {},
+    users_warning = nil, facts = nil, linked = {}, is_deciding = false, faults = {}, objects_at = 0,
     reloads = setmetatable({}, { __mode = "v" }),
   }, metatable)
   self.facts = facts.new(self.driver, "code", function()
@@ -160,10 +163,21 @@ local function warn(self, code)
   return self.warning and logger.warn("%s", self.warning)
 end
 
+-- An objection holds in this member's absence only once it is in the log, and there may have been no leader.
+local function object(self)
+  local id, machine, leader = self.failure and self.failure.id, self.machine, self.driver:leader()
+  if id and id ~= machine.code_id and not rejections.find(machine.rejections, id)
+    and leader and self:fact_of(leader)[8] and loop.now() >= self.objects_at then
+    self.objects_at = loop.now() + OBJECT_AGAIN
+    self:ask(leader, "abort", false, self.failure)
+  end
+end
+
 ---Has this member's offer decided, if it leads and the time has come. To be called when anything has changed, and
 ---several times a second.
 function methods:look()
   self.facts:tick()
+  object(self)
   withdraw(self, rejections.find(self.machine.rejections, self.own.id, self.offer.token))
   if self.is_deciding or not self.driver:is_leader() or not is_due(self) then
     return
@@ -198,18 +212,25 @@ end
 
 -- ---------------------------------------------------------------- this member's files
 
--- Returns `own` if nothing has changed. With an error it returns the code too, if that loads.
-local function prepare(self)
-  local found, err = self.read_code(true)
+local function examine(self, found)
   local name = self.own.definition.name
-  if not found then
-    return nil, err
-  elseif found.definition.name ~= name then
+  if found.definition.name ~= name then
     return nil, ("%s now defines another service, %s; this is a member of %s"):format(found.file, found.definition.name,
       name)
   end
   local code, fault = codes.prepare(found, self.source, self.own)
   return code or found, fault or code ~= self.own and self.member.serving:rehearse(code) or nil
+end
+
+-- Returns `own` if nothing has changed. With an error it returns the code too, if that loads.
+local function prepare(self)
+  local found, err = self.read_code(true)
+  if not found then
+    return nil, err
+  end
+  local code, fault = examine(self, found)
+  found.resources:end_trial()
+  return code, fault
 end
 
 local function offer(self, prepared, token, is_reload)
@@ -264,7 +285,7 @@ end
 -- Without a token, one member has objected outside of a reload. The others' offers then stay, and need its consent.
 function steps.abort(self, token, failure)
   local id, machine = failure.id, self.machine
-  self.failure = failure
+  self.failure = token and failure or self.failure
   if id and self.driver:is_leader() then
     self.member.writer:add { frees = true, done = function() end, run = function(_, writer)
       if (machine.code_id or id) ~= id and not rejections.find(machine.rejections, id, token) then
@@ -301,10 +322,7 @@ function methods:read(is_reload)
   self.failure = err and {
     id = code and code.id, version = code and code.definition.version, message = ("%s: %s"):format(self.driver.id, err),
   }
-  local leader = err and code and code.id ~= self.machine.code_id and self.driver:leader()
-  if leader then
-    self:ask(leader, "abort", false, self.failure)
-  end
+  object(self)
   return not err and self.own or nil, err
 end
 
