@@ -57,3 +57,28 @@ for name, protocol in pairs(PROTOCOLS) do
     assert.is_true(peak > 3 * MIB and peak < 6 * MIB, peak)
   end)
 end
+
+it("serves a small client while the large ones wait", function()
+  local world, answers, held = sim.new(), 0, 0
+  world:node("server", function()
+    local client_memory = require "lunode.node.client_memory"
+    client_memory.WAIT_ABOVE = MIB
+    local budget = client_memory.new()
+    budget:add(require("lunode.tcp_server").listen("0.0.0.0", 80, {
+      decoder = "line", max_line = 4 * MIB, on_message = function() answers = answers + 1 end,
+    }))
+    require("lunode.loop").before_sleep(function() held = budget:enforce() end)
+  end)
+  world:node("clients", function()
+    local task = require "lunode.task"
+    task.spawn(function()
+      local large, small = assert(task.connect("server", 80)), assert(task.connect("server", 80))
+      large:write(("x"):rep(2 * MIB))
+      task.sleep(2)
+      small:write "hello\n"
+      task.sleep(99)
+    end)
+  end)
+  world:run(5)
+  assert.same({ 1, true }, { answers, held > MIB })
+end)

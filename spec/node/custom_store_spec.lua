@@ -57,6 +57,19 @@ describe("output that follows a write", function()
       assert.equal(7, cluster:get "n1".store:get "k")
     end)
   end
+
+  it("waits until a self:replicate member has noted that its store may no longer be replaced", function()
+    local world = start([[self:replicate { apply = print, restore = print, snapshot = function() return "" end }
+      self:listen { decoder = "line", on_message = function()
+        for _ = 1, 50 do require("lunode.file").write("busy", "", { callback = function() end }) end
+        self.store:put("k", 7)
+        return "ok"
+      end }]], 3)
+    local got, files = client(world, "go\n"), world:get "n1".disk.files
+    assert.equal("1 empty test n1\n", files["./USAGE"])
+    assert(world:run_until(function() return got.text:find "ok" end, 5))
+    assert.equal("1 used test n1\n", files["./USAGE"])
+  end)
 end)
 
 describe("a slow sync", function()

@@ -86,6 +86,21 @@ for _, store in ipairs { false, true } do
       assert.equal("ECORRUPT", cluster.state.n1.refused)
     end)
 
+    sim_it("starts alone after a power failure while it stores its state", { seeds = 3, full = 20 }, function(world)
+      local cluster = start(world, { store = store }, 1)
+      for i = 1, 8 do
+        cluster:write("k", tostring(i))
+        local node = cluster.state.n1.node
+        world:get "n1":require("lunode.loop").defer(function()
+          return node.store and node.store:flush() or node:make_snapshot()
+        end)
+        world:run(world:stream "spec":between(0, 0.02))
+        world:crash "n1"
+        world:restart "n1"
+      end
+      assert_sound(cluster, "n1")
+    end)
+
     sim_it("keeps its state if all members meet a transient read error at the start", SEEDS, function(world)
       local cluster, odd = start(world, { store = store })
       world:fault { kind = "read_error", duration = 15 }
@@ -129,6 +144,23 @@ describe("a member that has lost entries", function()
 end)
 
 describe("a member that has lost its snapshot", function()
+  sim_it("stores no snapshot of its empty machine when its files are damaged again", SEEDS, function(world)
+    local cluster, odd = start(world, {})
+    local others = cluster:others(odd)
+    for _, name in ipairs(others) do
+      world:kill(name)
+    end
+    restart_with(world, odd, "flipped_state")
+    world:run(1)
+    harm(world, odd, "flipped_metadata")
+    world:run(25)
+    for _, name in ipairs { odd, table.unpack(others) } do
+      world:restart(name)
+    end
+    assert_sound(cluster, odd)
+    assert.equal(1, kit.logged(cluster.state[odd], "installed a snapshot"))
+  end)
+
   sim_it("cannot become a cluster of its own", SEEDS, function(world)
     local cluster, odd = start(world, {})
     cluster.state[odd].recovers = true
