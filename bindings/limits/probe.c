@@ -370,6 +370,9 @@ bool ln_probe_interrupt(lua_State *L) {
     /* Setting a hook restarts its count, which must not happen where that decides outcomes. */
     if (listener.is_running || (has_other_hook(L) && !(ln_meter && ln_meter->counts_encoding)))
         return false;
+    /* lua_sethook visits every frame, so on a deep stack the signals would leave no time to run. */
+    if ((lua_gethookmask(L) & SAMPLE_MASK) && (lua_gethookmask(L) & LUA_MASKCOUNT))
+        return true;
     if (has_other_hook(L))
         lua_sethook(L, lua_gethook(L), lua_gethookmask(L) | SAMPLE_MASK, lua_gethookcount(L));
     else
