@@ -302,9 +302,11 @@ local function work(worker)
   local task, scope = current(), worker.scope
   worker.task, scope.task, workers[task] = task, task, worker
   while true do
-    local handler, batch = worker.handler, worker.batch
-    task.scope, task.origin, worker.handler, worker.batch = scope, worker.ctx.conn.gate, false, false
-    serve(worker, task, handler, batch, worker.last)
+    do -- an idle task must not retain a handler that a reload has replaced
+      local handler, batch = worker.handler, worker.batch
+      task.scope, task.origin, worker.handler, worker.batch = scope, worker.ctx.conn.gate, false, false
+      serve(worker, task, handler, batch, worker.last)
+    end
     worker.ctx, task.values, scope.expired = false, false, false
     if task.alarmed then
       scheduler.refresh_alarm(task)
