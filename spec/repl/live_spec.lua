@@ -38,6 +38,7 @@ local KINDS = {
   script = { "run", "app.lua", script = [[
     assert(require("lunode.rpc").serve(arg[4], { work = handle }))
     loop.signal("TERM", loop.stop)
+    loop.signal("INT", loop.stop)
     assert(os.execute "mkdir data" and require("lunode.repl").listen "data/console.sock")]] },
 }
 
@@ -162,6 +163,7 @@ describe("a live tool", function()
       assert.equal(0, (lunode.run { "reload", "data", cwd = node.dir }))
       assert.matches("already running", node.eval(code:format(0.01)))
       other:kill(signal)
+      wait.till(function() return node.eval(HOOK) == "nil\n" end, 30) -- before another probe can remove it
       wait.till(function() return not node.eval(code:format(0.01)):find "already running" end, 30)
     end
     assert.equal('nil, "", 0\n', node.eval(HOOK .. ', require("lunode.probe").take_tapped()'))
@@ -200,7 +202,7 @@ describe("a live tool", function()
   it("refuses wrong arguments", function()
     for code, text in pairs {
       ['probe "app"'] = "expected a line", ['probe("a.lua:1", "x ==")'] = "condition:1:", ["heap(-1)"] = "above 0",
-      ["trace { cont = 1 }"] = "did you mean count", ["hex(1)"] = "expected a string",
+      ["trace { cont = 1 }"] = "^trace: .*did you mean count%?\n$", ["hex(1)"] = "expected a string",
     } do
       assert.matches(text, (select(3, lunode.run { "repl", "-e", code })))
     end
@@ -210,6 +212,82 @@ describe("a live tool", function()
     local node = start(KINDS.script)
     assert.equal("1\n", node.eval('watch("1", 0.7, 3)', "--timeout", "1"))
     assert.matches("timed out", node.eval('watch("task.sleep(900)")', "--timeout", "0.1"))
+  end)
+end)
+
+describe("the live tools, on a script with credentials and a task,", function()
+  local SCRIPT = [[
+    local task, tokens, password, found = require "lunode.task", { hunter = ("x"):rep(1 << 20) }, "hunter2", 1
+    local function greet(_, line) local user, pass, found = line:match "(%a+) (.*)"
+      return user
+    end
+    local api = { work = handle, greet = greet, keep = function() return tokens, password, found end }
+    function api.nap() task.sleep(0.01) return limit end
+    return require("lunode.node").define { name = "app", start = function(self)
+      self:serve(api)
+      task.spawn(function() for round = 1, math.huge do task.sleep(0.001) end end)
+    end }]]
+  local node
+  before_each(function() node = start { "run", "app.lua", script = SCRIPT } end)
+
+  it("hide credentials in variables, paths and copies", function()
+    assert.matches("\npassword = %(redacted%)\n", node.eval "vars()")
+    local values = json.decode(node.eval("vars()", "--format", "json"))
+    assert.same({ "(redacted)", 5 }, { values.password, values.limit })
+    assert.equal('"tokens[*]"\n', node.eval "tools.heap()[1].path")
+    assert.matches('line = (redacted), user = "ann", pass = (redacted)',
+      node.during('c:greet "ann hunter2"', 'probe("app.lua:21", 60)'), 1, true)
+  end)
+
+  it("hide a password that follows its keyword in another write", function()
+    local out = node.eval [[
+      local server <close> = tcp_server.listen("127.0.0.1", 0, { on_read = function(conn) conn:write "ok" end })
+      local t, trace = tcp("127.0.0.1:" .. select(2, server:sock())), trace
+      local tracing = task.spawn(trace, "", { count = 4, seconds = 60 })
+      task.sleep(0.01)
+      for _, part in ipairs { "AUTH ", "hunter2\n" } do t:send(part) t:read() end
+      tracing:join()]]
+    assert.matches("AUTH.*  %(redacted%)\n", out)
+    assert.not_matches("hunter2", out)
+  end)
+
+  it("evaluate a condition in the scope of its line", function()
+    local function probe(condition, seconds)
+      return node.during('c:greet "ann x"', ('probe("app.lua:21", %q, %g)'):format(condition, seconds))
+    end
+    assert.matches("3 of 3 passes", probe("found == nil and limit == 5", 60))
+    wait.till(function() return probe("found.x", 0.2):find "^probe: the condition raises: " end, 30)
+  end)
+
+  it("do not suspend a patched function that reads a variable", function()
+    node.eval [[patch("work", function()
+      local turns = 0
+      loop.defer(function() turns = 1 end)
+      return limit + turns
+    end)]]
+    assert.equal("8\n", node.during("", '(c:work "k")'))
+  end)
+
+  it("forget the variables of a handler that a reload has replaced", function()
+    node.during("", "task.spawn(c.nap, c) and c:nap()")
+    tmp.write(node.dir .. "/app.lua", COMMON:gsub('"mine", 5', '"mine", 6') .. SCRIPT)
+    assert.equal(0, (lunode.run { "reload", "data", cwd = node.dir }))
+    assert.equal("6\n", node.eval "limit")
+  end)
+
+  it("show current values and true sizes", function()
+    assert.matches("^%d+\n%d+\n$", node.eval 'watch("round", 0.05, 2)')
+    assert.matches("kept = { <string of 1048576 bytes> }", node.during("", 'c:work "leak" and vars()'))
+  end)
+
+  it("trace a host, and leave out the console", function()
+    assert.matches('work "k"', node.during('c:work "k"', 'trace("127.0.0.1", 60)'))
+    assert.matches("\nno matching messages\n$", node.during('print "beat"', 'trace("beat", 0.2)'))
+  end)
+
+  it("end by their own time limits", function()
+    assert.matches("incomplete after", node.eval "tools.heap(1e-6)")
+    wait.till(function() return node.eval('trace("none", 1.2)', "--timeout", "1") == "no matching messages\n" end, 30)
   end)
 end)
 

@@ -124,7 +124,7 @@ local function breakpoint(self, place, condition, keeps_first)
       return
     end
     if holds then
-      getmetatable(env).__index = setmetatable(source_lines.variables(coroutine.running(), 3, true), { __index = _G })
+      getmetatable(env).__index = source_lines.variables(coroutine.running(), 3, _G)
       timeline.world.is_observed = true
       local ok, value = pcall(holds)
       timeline.world.is_observed = false

@@ -31,6 +31,7 @@ local function child(walk, parent, name)
     row = {
       path = parent.path .. ((parent.steps == 0 or name:find "^%[") and "" or ".") .. secrets.shown(name), bytes = 0,
       objects = 0, steps = is_library and MAX_STEPS or parent.steps + 1, is_library = is_library, children = {},
+      has_credentials = secrets.is_sensitive(name), -- the keys of `tokens` are not shown
     }
     parent.children[name], walk.rows[#walk.rows + 1] = row, row
   end
@@ -74,7 +75,7 @@ local function add_entries(walk, object, row, depth, has_weak_keys)
     end
   end
   for key, value in next, object do
-    local is_name = size <= RECORD and type(key) == "string"
+    local is_name = size <= RECORD and type(key) == "string" and not row.has_credentials
       and (row.children[key] or #key < 30 and key:find "^[%a_]+$")
     if not (is_name or has_weak_keys or type(key) == "number") then
       add(walk, key, row, type(key) ~= "string" and "[key]" or nil, depth)
@@ -133,7 +134,7 @@ function visit(walk, value, row, depth)
   else
     local meta = debug.getmetatable(value)
     local class, mode = meta and rawget(meta, "__name"), meta and rawget(meta, "__mode")
-    if class == "lunode.repl.variables" then -- it refers to everything, and only during this evaluation
+    if class == "lunode.repl.variables" then -- it refers to everything
       return
     elseif type(class) == "string" and class:find "^lunode%." and not class:find "^lunode%.msgpack" then
       -- One of lunode's objects belongs to the script that holds it, but the objects behind it do not.

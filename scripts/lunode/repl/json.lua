@@ -62,7 +62,8 @@ local function encode_table(object, under_way)
     end)
     for i, pair in ipairs(keys) do
       count(under_way, #pair[1])
-      parts[i] = quote(pair[1]) .. ":" .. encode(rawget(object, pair[2]), under_way)
+      local value, mask = rawget(object, pair[2]), meta and rawget(meta, "__mask") -- see lunode.repl.listing
+      parts[i] = quote(pair[1]) .. ":" .. encode(mask and mask(value, pair[1]) or value, under_way)
     end
   end
   under_way[object], under_way.depth = nil, under_way.depth - 1

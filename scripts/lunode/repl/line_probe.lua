@@ -16,26 +16,34 @@ local POLL = 0.02 -- seconds
 
 -- Returns a function of a thread that is at the line. It returns as pcall does.
 local function compile(condition, variables)
-  local values
-  local chunk, err = load("return " .. condition, "=condition", "t", setmetatable({}, { __index = function(_, name)
-    return values[name]
-  end }))
-  local outer = { __index = setmetatable(variables, { __index = _G }) }
+  local scope, outer = {}, setmetatable(variables, { __index = _G })
+  local chunk, err = load("return " .. condition, "=condition", "t", setmetatable({}, scope))
   return chunk and function(thread)
-    values = setmetatable(source_lines.variables(thread, 0, true), outer)
+    scope.__index = source_lines.variables(thread, 0, outer)
     return limit.call(INSTRUCTIONS, BYTES, chunk)
   end or error("probe: " .. err, 0)
 end
 
--- After a local such as `line = "AUTH …"` or `command = "AUTH"`, the other strings may be its parts.
+-- After a local such as `line = "AUTH …"` or `command = "AUTH"`, the other strings may be its parts. And a local
+-- such as `password` may be a part of the others.
 local function describe(thread)
-  local follows = false
-  return source_lines.describe_locals(thread, 0, function(value, name)
+  local follows, hidden = false, {}
+  local lines = source_lines.describe_locals(thread, 0, function(value, name)
     local is_string = type(value) == "string"
     local masked = secrets.masked(value, is_string and follows and "password" or name)
     follows = follows or is_string and secrets.is_sensitive(value:match "^%a+%f[%s\0]" or "")
+    if is_string and #value >= 4 and secrets.is_sensitive(name) then
+      hidden[#hidden + 1] = inspect.inspect(value:match "^....[\x80-\xbf]*"):sub(2, -2) -- a line may end inside of it
+    end
     return masked
   end)
+  for i, line in ipairs(lines) do
+    local name, shown = line:match "^(.- = )(.*)"
+    for _, start in ipairs(hidden) do
+      lines[i] = shown:find(start, 1, true) and name .. "(redacted)" or lines[i]
+    end
+  end
+  return lines
 end
 
 ---@param text string  "FILE:LINE"
@@ -69,7 +77,7 @@ function M.run(text, condition, variables, run)
     shown = #hits
   until shown == run.count or loop.clock() >= run.ends
   local skipped = probe.watch_line()
-  failure = type(failure) == "string" and secrets.masked(failure) or inspect.inspect(failure)
+  failure = type(failure) == "string" and tostring(secrets.masked(failure)) or inspect.inspect(failure)
   if failures > 0 and failures == passes then
     error("probe: the condition raises: " .. failure, 0)
   end

@@ -9,9 +9,11 @@ local MAX_ROWS = 200
 ---@generic T: table
 ---@param value T
 ---@param format fun(value: T): string
+---@param mask? fun(value: any, name: string): any  replaces each field in JSON
 ---@return T value
-function M.new(value, format)
+function M.new(value, format, mask)
   return setmetatable(value, {
+    __mask = mask,
     __text = function()
       return inspect.escape(format(value), "\n")
     end,

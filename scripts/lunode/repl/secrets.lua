@@ -42,6 +42,7 @@ local KEYWORDS = {
   "secret", "token", "cookie", "bearer", "credential", "api[_-]?key", "private[_-]?key", "login", "setuser",
 }
 local MAX_BYTES, MAX_ENTRIES, MAX_DEPTH = 300, 10, 4 -- more than the tools print
+local MAX_SEARCHED = 64 << 10 -- bytes of a string
 
 -- The last position of the first keyword.
 local function keyword_end(text)
@@ -65,19 +66,21 @@ local function placeholder(text)
 end
 
 local function mask_string(text)
-  local shown = M.shown(text:sub(1, 1 << 16))
+  local shown = M.shown(text:sub(1, MAX_SEARCHED))
   local last = keyword_end(shown)
   if last and last < #shown then
     shown = shown:sub(1, last) .. " (redacted)"
   end
   shown = shown:sub(1, MAX_BYTES):gsub("[^%s%c]+", M.shown)
-  return shown == text:sub(1, MAX_BYTES) and #text <= 1 << 16 and text or shown, last ~= nil
+  return shown == text:sub(1, MAX_BYTES) and #text <= MAX_SEARCHED and text or shown, last ~= nil
 end
 
 local function mask(value, is_secret, depth, budget)
   local kind, meta = type(value), debug.getmetatable(value)
   if is_secret and (kind == "string" or kind == "number" or kind == "table") then
     return placeholder "(redacted)", true
+  elseif kind == "string" and #value > MAX_SEARCHED then
+    return placeholder(("<string of %d bytes>"):format(#value)), M.is_sensitive(value)
   elseif kind == "string" then
     return mask_string(value)
   elseif kind ~= "table" then

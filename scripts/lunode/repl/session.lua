@@ -140,9 +140,14 @@ local function render(values, format)
   return table.concat(lines, "\n")
 end
 
+local function refresh(self)
+  return self.variables and self.variables:refresh()
+end
+
 -- In the task of the evaluation: what the values themselves do while they are written counts, too.
 local function work(self, chunk, format)
   budget.arm()
+  refresh(self)
   local values = table.pack(chunk())
   if values.n == 1 and values[1] and rawequal(values[1], self.help) then
     values = table.pack(values[1]())
@@ -218,9 +223,6 @@ function methods:eval(code, format)
   end
   self.format = format or {}
   local ok, outcome = pcall(run, self, chunk, self.format)
-  if self.variables then
-    self.variables.found = nil
-  end
   if ok then
     outcome.note = self.format.terminal and outcome.status == "ok" and hint(self, code, outcome) or nil
     return outcome
@@ -238,11 +240,9 @@ end
 ---@return lunode.repl.completion
 function methods:complete(before)
   local names = {}
+  refresh(self)
   for _, from in ipairs { self.tools, self.variables and self.variables:list() or {}, _G, self.given, self.env } do
     collections.merge(names, from)
-  end
-  if self.variables then
-    self.variables.found = nil
   end
   return complete.complete(names, before)
 end
@@ -292,6 +292,7 @@ local function watch(self, what, seconds, times)
     if i ~= times then
       self:extend(seconds or 1)
       task.sleep(seconds or 1)
+      refresh(self)
     end
   end
 end

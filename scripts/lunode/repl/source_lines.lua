@@ -31,18 +31,23 @@ end
 ---The variables of a stack frame, if it belongs to the user's code.
 ---@param thread thread
 ---@param level integer  as for debug.getinfo in the caller
----@param with_upvalues? boolean
+---@param outer? table  adds the upvalues, and inherits the names that the frame does not declare from this table
 ---@return table<string, any> values
 ---@return string[] names  in the order of their declarations
-function M.variables(thread, level, with_upvalues)
+function M.variables(thread, level, outer)
   level = level + (thread == coroutine.running() and 1 or 0)
   local info, values, names, seen = debug.getinfo(thread, level, "Sfu"), {}, {}, {}
+  setmetatable(values, outer and { __index = function(_, name)
+    if seen[name] == nil then -- a variable that is nil hides the outer one too
+      return outer[name]
+    end
+  end })
   if not (info and files[info.source]) then
     return values, names
   end
-  for i = 1, with_upvalues and info.nups or 0 do
+  for i = 1, outer and info.nups or 0 do
     local name, value = debug.getupvalue(info.func, i)
-    values[name] = value
+    values[name], seen[name] = value, false
   end
   for i = 1, 255 do
     local name, value = debug.getlocal(thread, level, i)

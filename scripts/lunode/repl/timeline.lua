@@ -121,7 +121,7 @@ local function attach(self, world, thread)
   local drive = world.drive
   function world.drive(...) -- at the end of the run, the test's stack is gone
     for level = coroutine.running() == thread and MAX_FRAMES or 0, 2, -1 do
-      collections.merge(self.test_variables, (source_lines.variables(thread, level, true)))
+      collections.merge(self.test_variables, (source_lines.variables(thread, level, {})))
     end
     return drive(...)
   end

@@ -23,9 +23,10 @@ local is_running = {} ---@type table<string, true?>  by the name of a tool
 -- Checks the limits, and reserves the tool until the result is closed.
 local function start(session, name, options, seconds, count)
   options = type(options) == "table" and options or { seconds = options }
-  suggest.check(name, options, { "count", "seconds" }, 0)
   for key, value in pairs(options) do
-    if type(value) ~= "number" or not (value > 0 and value <= LIMITS[key]) then
+    if not LIMITS[key] then
+      error(("%s: %s"):format(name, suggest.unknown(tostring(key), { "count", "seconds" })), 0)
+    elseif type(value) ~= "number" or not (value > 0 and value <= LIMITS[key]) then
       error(("%s: %s must be above 0 and at most %d, got %s"):format(name, key, LIMITS[key], inspect.inspect(value)), 0)
     end
   end

@@ -23,7 +23,7 @@ local function open(text)
   local kind, key, port, host = text:match "^(%a+) (%S+) (%d+) (.*)$"
   local conn, address = debug.getregistry()[tonumber(key)], activity.address(host, tonumber(port))
   local is_open = activity.is(conn, "lunode.conn") and activity.address(conn:peer()) == address
-  return { kind = kind, address = address, conn = is_open and conn }
+  return { kind = kind, host = host, address = address, conn = is_open and conn }
 end
 
 local function row_of(self, socket, way, name)
@@ -60,7 +60,8 @@ local function matches(self, socket, message, call)
     local name = (call or message).name or ""
     return not (name:find "^%$/" or socket.member and IS_HEARTBEAT[name])
   end
-  return text == socket.member or text == socket.address or self.upper == message.name or text == message.name
+  return text == socket.member or text == socket.address or text == socket.host
+    or self.upper == message.name or text == message.name
     or text == "error" and message.is_error or message.bytes:find(text, 1, true) and not self.is_exact
     or (self.is_formatted or message.bytes:find(text, 1, true)) and self.is_exact
       and (message.bytes:find(self.pattern) or text_of(message, call):find(self.pattern))

@@ -6,14 +6,18 @@ local secrets = require "lunode.repl.secrets"
 local slices = require "lunode.repl.slices"
 local sorted = require "lunode.sorted"
 local source_lines = require "lunode.repl.source_lines"
+local task = require "lunode.task"
 
 local M = {}
 
 local MAX_PLACES = 5
+local WEAK_KEYS = { __mode = "k" }
 
 ---@class lunode.repl.variables
 ---@field script fun(): table?  see lunode.repl.host
----@field found table<string, lunode.repl.cell[]>?  valid for one evaluation
+---@field found table<string, lunode.repl.cell[]>?  the result of the last search
+---@field version table?  the script's globals at that time
+---@field is_due table<lunode.task|false, boolean>  has the tasks that have called `refresh`
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.repl.variables" }
 
@@ -35,11 +39,12 @@ end
 
 -- An older version may still be draining, with the same locals. Those that the current one reaches replace them.
 local function cells_of(self)
-  if not self.found then
-    local script, pause = self.script(), slices.new()
+  local caller, globals = task.current() or false, globals_of(self)
+  if self.is_due[caller] or self.version ~= globals then
+    local script, pause = self.script(), self.is_due[caller] ~= nil and slices.new() or nil
     local own = script
       and { script.start, script.stop, script.definition, script.modules, script.globals, script.resources.served }
-    local found = locals.find({ own, debug.getregistry() }, nil, { pause = pause, globals = globals_of(self) }).all
+    local found = locals.find({ own, debug.getregistry() }, nil, { pause = pause, globals = globals }).all
     for name, cells in pairs(own and locals.find(own, nil, { pause = pause, is_direct = true }).all or {}) do
       local is_taken = {}
       for _, cell in ipairs(cells) do
@@ -50,9 +55,15 @@ local function cells_of(self)
       end
       found[name] = cells
     end
-    self.found = found
+    self.found, self.version, self.is_due[caller] = found, globals, self.is_due[caller] and false
   end
   return self.found
+end
+
+---Makes the calling task search again at its next lookup, in slices. Other code, such as a patched handler, uses the
+---last result, because reading a variable must not suspend it.
+function methods:refresh()
+  self.is_due[task.current() or false] = true
 end
 
 local function cells_at(self, name, place)
@@ -125,7 +136,7 @@ function methods:list(place)
       lines[i] = source_lines.describe(name, secrets.masked(values[name], name))
     end
     return lines[1] and table.concat(lines, "\n") or "no variables"
-  end)
+  end, secrets.masked)
 end
 
 ---Callbacks that were registered with the old value keep it: only code that looks the variable up sees the new one.
@@ -137,15 +148,15 @@ function methods:patch(name, value, place)
   if type(name) ~= "string" or value == nil or place ~= nil and type(place) ~= "string" then
     error('patch: expected the name of a variable and its new value, as in patch("handle", handle)', 0)
   end
-  local old = own_global(self, name)
+  local old, cells = own_global(self, name), cells_at(self, name, place) -- a new function must not have to search
   if old ~= nil and not place then
     rawset(globals_of(self), name, value)
     return old
   elseif not place and globals_of(self) ~= _G and own_global(M.new(), name) ~= nil then -- it has assigned _G.name
-    return M.new():patch(name, value)
-  end
-  local cells = cells_at(self, name, place)
-  if not (cells[1] and cells[1].fn) then
+    old = rawget(_G, name)
+    rawset(_G, name, value)
+    return old
+  elseif not (cells[1] and cells[1].fn) then
     error(("patch: the script has no global '%s', and no callback uses a local of that name"):format(name), 0)
   elseif cells[2] then
     refuse(name, cells, ("patch(%q, value, %%q)"):format(name))
@@ -158,7 +169,7 @@ end
 ---@param script? fun(): table?
 ---@return lunode.repl.variables
 function M.new(script)
-  return setmetatable({ script = script or function() end, found = nil }, metatable)
+  return setmetatable({ script = script or function() end, is_due = setmetatable({}, WEAK_KEYS) }, metatable)
 end
 
 return M
