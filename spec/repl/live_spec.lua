@@ -260,9 +260,10 @@ describe("the live tools, on a script with credentials and a task,", function()
   end)
 
   it("do not suspend a patched function that reads a variable", function()
+    node.eval "local list = kept for i = 1, 50000 do list[i] = {} end" -- so a search takes many slices
     node.eval [[patch("work", function()
       local turns = 0
-      loop.defer(function() turns = 1 end)
+      task.spawn(function() turns = 1 end)
       return limit + turns
     end)]]
     assert.equal("8\n", node.during("", '(c:work "k")'))
