@@ -162,7 +162,7 @@ local function on_submit(self, submit, writes, request)
 end
 
 -- Reads ask how far the log is, all of a moment together.
-local function on_read(self, read, driver, fn)
+local function on_read(self, read, driver, fn, seconds)
   local reads = self.reads
   self.reads = {}
   for _, seen in ipairs(reads) do
@@ -173,7 +173,7 @@ local function on_read(self, read, driver, fn)
       add(seen, ok and "caught up with the read index" or "no leader has answered", loop.time())
     end
     fn(ok, err)
-  end)
+  end, seconds)
 end
 
 -- Proposals leave: each has its number then, and another one where it is sent again.
@@ -270,7 +270,7 @@ function M.start(node, key, seconds)
   before(node.writes.applier, "run", on_apply)
   before(node.writes.proposals, "pump", on_pump)
   before(node.writes.proposals, "was_told", on_forwarded)
-  before(node.cluster, "read", on_read)
+  before(node.cluster, "read_index", on_read)
   node.cluster:trace_steps(function(event, update)
     on_step(self, node.cluster:commit_index(), event, update)
   end)
