@@ -52,7 +52,7 @@ local SLOW_SYNC = 2
 -- Bytes of log after which the store is flushed, even if the entries have changed too few rows to cause a flush.
 local UNFLUSHED = 64 << 20
 
-local LOGGED = "/LOGGED"
+M.LOGGED = "/LOGGED"
 
 local RETRY = 0.002 -- seconds
 
@@ -129,23 +129,31 @@ local function is_custom_nodes(rows)
     and type(identity[2]) == "string" and type(identity[3]) == "string"
 end
 
-local OPTIONS = {
-  "apply", "cache", "dir", "engine", "hold", "limit", "on_failure", "on_room", "overlay", "release", "segment", "sync",
-}
-
----Whether a node has run from the directory. Without its log, the directory would otherwise look like a backup.
----@param dir string
----@return boolean
-function M.expects_log(dir)
-  return file_io.read_now(dir .. LOGGED, 4096) ~= nil
+-- Whether a node has run from the directory. Without its log, the directory would otherwise look like a backup.
+local function expects_log(dir)
+  return file_io.read_now(dir .. M.LOGGED, 4096) ~= nil
 end
 
 ---Makes the loss of the log an error from now on. If the disk is full, that waits for a later start.
 function methods:expect_log()
-  if not M.expects_log(self.dir) then
-    file_io.write(self.dir .. LOGGED, "", tonumber("600", 8), function() end)
+  if not expects_log(self.dir) then
+    file_io.write(self.dir .. M.LOGGED, "", tonumber("600", 8), function() end)
   end
 end
+
+local function accept_standalone(rows, dir)
+  if is_members(rows) then
+    return nil, ("%s belongs to a member of a cluster"):format(dir), "EFOREIGN", "member"
+  elseif is_custom_nodes(rows) then
+    return nil, ("%s is the store of a custom node"):format(dir), "EFOREIGN"
+  end
+  return expects_log(dir) and "expected" or "guarded"
+end
+
+local OPTIONS = {
+  "apply", "cache", "dir", "engine", "hold", "limit", "on_failure", "on_room", "overlay", "release", "segment", "sync",
+  "accept", -- internal: decides whose store it is, and returns the guard of the log, or nil and the error
+}
 
 ---Opens the store and the log in a directory. Call `recover` next.
 ---@param options lunode.replica_options
@@ -153,22 +161,6 @@ end
 ---@return string? err, lunode.code? code
 function M.open(options)
   suggest.check("replica.open", options, OPTIONS, 2)
-  return M.open_accepted(options, function(rows)
-    if is_members(rows) then
-      return nil, ("%s belongs to a member of a cluster"):format(options.dir), "EFOREIGN", "member"
-    elseif is_custom_nodes(rows) then
-      return nil, ("%s is the store of a custom node"):format(options.dir), "EFOREIGN"
-    end
-    return M.expects_log(options.dir) and "expected" or "guarded"
-  end)
-end
-
----As `open`, with the caller's own test of whose store it is.
----@param options lunode.replica_options
----@param accept fun(rows: lunode.store_handle): string?, ...  returns the guard of the log, or nil and the error
----@return lunode.replica? replica
----@return string? err, lunode.code? code, string? reason
-function M.open_accepted(options, accept)
   local self = setmetatable({
     dir = options.dir,
     sync = options.sync,
@@ -212,7 +204,7 @@ function M.open_accepted(options, accept)
     return nil, err, code
   end
   local guard, reason
-  guard, err, code, reason = accept(self.store)
+  guard, err, code, reason = (options.accept or accept_standalone)(self.store, options.dir)
   if guard then
     self.log, err, code = guarded_log.open(options.dir .. "/log",
       { segment_size = options.segment, create = guard ~= "expected" }, guard)

@@ -102,7 +102,7 @@ local function check_log(report)
     damages[#damages + 1] = ("log: and %d more"):format(count - MOST)
   end
   if (code == "ENOENT" or result and result.segments == 0 and count == 0)
-    and (replica.expects_log(report.dir) or metadata.has_copy(report.dir)) then
+    and (files.exists(report.dir .. replica.LOGGED) or metadata.has_copy(report.dir)) then
     damage "it is missing, and with it the latest writes"
   elseif result then
     result.damages, result.ok, result.commands = nil, nil, commands

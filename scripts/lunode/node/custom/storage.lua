@@ -212,12 +212,13 @@ end
 
 local function open(self, engine)
   self.cut_at = (guarded_log.free_bytes(self.options.dir) or SMALL_DISK) < SMALL_DISK and SMALL_LOG or nil
-  local replica, err, code = replicas.open_accepted({
+  local replica, err, code = replicas.open {
     dir = self.path, sync = "always", engine = engine, segment = self.cut_at,
     apply = function(entry) format.apply(self.handle, entry.payload) end,
     release = function(index) release(self, index + self.offset) end,
     on_failure = function(failure) self.options.on_failure("the store cannot be written: " .. failure) end,
-  }, function(rows) return accept(self, rows) end)
+    accept = function(rows) return accept(self, rows) end,
+  }
   if not replica then
     return err, code
   end
