@@ -32,7 +32,7 @@ local LEAVE = setmetatable({}, { __close = M.leave })
 ---@param fn function
 ---@return any ...
 function M.call(set, fn, ...)
-  local current = scheduler.current() or false
+  local current = scheduler.current() or false ---@type any
   if calling[current] then
     return fn(...)
   end

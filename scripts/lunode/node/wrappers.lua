@@ -31,7 +31,7 @@ end
 
 -- Opens a TCP or UDP listener. A TCP listener joins the memory budget and the expiry warnings.
 local function listen(set, address, stop, options, open)
-  local tls = type(options) == "table" and type(options.tls) == "table" and options.tls
+  local tls = type(options) == "table" and type(options.tls) == "table" and options.tls ---@type any
   for _, name in ipairs(tls and not set.is_whole and { "cert", "key", "ca" } or {}) do
     if type(tls[name]) == "string" then
       set:note_file(tls[name], (file_io.read_now(tls[name], resources.MAX_FILE)))

@@ -49,7 +49,7 @@ end
 ---@param text string  "FILE:LINE"
 ---@param condition string?
 ---@param variables table<string, any>  the script's, for the condition
----@param run lunode.repl.run
+---@param run lunode.repl.tool_run
 ---@return { time: number, locals: string[] }[]
 function M.run(text, condition, variables, run)
   local place = source_lines.parse(text)

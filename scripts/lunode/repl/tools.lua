@@ -13,7 +13,7 @@ local M = {}
 local LIMITS = { seconds = 3600, count = 10000 }
 local MAX_HEX = 4096 -- bytes
 
----@class lunode.repl.run
+---@class lunode.repl.tool_run
 ---@field ends number  on loop.clock
 ---@field count integer
 ---@field emit fun(time: number, text: string)  prints a line of the timeline

@@ -29,6 +29,7 @@ end
 local function row_of(self, socket, way, name)
   local group = socket.member or socket.kind == "connected" and socket.address or socket.kind
   name = #name <= 60 and name or "(other)"
+  ---@type table|false
   local row = self.by_key[way .. group .. name] or #self.rows >= MAX_ROWS and self.by_key[way .. "(other)"]
   if not row then
     if #self.rows >= MAX_ROWS then
@@ -82,7 +83,7 @@ local function pair(self, socket, message)
   local is_cancel = message.name == "$/cancel"
   local way = (message.name ~= nil) == (message.way == "<-") and "<-" or "->"
   local sides = self.pending[socket] or { ["<-"] = { first = 1, next = 1 }, ["->"] = { first = 1, next = 1 } }
-  local calls, id = sides[way], is_cancel and message.values[1] or message.id
+  local calls, id = sides[way], is_cancel and message.values[1] or message.id ---@type table, any
   self.pending[socket] = sides
   if is_cancel then
     message.name, message.is_error, message.values = nil, true, { "the caller has timed out or was cancelled" }
@@ -157,7 +158,7 @@ end
 
 ---@param text string?
 ---@param console string?  the path of the console, whose traffic is left out
----@param run lunode.repl.run
+---@param run lunode.repl.tool_run
 ---@return { lines: { time: number, text: string }[], summary: table[], skipped: integer }
 function M.run(text, console, run)
   local self = {

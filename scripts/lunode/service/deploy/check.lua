@@ -69,6 +69,7 @@ function M.record(definition, row, bytes)
   local fault = schemas.conform(table_, record)
   local field = not (fault or table_.keeps_undeclared) and suggest.unknown_key(record, table_.names)
   fault = fault or field and ("%s.%s is not declared, so `put` and `update` erase it"):format(table_.name, field)
+    or nil
   return fault and ("%s: %s"):format(migrators.name_of(row), fault) or nil
 end
 

@@ -43,7 +43,8 @@ function M.run(switch, executor, pending)
   local filling = indexes.changes(machine, pending, definition)
   if migrate then
     switch.staged = staged.new(pending, FOR_MIGRATION * ((switch.limits or {}).memory or executors.DEFAULTS.memory))
-    op.rows, op.prefix, op.is_writable, op.is_resharding = switch.staged, machine:prefix(), true, is_resharded == true
+    op.rows = switch.staged --[[@as lunode.service.pending]]
+    op.prefix, op.is_writable, op.is_resharding = machine:prefix(), true, is_resharded == true
     op.definition, op.filling, op.unmigrated = definition, filling, not is_resharded and pending or nil
     rows.enter(op)
     executor:scale(FOR_MIGRATION, FOR_INSTRUCTIONS)
