@@ -115,6 +115,25 @@ describe("a command that not all members know", function()
     all_alive(cluster)
   end)
 
+  sim_it("is taken while that member is down, if it is a custom one", { seeds = 1 }, function(world)
+    local cluster = kit.cluster(world, 3, { prepare = prepare })
+    cluster:leader()
+    world:run(2)
+    world:kill "n3"
+    for _, name in ipairs { "n1", "n2" } do
+      cluster.states[name].knows = true
+      world:kill(name)
+      world:restart(name)
+    end
+    world:run(3)
+    assert.equal("11", ask(world, "n1", { "DOUBLE", "k" }))
+    world:restart "n3"
+    world:run(3)
+    assert.matches(YET, ask(world, "n1", { "DOUBLE", "k" }).err)
+    cluster:agree()
+    all_alive(cluster)
+  end)
+
   sim_it("is taken once all have got it while they run", { seeds = 3 }, function(world)
     local cluster = kit.cluster(world, 3, { prepare = prepare })
     for i, name in ipairs(cluster.names) do

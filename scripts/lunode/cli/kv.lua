@@ -1,13 +1,16 @@
 -- `lunode kv`: what makes a node (node/process/init.lua) the key-value node. That is lunode.kv.
 
 local cluster_options = require "lunode.node.process.cluster_options"
+local files = require "lunode.kv.custom.files"
 local followed = require "lunode.kv.cluster.followed"
 local logger = require "lunode.logger"
+local loop = require "lunode.loop"
 local node_options = require "lunode.node.process.options"
 local nodes = require "lunode.node.process"
 local options = require "lunode.options.parser"
 local parameters = require "lunode.kv.node.parameters"
 local rewrite = require "lunode.kv.node.rewrite"
+local task = require "lunode.task"
 local text_file = require "lunode.text_file"
 local tls_options = require "lunode.node.process.tls_options"
 local topology_options = require "lunode.cli.topology_options"
@@ -189,21 +192,6 @@ local function explain_failure(message, code, reason, settings)
   return message .. (REMEDIES[reason] or ""):format(settings.id)
 end
 
--- Runs the scripts that add commands; returns what is wrong with one.
-local function load_scripts(files)
-  text_file.install()
-  for _, file in ipairs(files) do
-    local chunk, err = text_file.load(file)
-    local ok = chunk ~= nil
-    if chunk then
-      ok, err = pcall(chunk, file)
-    end
-    if not ok then
-      return tostring(err)
-    end
-  end
-end
-
 -- Users that the config file has.
 local function users_of(settings)
   return settings.users and {
@@ -244,7 +232,8 @@ local function start(settings)
   if not values then
     return nil, refusal, options.EXIT_USAGE
   end
-  local fault = load_scripts(settings.load or {})
+  text_file.install()
+  local fault = settings.load and files.load(settings.load)
   if fault then
     return nil, "--load: " .. fault
   end
@@ -327,6 +316,18 @@ local function readable(object, name)
 end
 
 local function console(node)
+  local function reload()
+    local done = task.event()
+    loop.defer(function()
+      done:resolve(files.reload(node) or false)
+    end)
+    local err = done:wait()
+    if err then
+      return nil, err
+    end
+    logger.info "the --load files were reloaded"
+    return { name = "its --load files", member = node.cluster and node.cluster.id or "the node" }
+  end
   return {
     node = node,
     db = readable(node.db, "db"),
@@ -348,7 +349,7 @@ local function console(node)
     prepare = function()
       node:read_clock()
     end,
-    followed = followed.new(node),
+    followed = followed.new(node), methods = { reload = reload },
   }
 end
 
@@ -437,9 +438,12 @@ function M.main(words)
     end,
     collect = function(node, writer)
       require("lunode.kv.metrics").collect(node, writer)
+      require("lunode.metrics.parts").code(writer, files.report())
     end,
     view = function(node)
-      return require("lunode.kv.figures").view(node)
+      local view = require("lunode.kv.figures").view(node)
+      view.code = files.report().running and files.report
+      return view
     end,
     overview = function()
       return require "lunode.groups.overview"

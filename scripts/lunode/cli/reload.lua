@@ -19,6 +19,8 @@ only the group of that member.
 A custom node switches one member at a time, and keeps its connections and `self.state`. DATA is the directory of one
 member, or that of `lunode up` for all of them. A script with an error leaves the old code running.
 
+A key-value node runs its --load files again. Reload each member; an error keeps the old commands.
+
 options:
   --dry-run    for a service: check the new code and run its migrations on a snapshot of the member's data, report what
                would change or fail, and change nothing. Exits with 1 if the reload or a migration would fail
@@ -46,7 +48,8 @@ local function call_reload(peer)
   repeat
     result, failure = peer:call("reload", { SECONDS })
   until not (failure and failure.code == "EINPROGRESS")
-  return result, failure, "the process behind this console is not a service or a custom node"
+  return result, failure, "the process behind this console is not a service or a custom node, nor a kv node newer than "
+    .. "0.4.0"
 end
 
 local function call_dry_run(peer)

@@ -183,6 +183,25 @@ function M.bind(names, name, entry)
   end
 end
 
+---Sets the entry of a command, or removes it. REQUIRES: the container of a subcommand exists.
+---@param name string
+---@param entry lunode.kv.entry?
+function M.put(name, entry)
+  local container_name, own_name = name:match("^(.-)|(.+)$")
+  local container = container_name and assert(M.find_registered(container_name))
+  local home = container and container.subcommands or by_name
+  own_name = own_name or name
+  home[own_name:upper()], home[own_name:lower()], M.registered = entry, entry, M.registered + 1
+  if container then
+    container.direct = next(home) == nil
+    M.names:unbind(container.name)
+  elseif entry and entry.direct then
+    M.bind(M.names, name, entry)
+  else
+    M.names:unbind(name)
+  end
+end
+
 ---Adds a command with an entry that the caller makes. Misuse raises.
 ---@param name string
 ---@param options lunode.kv.command_options
@@ -194,18 +213,7 @@ function M.add(name, options, make)
   check_keys(name, options.keys)
   local entry = make(container, home[own_name:upper()])
   entry.called = entry.name
-  if container then
-    container.direct = false
-    M.names:unbind(container.name)
-  end
-  for _, spelling in ipairs { own_name:upper(), own_name:lower() } do
-    home[spelling] = entry
-  end
-  M.registered = M.registered + 1
-  if home ~= by_name then
-    return
-  end
-  M.bind(M.names, own_name, entry)
+  M.put(name, entry)
 end
 
 ---Adds a built-in command. Its handler runs on each member and in each replay, so it must be deterministic; kv.command

@@ -52,6 +52,7 @@ local M = {}
 ---@field cost? function  returns the extra steps that it costs a script (kv.commands.script_costs)
 ---@field custom? {run: function?, start: function?, replaced: lunode.kv.entry?, is_declared: boolean?}  for a custom
 ---  command: its handler, the built-in command that it replaces, and whether the log has declared it (kv.custom)
+---@field declaration? string  of a custom command (kv.custom.declarations)
 ---@field options table  the options that defined the command
 
 -- Arguments that a handler without `variadic` can be given: Lua's stack ends at a million.

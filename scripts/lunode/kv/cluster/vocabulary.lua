@@ -92,6 +92,7 @@ end
 ---@param id string
 ---@param up boolean
 function methods:link_changed(id, up)
+  self.known = {}
   self.facts:link_changed(id, up)
 end
 
@@ -105,7 +106,8 @@ function methods:refusal(entry)
   local name = name_of(entry)
   for _, id in ipairs(self.member:config().ids) do
     local set = commands_of(self, id)
-    if set and not set[name] then
+    -- Only a leader needs the handler of a custom command.
+    if set and not set[name] and (not entry.custom or self.member:is_connected(id)) then
       return resp.error(UNKNOWN:format(id, entry.name))
     end
   end

@@ -39,6 +39,16 @@ function M.add(name, declaration)
   declared[name:lower()], alone[name:lower()], all = declaration, msgpack.encode { declaration }, nil
 end
 
+---Returns a function that undoes the later calls of `add`. Nothing else removes a declaration, because a call that has
+---arrived before a reload still needs it.
+---@return fun()
+function M.savepoint()
+  local old_declared, old_alone = collections.merge({}, declared), collections.merge({}, alone)
+  return function()
+    declared, alone, all = old_declared, old_alone, nil
+  end
+end
+
 ---Whether this process has custom commands.
 ---@return boolean
 function M.any()

@@ -16,6 +16,7 @@ local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local reply = require "lunode.kv.custom.reply"
 local resp = require "lunode.resp"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
@@ -193,10 +194,28 @@ function M.command(name, options)
     if reading then
       reading.run, reading.short, reading.custom, reading.catches = entry.run, nil, entry.custom, true
     end
-    registered[entry.name] = entry
+    registered[entry.name], entry.declaration = entry, declaration
     declarations.add(name, declaration)
     return entry
   end)
+end
+
+---@return table<string, lunode.kv.entry>  the custom commands of this process, by name
+function M.commands()
+  return registered
+end
+
+---Replaces all custom commands.
+---@param commands table<string, lunode.kv.entry>  empty, or an earlier result of `commands`
+function M.set_commands(commands)
+  local names = sorted.keys(registered)
+  for i = #names, 1, -1 do -- subcommands go before their container
+    command.put(names[i], registered[names[i]].custom.replaced)
+  end
+  registered = commands
+  for _, name in ipairs(sorted.keys(commands)) do
+    command.put(name, commands[name])
+  end
 end
 
 -- ---- the log

@@ -22,6 +22,7 @@ local NESTED = resp.error("ERR MULTI calls can not be nested")
 local WATCH_INSIDE = resp.error("ERR WATCH inside MULTI is not allowed")
 local EXEC_WITHOUT = resp.error("ERR EXEC without MULTI")
 local DISCARD_WITHOUT = resp.error("ERR DISCARD without MULTI")
+local REDEFINED = resp.error("ERR the command was not executed: its definition has changed since it was queued")
 local EXECABORT = resp.error("EXECABORT Transaction discarded because of previous errors.")
 local QUEUED = resp.status("QUEUED")
 
@@ -77,6 +78,8 @@ local function run_one(node, session, args, at, seed)
   local entry, own = acl.decode(logged, logged_args)
   if entry.custom and seed then
     node.executor:require_recording() -- a replay must know whether the command wrote
+  elseif entry.custom and entry.write then -- it was queued as a read, so this transaction is not in the log
+    return resp.encode(REDEFINED)
   end
   entry = session and entry.name == "ping" and session:is_listener() and admission.SUBSCRIBERS_PING or entry
   if session and session.conn then

@@ -222,7 +222,7 @@ local function reload(self)
   apply_aclfile(self, read)
   apply_secrets(self, read)
   if self.settings.load then
-    logger.info "SIGHUP: the --load scripts are not reloaded; that requires a restart"
+    logger.info "SIGHUP: the --load scripts are not reloaded; use `lunode reload`"
   end
   local copies = os.getenv "CREDENTIALS_DIRECTORY"
   for _, path in ipairs(copies and paths_of(read) or {}) do

@@ -1,0 +1,133 @@
+-- Loads the --load files, and loads them again for `lunode reload`. They share the process's globals and modules, but
+-- each load has its own resources (node/resources), so a reload ends the timers and tasks of the previous one.
+local command = require "lunode.kv.command"
+local custom = require "lunode.kv.custom"
+local declarations = require "lunode.kv.custom.declarations"
+local hash = require "lunode.hash"
+local secrets = require "lunode.secrets"
+local sorted = require "lunode.sorted"
+local text_file = require "lunode.text_file"
+
+local M = {}
+
+---@class lunode.kv.loaded_files
+---@field paths string[]
+---@field resources lunode.node.resources
+---@field modules table<string, any>  the Lua modules that they have required, other than lunode's
+---@field digest integer  of the files that have run so far
+---@field id string?  the same, when the top levels had run
+
+local running ---@type lunode.kv.loaded_files?
+local rejection ---@type string?
+
+local function run(code)
+  local env = {}
+  local function run_file(path, ...)
+    local chunk, err = text_file.load(path, nil, env)
+    code.digest = hash.of(code.digest, text_file.read(path) or "")
+    return (chunk or error(err, 0))(...)
+  end
+  function env.require(name)
+    local path = not (package.loaded[name] or package.preload[name] or name:find "^lunode%f[%z.]")
+      and package.searchpath(name, package.path)
+    if not path then
+      return require("lunode.node.wrappers").require(code.resources, name)
+    end
+    local value = run_file(path, name, path)
+    if value == nil then
+      value = package.loaded[name] or true
+    end
+    package.loaded[name], code.modules[name] = value, value
+    return value, path
+  end
+  setmetatable(env, { __index = _G, __newindex = _G })
+  for _, path in ipairs(code.paths) do
+    run_file(path, path)
+  end
+end
+
+local function set_modules(code, are_loaded)
+  for name, value in pairs(code and code.modules or {}) do -- in any order
+    package.loaded[name] = are_loaded and value or nil
+  end
+end
+
+---@param paths string[]
+---@param check? fun(): string?  why the result is refused
+---@return string? err
+function M.load(paths, check)
+  local old = running and running.resources
+  local set = require("lunode.node.resources").new(old)
+  local code = { paths = paths, resources = set, modules = {}, digest = 0 }
+  set.is_loading, set.is_whole, set.predecessors = true, true, { old }
+  set_modules(running, false)
+  local ok, failure = pcall(run, code)
+  local err = not ok and tostring(failure) or check and check()
+  if err then
+    set:discard()
+    set_modules(code, false)
+    set_modules(running, true)
+    return err
+  end
+  running, code.id = code, ("%016x"):format(code.digest)
+  set:was_loaded "kv"
+  set:take_over()
+end
+
+-- The log names a built-in command without a declaration, so a replay must find the same replacements.
+local function needs_restart(these, others)
+  for _, name in ipairs(sorted.keys(these)) do
+    if command.is_renamed(these[name]) then
+      return ("rename-command applies to %s, so loading it requires a restart"):format(name)
+    elseif these[name].custom.replaced and not others[name] then
+      return ("adding or removing a replacement of the built-in command %s requires a restart"):format(name)
+    end
+  end
+end
+
+local function reload(node, paths)
+  local old, undo_declarations = custom.commands(), declarations.savepoint()
+  local err = needs_restart(old, old)
+  if err then
+    return err
+  end
+  custom.set_commands {}
+  err = M.load(paths, function()
+    return needs_restart(custom.commands(), old) or needs_restart(old, custom.commands())
+  end)
+  if err then
+    custom.set_commands(old)
+    undo_declarations()
+    return err
+  end
+  local new, has_changed = custom.commands(), false
+  for name, entry in pairs(old) do -- in any order
+    has_changed = has_changed or not new[name] or new[name].declaration ~= entry.declaration
+  end
+  for _, session in ipairs(has_changed and node:list_sessions() or {}) do
+    if session.multi and session.multi.words.nests then -- its commands were admitted by the old flags and keys
+      session.multi.broken = true
+    end
+  end
+end
+
+---Replaces the custom commands by those that the files define now. REQUIRES: the caller is not a task.
+---@param node lunode.kv.node
+---@return string? err  why the old commands stay
+function M.reload(node)
+  if not running then
+    return "this node has no --load files"
+  elseif node.lasting and not node.cluster then -- it is logged at its end, with the declarations of that time
+    return "a script is running; try again"
+  end
+  local err = reload(node, running.paths)
+  rejection = err and secrets.redact(err:match "^[^\n]*")
+  return err
+end
+
+---@return lunode.code_report
+function M.report()
+  return { running = running and running.id, deploy = rejection and "rejected", reason = rejection }
+end
+
+return M

@@ -1,0 +1,85 @@
+-- `lunode reload` of a key-value node's --load files.
+local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local HIT = [[
+local kv, step = require "lunode.kv", require "step"
+kv.command("HIT", { arity = 2, flags = { "write" }, keys = { 1, 1, 1 },
+  run = function(ctx, key) return ctx:call("INCRBY", key, require "step") end })
+ticks = {}
+require("lunode.loop").timer(0, function() ticks[#ticks + 1] = step end, 0.01)
+kv.command("APP", { arity = -2 })
+kv.command("APP|TICKS", { arity = 2, run = function() return table.concat(ticks) end })
+]]
+local NEW = 'kv.command("NEW", { arity = 1, run = function() return 7 end }) '
+
+for _, kind in ipairs { "standalone node", "member" } do
+  describe("a reload of a " .. kind, function()
+    local dir, node, client
+    local function write(text, step)
+      tmp.write(dir .. "/step.lua", "return " .. step)
+      return tmp.write(dir .. "/app.lua", ("package.path = %q .. package.path "):format(dir .. "/?.lua;") .. text)
+    end
+    local function reload(text, step)
+      write(text, step)
+      local code, _, err = lunode.run { "reload", node.dir }
+      return code, err
+    end
+    before_each(function()
+      dir = tmp.dir()
+      local address = "127.0.0.1:" .. ports.free()
+      node = lunode.kv { "--load", write(HIT, 1), "--sync", "always", table.unpack(kind == "member"
+        and { "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address } or {}) }
+      client = node:client()
+      assert.equal(1, client:call("HIT", "k"))
+    end)
+
+    it("changes, adds and removes commands, and ends the old timers", function()
+      assert.equal(0, (reload(HIT .. NEW, 2)))
+      assert.same({ 3, 5, 7 },
+        { client:call("HIT", "k"), client:call("EVAL", "return redis.call('HIT', 'k')", "0"), (client:call "NEW") })
+      assert.matches("^2+$", wait.till(function() return client:call("APP", "TICKS"):match "...+" end, 20, "ticks"))
+      client:call "MULTI"
+      client:call("HIT", "k")
+      assert.equal(0, (reload("", 2)))
+      assert.matches("^EXECABORT", client:call("EXEC").err)
+      assert.matches("unknown command", client:call("HIT", "k").err)
+      assert.is_string(client:call("EVAL", "return redis.call('HIT', 'k')", "0").err)
+      node:kill9()
+      node:start()
+      assert.equal("5", node:client():call("GET", "k"))
+    end)
+
+    it("makes no unlogged write in a transaction that has admitted a command as a read", function()
+      assert.equal(0, (reload(HIT .. NEW, 1)))
+      client:call "MULTI"
+      client:call "NEW"
+      -- Unlike a reload, this leaves the transaction open, like one whose EXEC waits for the leader.
+      assert.equal(0, (lunode.run { "attach", node.dir, "-e", [[kv.command("NEW", { arity = 1, flags = { "write" },
+        replace = true, run = function(ctx) return ctx:call("INCR", "k") end })]] }))
+      local replies = client:call "EXEC"
+      assert.equal("1", client:call("GET", "k"))
+      assert.matches("has changed", replies[1].err)
+    end)
+
+    it("keeps the old commands and modules after an error", function()
+      for i, case in ipairs {
+        { "error 'a typo'", "a typo" },
+        { "kv.command('GET', { arity = 2, replace = true, run = print })", "get requires a restart" },
+      } do
+        local code, err = reload(HIT .. NEW .. case[1], 2)
+        assert.equal(1, code)
+        assert.matches(case[2], err)
+        assert.same({ i + 1, tostring(i + 1) }, { client:call("HIT", "k"), (client:call("GET", "k")) })
+        assert.matches("unknown command", client:call("NEW").err)
+        assert.matches("^1*$", client:call("APP", "TICKS"))
+      end
+      if kind == "member" then
+        local _, out = lunode.run { "cluster", "status", "--node", node.host .. ":" .. node.port }
+        assert.matches("code on n1: %x+.*rejected deploy on n1: adding or removing", out)
+      end
+    end)
+  end)
+end
