@@ -60,6 +60,9 @@ local function check_saved(run)
 end
 
 function actions.reload(run)
+  if #run.cluster.ids == #CORE and not run.retired[1] then -- a member that joins with a lower version has to stop
+    run.settings.version = run.settings.version + 1
+  end
   local id = run.rng:chance(0.5) and run.rng:pick(CORE) or nil
   local member = id and run.world:get(id).state == "up" and run.cluster:get(id)
   local index = member and member.state.raft and member.state.raft.applied
@@ -239,6 +242,9 @@ local function check_journal(run)
     assert(not (entry.is_refused and ends[entry.name]), "a refused entry is in the journal: " .. entry.name)
   end
   retry(run, "the journal takes no entry", function() return call(run, run.rng:pick(CORE), "append", "end") end)
+  retry(run, "the version does not rise", function()
+    return call(run, "n1", "journal") and run.cluster:get "n1".state.raft:applied_version() == run.settings.version
+  end)
   return journal
 end
 
@@ -260,7 +266,8 @@ function M.run(world)
       end)
     end
   end
-  run.cluster = world:cluster(SCRIPT, #CORE, { settings = { machine = run.machine } })
+  run.settings = { machine = run.machine, version = 1 }
+  run.cluster = world:cluster(SCRIPT, #CORE, { settings = run.settings })
   local workload = run.cluster:workload("register", { clients = 2 })
   world:node("clients", clients, { run })
   world:explore { duration = DURATION, quiet = QUIET, nodes = CORE }

@@ -216,6 +216,11 @@ end
 
 -- ---------------------------------------------------------------- the journal
 
+-- The version shows in the journal, so members that disagree on it differ.
+local function text_of(entry)
+  return (" "):rep(entry.version - 1) .. entry.payload .. " "
+end
+
 local function machine_of(self)
   if self.settings.machine == "store" then
     local rows -- as the guide keeps it: in a local variable, which a reload replaces
@@ -225,7 +230,7 @@ local function machine_of(self)
         return true
       end,
       apply = function(entry)
-        local text = (rows:get "journal" or "") .. entry.payload .. " "
+        local text = (rows:get "journal" or "") .. text_of(entry)
         rows:put("journal", text)
         return #text
       end,
@@ -235,7 +240,7 @@ local function machine_of(self)
   state.journal = state.journal or ""
   return {
     apply = function(entry)
-      state.journal = state.journal .. entry.payload .. " "
+      state.journal = state.journal .. text_of(entry)
       return #state.journal
     end,
     snapshot = function() -- as with copy-on-write, it is valid until the next snapshot or restore
@@ -259,7 +264,7 @@ end
 
 local function add_journal(self, clients)
   local machine, read = machine_of(self)
-  machine.forward = true
+  machine.forward, machine.version = true, self.settings.version
   local raft = self:replicate(machine)
   local state = self.state
   if not state.raft then
@@ -354,6 +359,6 @@ local function stop(self)
 end
 
 return node.define {
-  name = "workload", settings = { machine = "none", marks = { type = "port", default = 7003 } }, start = start,
-  stop = stop,
+  name = "workload", settings = { machine = "none", version = 1, marks = { type = "port", default = 7003 } },
+  start = start, stop = stop,
 }
