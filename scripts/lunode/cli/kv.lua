@@ -1,7 +1,7 @@
 -- `lunode kv`: what makes a node (node/process/init.lua) the key-value node. That is lunode.kv.
 
 local cluster_options = require "lunode.node.process.cluster_options"
-local files = require "lunode.kv.custom.files"
+local files = require "lunode.cli.kv_files"
 local followed = require "lunode.kv.cluster.followed"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -256,7 +256,7 @@ local function start(settings)
   if not node then
     return nil, explain_failure(err, code, reason, settings)
   end
-  node.config_file = settings.config
+  node.config_file, node.code = settings.config, files.report
   warn_of_ignored(node, settings.ignored)
   node.settings.has_warned = settings.ignored ~= nil -- so that a setting gets no warning of its own
   for _, name in ipairs(PARAMETERS) do

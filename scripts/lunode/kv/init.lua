@@ -119,6 +119,7 @@ local REMEDIES = {
 ---@field router lunode.kv.router
 ---@field scripts lunode.kv.script_runner?
 ---@field lasting lunode.kv.lasting?
+---@field code? fun(): lunode.code_report  internal: describes the --load files
 ---@field groups lunode.kv.groups?
 ---@field notify_classes table<string, boolean>
 ---@field monitors lunode.kv.monitors

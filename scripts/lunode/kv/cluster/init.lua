@@ -6,7 +6,6 @@
 --
 -- Rows of its own in the state: 0xFF "member/" id → "HOST:PORT", where clients reach a member; each says so itself.
 local canonical = require "lunode.kv.cluster.canonical"
-local files = require "lunode.kv.custom.files"
 local log_commands = require "lunode.kv.log_commands"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -138,7 +137,7 @@ function M.open(node, options, open_groups)
     node = {
       client_of = function(id) return node.db.store:get(members.row(id)) end,
       is_busy = function() return node.writes:count_waiting() > 0 end,
-      code = files.report,
+      code = function() return node.code and node.code() or {} end,
     },
     on_role = function(role, term, leader)
       on_role(node, role, term, leader)
