@@ -188,6 +188,17 @@ describe("the data of a custom node", function()
     stop(member)
   end)
 
+  it("opens a member with a stored version and a record of its code", function()
+    assert(os.execute(("tar -xzf spec/formats/custom/machine/code-1/member.tar.gz -C %q"):format(dir)))
+    local member = start("self.state.raft = self:replicate { version = 3, apply = error, snapshot = function() "
+      .. "return self.state.s end, restore = function(pieces) self.state.s = pieces() end }",
+      "--id", "n1", "--cluster-listen", "127.0.0.1:" .. ports.free())
+    says(0, '"a2"', "attach", "data", "-e", "self.state.s .. self.state.raft:applied_version()")
+    says(0, "^2\n", "attach", "data", "-e",
+      'require("lunode.msgpack").decode(self.state.raft:note "code").previous.last')
+    stop(member)
+  end)
+
   it("is checked and dumped, but not backed up offline, with self:replicate", function()
     local address = "127.0.0.1:" .. ports.free()
     local member = start("self:replicate { apply = print, snapshot = function() return '' end, restore = print }",
