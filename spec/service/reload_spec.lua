@@ -313,13 +313,13 @@ for _, topology in ipairs { { "standalone", 1, "" }, { "sharded", { g1 = 3 }, "s
 end
 
 describe("lunode reload", function()
-  local script, data, address, page
+  local script, data, address, page, node
 
   before_each(function()
     local own = "127.0.0.1:" .. ports.free()
     script, data = kit.script(BASE), tmp.dir() .. "/data"
     address, page = "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free()
-    local node = lunode.start { "run", script, "--data", data, "--listen", address, "--http", page, "--id", "n1",
+    node = lunode.start { "run", script, "--data", data, "--listen", address, "--http", page, "--id", "n1",
       "--cluster-listen", own, "--cluster-init", "n1=" .. own, "--operation-instructions", "100000000000",
       "--aclfile", tmp.write(tmp.dir() .. "/users", "user clerk on nopass +@all -ptu") }
     wait.till(function() return node:stderr():find "no such operation: %-ptu of the user clerk" end)
@@ -346,6 +346,14 @@ describe("lunode reload", function()
       migrate_row = function() error "odd row" end]]))
     local code, output, errors = lunode.run { "reload", "--dry-run", data }
     assert.matches('^1 .*row "a": .*odd row.*would get stuck', code .. " " .. output .. errors)
+  end)
+
+  it("--dry-run exits with 3 if the member stops", function()
+    tmp.write(script, kit.source(BASE .. "version = 2, migrate = function() while true do end end"))
+    local run = lunode.start { "reload", "--dry-run", data }
+    wait.till(function() return run:stderr():find "running migrate" end)
+    node:kill "KILL"
+    assert.equal(3, run:wait(30))
   end)
 
   it("--dry-run shows its progress, and stops at Ctrl-C", function()

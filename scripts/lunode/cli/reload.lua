@@ -82,9 +82,10 @@ local function ask(path, on_interrupt, call)
 end
 
 local function dry_run(path, on_interrupt)
-  local result, err = ask(path, on_interrupt, call_dry_run)
+  local result, err, is_unknown = ask(path, on_interrupt, call_dry_run)
   if not result then
-    return files.complain(("the dry run did not finish, and has changed nothing: %s"):format(err))
+    return files.complain(("the dry run did not finish, and has changed nothing: %s"):format(err),
+      is_unknown and EXIT_UNKNOWN or nil)
   elseif result.text then
     print(result.text)
     io.stdout:flush()
