@@ -24,7 +24,7 @@ return {
   {
     name = "a log that is cut short and passes as a torn write",
     module = "lunode.raft.storage",
-    from = 'guarded_log.open(dir, given, self:knows_peers() and "expected" or "guarded")',
+    from = 'guarded_log.open(dir, given, is_expected and "expected" or "guarded")',
     to = 'require("lunode.log").open(dir, given)', violation = "a leader lacks an acknowledged write",
   },
   {
