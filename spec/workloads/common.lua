@@ -29,6 +29,15 @@ function M.options(seeds, full, ...)
   return { seeds = seeds, full = full, strict = true, allow = { "^no seed reached", "the requested fault", ... } }
 end
 
+---`world:explore` with mostly stormy seeds. Calm seeds reorder a protocol's messages, but a whole node also needs the
+---repeated crashes and the disk faults of a storm.
+---@param world lunode.sim.world
+---@param options lunode.sim.explore_options
+function M.explore(world, options)
+  world.calm_seeds = 2
+  world:explore(options)
+end
+
 ---Declares a test for each bug.
 ---@param title string
 ---@param bugs table[]  each with a `name`, and the fields of spec.mutation except `seed`

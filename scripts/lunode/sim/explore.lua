@@ -443,7 +443,7 @@ function M.plan(world, options)
     end
   end
   local can_delay = #plan.nodes > 1 and (plan.allowed.latency or plan.allowed.split)
-  plan.is_calm = can_delay and world.seed % 11 >= 4 -- a prime, so that each job of a search gets both sorts
+  plan.is_calm = can_delay and (world.seed - 4) % 11 < world.calm_seeds -- a prime, so that each job gets both sorts
   local is_chase = can_delay and not plan.is_calm and rng:chance(0.45)
   local member_kind, member_rng = draw_member_kind(plan, options)
   if plan.is_calm or ALONE[member_kind or false] then

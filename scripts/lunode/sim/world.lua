@@ -50,6 +50,7 @@ local M = {}
 ---@field warnings table<string, string>  by subject: the runner prints the first of each from a seed that passes
 ---@field exercised table<string, boolean>  by the warning that the runner prints if no seed makes it true
 ---@field member_ids string[]?  of `world:cluster`
+---@field calm_seeds integer  how many of every eleven seeds `explore` makes calm
 ---@field traffic lunode.sim.traffic  how the clients of a workload behave
 ---@field marks lunode.sim.marks?  in a search and in a future
 ---@field has_unstable_sort boolean?
@@ -131,6 +132,7 @@ function M.new(options)
     exercised = {},
     warnings = {},
     unchecked_histories = {}, -- a warning for each
+    calm_seeds = 7,
     planned_at = nil, -- when explore or swarm was last called
     counts = { faults = 0, succeeded = 0, before_faults = nil, until_calm = 0 },
     traffic = {},

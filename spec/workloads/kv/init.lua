@@ -1,6 +1,7 @@
 -- The whole-product workload of `lunode kv`. Each seed draws a topology, and uses all features together under faults.
 
 local calls = require "spec.workloads.kv.calls"
+local common = require "spec.workloads.common"
 local deployments = require "spec.workloads.kv.deployment"
 local health = require "spec.workloads.health"
 local history = require "lunode.sim.history"
@@ -138,10 +139,10 @@ return function(world)
     run.histories[model] = history.new { world = world }
   end
   world:sometimes("the topology is " .. deployment.topology, true)
-  world:explore {
+  common.explore(world, {
     duration = SECONDS, quiet = QUIET, also = deployment.has_disk_damage and DAMAGE or nil,
     kinds = deployment.sync == "everysec" and WITHOUT_DISK_FAULTS or deployment.has_disk_damage and WITH_DAMAGE or nil,
-  }
+  })
   start_clients(run)
   watch_rare_paths(run)
   world:run(SECONDS)

@@ -10,6 +10,7 @@
 
 local backups = require "spec.workloads.node.backups"
 local clients = require "spec.workloads.node.clients"
+local common = require "spec.workloads.common"
 local damage = require "spec.raft.damage"
 local keys = require("lunode.sorted").keys
 
@@ -270,7 +271,7 @@ function M.run(world)
   run.cluster = world:cluster(SCRIPT, #CORE, { settings = run.settings })
   local workload = run.cluster:workload("register", { clients = 2 })
   world:node("clients", clients, { run })
-  world:explore { duration = DURATION, quiet = QUIET, nodes = CORE }
+  common.explore(world, { duration = DURATION, quiet = QUIET, nodes = CORE })
   operate(run)
   world:eventually("the faults end", function() return true end)
   run.is_over = true

@@ -1,6 +1,7 @@
 -- One run of the whole-product workload of services. The seed draws the topology, the faults, and which actions the
 -- clients and the operator use: leaving features out at random makes the others meet more often.
 
+local common = require "spec.workloads.common"
 local damage = require "spec.workloads.service.damage"
 local deployments = require "spec.workloads.service.deployment"
 local finale = require "spec.workloads.service.finale"
@@ -183,7 +184,7 @@ function M.run(world, topology)
   if deployment.groups and not also and rng:chance(0.3) then
     targets[#targets + 1] = deployment.groups.etcd.nodes[1].name
   end
-  world:explore { duration = SECONDS, quiet = 0.5, nodes = targets, also = also }
+  common.explore(world, { duration = SECONDS, quiet = 0.5, nodes = targets, also = also })
   misadjust_clock(world, deployment.names)
   start_clients(run)
   if deployment.groups and not is_bootstrapped then
