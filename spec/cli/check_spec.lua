@@ -4,6 +4,7 @@ local keys = require "lunode.kv.keys"
 local lunode = require "spec.support.lunode"
 local store = require "lunode.store"
 local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
 
 -- Returns what it reports, after it was seen to change nothing.
 local function check(code, dir, ...)
@@ -69,8 +70,9 @@ describe("lunode check", function()
   end)
 
   it("of a node that runs looks at the log, and says that it did not look at the store", function()
-    local node = lunode.kv {}
+    local node = lunode.kv { "--sync", "no" } -- a sync would change log/SYNCED during the check
     node:client():call("SET", "a", "1")
+    wait.till(function() return data.exists(node.dir .. "/LOGGED") end)
     local report = check(0, node.dir)
     has("\nnot checked: the store, because process " .. node.process.pid .. " has it open: make a backup", report)
     has(": no damage in what was checked\n$", report)

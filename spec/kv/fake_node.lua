@@ -11,6 +11,7 @@ local acl = require "lunode.kv.acl"
 local blocking = require "lunode.kv.path.blocking"
 local changes = require "lunode.kv.path.changes"
 local channels = require "lunode.kv.node.channels"
+local client_memory = require "lunode.node.client_memory"
 local command = require "lunode.kv.command"
 local context = require "lunode.kv.node.context"
 local database = require "lunode.kv.data.db"
@@ -365,7 +366,7 @@ function M.new(options)
     dir = tmp.dir() .. "/data", clock = 1700000000000, next_id = 1, sessions = {}, server = SERVER,
     host = "127.0.0.1", port = 6380, maxclients = 10, requirepass = options.requirepass, run_id = "0",
     started = 1700000000000,
-    stats = stats.new(), health = {},
+    stats = stats.new(), health = {}, client_memory = client_memory.new(client_memory.DEFAULT),
   }, { __index = node_methods })
   self.router, self.blocking = routers.new(self), blocking.new(self)
   self.acl, self.gate = acl.new(self), gate.new(self)

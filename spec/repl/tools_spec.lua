@@ -142,7 +142,8 @@ describe("the console of a service", function()
       assert(require("lunode.http").get("http://" .. http .. "/metrics")).body)
     assert.equal('"spin shop.lua:2"\n', (attach(data, [[
       local busy <close>, taken = task.spawn(function() while true do shop:spin(3e6) end end)
-      repeat taken = profile(0.2) until taken.cpu >= 0.05
+      local seconds = 0.2 -- longer on a busy machine
+      repeat taken, seconds = profile(seconds), 2 * seconds until taken.cpu >= 0.05
       return taken.functions[1].name]])))
   end)
 
