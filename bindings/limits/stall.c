@@ -169,19 +169,21 @@ static bool await_tick(void) {
     return sem_clockwait(&watch.stop, CLOCK_MONOTONIC, &at) != 0;
 }
 
-/* Counts processor time and blocking calls. A callback is not to blame for a busy machine. */
+/* Counts processor time and blocking calls. A callback is not to blame for a busy machine. Only
+ * AFTER_SIGNAL is real time, as is the timeout of whoever stops the process. */
 static void *run_watch(void *arg) {
     unsigned seen = 0;
-    int64_t held = 0, cpu = 0, signalled = 0;
+    int64_t held = 0, cpu = 0, signalled = 0, deadline = 0;
     while (await_tick()) {
         unsigned callback = watch.running->callback;
         if (callback % 2 == 0)
             continue;
-        int64_t before = cpu;
+        int64_t before = cpu, now = ln_clock_nanoseconds(CLOCK_MONOTONIC) / MILLISECOND;
         cpu = ln_clock_nanoseconds(watch.clock) / MILLISECOND;
         if (callback != seen) {
             seen = callback;
             held = signalled = TICK; /* on average, half a tick is missed at each end */
+            deadline = 0;
             watch.next = FIRST;
             watch.must_exit = false;
             continue;
@@ -189,11 +191,12 @@ static void *run_watch(void *arg) {
         long call = blocking_call();
         held += call >= 0 ? TICK : cpu - before;
         unsigned signals = ln_signal_pending(SIGTERM) + ln_signal_pending(SIGINT);
-        if (signals == 0) {
+        if (deadline == 0)
+            deadline = now + AFTER_SIGNAL;
+        if (signals == 0 || now >= deadline || (signals > 1 && held - signalled >= AFTER_SECOND)) {
             signalled = held;
-        } else if (held - signalled >= (signals > 1 ? AFTER_SECOND : AFTER_SIGNAL)) {
-            signalled = held;
-            watch.must_exit = true;
+            deadline = 0;
+            watch.must_exit = signals > 0;
         }
         if (held < FIRST)
             continue;

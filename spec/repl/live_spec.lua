@@ -1,6 +1,7 @@
 -- The tools for a live process, through `lunode attach`: one scenario on every kind of node.
 
 local json = require "lunode.json"
+local loop = require "lunode.loop"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
@@ -76,6 +77,7 @@ for name, kind in pairs(KINDS) do
       assert.matches("\nkept = {}\nlimit = 5\n", node.eval "vars()")
       assert.matches("the tool is tools.heap", node.eval "heap()")
       assert.matches("several variables 'n', used at app.lua:16, app.lua:17", node.eval 'patch("n", 0)')
+      assert.matches("no local 'n' is listed at app.lua:99", node.eval 'patch("n", 0, "app.lua:99")')
       assert.equal("2, 1, 3\n", node.eval 'patch("n", 3, "app.lua:17"), first(), vars("app.lua:17").n')
       assert.matches("\n7 +900 s +app.lua:14\n", node.eval "timers()")
 
@@ -143,6 +145,20 @@ describe("the stall log", function()
     end
   end)
 
+  it("counts the time after SIGINT even if the callback gets no processor", function()
+    local node = start(KINDS.script)
+    hang(node, "lua")
+    node.logs "has been blocked"
+    node.process:kill "INT"
+    node.logs "blocked for %d%d%d%d ms"
+    node.process:kill "STOP"
+    local deadline = loop.clock() + 10
+    wait.till(function() return loop.clock() > deadline end, 60)
+    node.process:kill "CONT"
+    assert.equal(1, (node.process:wait(60)))
+    assert.is_true(tonumber(node.process:stderr():match "for (%d+) ms[^\n]*; exiting") < 10000)
+  end)
+
   it("lets signals end a pattern match", function()
     local node = start(KINDS["custom node"])
     hang(node, "c")
@@ -169,6 +185,35 @@ describe("a live tool", function()
     assert.equal('nil, "", 0\n', node.eval(HOOK .. ', require("lunode.probe").take_tapped()'))
     node.eval 'patch("limit", 100)'
     assert.equal("109\n", node.during("", '(c:work "k1")'))
+  end)
+
+  it("ends with its console even in a task of its own", function()
+    local node = start(KINDS.script)
+    assert.matches("already running", node.eval 'task.spawn(trace, "none", 900) task.yield() trace "none"')
+    wait.till(function() return node.eval 'trace("none", 0.01)' == "no matching messages\n" end, 30)
+  end)
+
+  it("reports the traffic that it has no time to decode", function()
+    local node = start(KINDS.script)
+    assert.matches("\n%d+ reads and writes were skipped", node.eval(([[
+      local u, trace = udp "%s", trace
+      task.spawn(function() for _ = 1, 20 do u:send(("\x90"):rep(60000)) end end)
+      return trace(nil, 0.01)]]):format(node.address)))
+  end)
+
+  it("traces a connection a second time, and pairs each reply with its command", function()
+    local node = start(KINDS.kv)
+    local out = node.during('c:echo "a" c:echo "b"', 'trace("echo", 60) and print "again" or trace("echo", 60)')
+    assert.matches('again\n.*%-> %S+  ECHO = "a".*%-> %S+  ECHO = "b"', out)
+  end)
+
+  it("is looked up among the script's variables only once", function()
+    assert.equal("true\n1\n", start(KINDS.script).eval [[
+      local locals, searches = require "lunode.repl.locals", 0
+      local find = locals.find
+      function locals.find(...) searches = searches + 1 return find(...) end
+      watch("#timers() > 0", 0.01, 3)
+      return searches]])
   end)
 
   it("shares the hook with profile and with a service's limits", function()
@@ -249,6 +294,26 @@ describe("the live tools, on a script with credentials and a task,", function()
       tracing:join()]]
     assert.matches("AUTH.*  %(redacted%)\n", out)
     assert.not_matches("hunter2", out)
+  end)
+
+  it("hide a password in a request that is read by line, in a URL and in a handshake", function()
+    local out = node.eval [[
+      local function on_message(_, line) return line == "hunter2" and "ok" or nil end
+      local server <close> = tcp_server.listen("127.0.0.1", 0, { decoder = "line", on_message = on_message })
+      local address, trace, msgpack = "127.0.0.1:" .. select(2, server:sock()), trace, msgpack
+      local t, u = tcp(address), udp(address)
+      task.spawn(function()
+        t:send "*3\r\n$4\r\nAUTH\r\n$3\r\nann\r\n$7\r\nhunter2\r\n" t:line()
+        u:send "redis://ann:hunter2@db" u:send(msgpack.encode { "proof", "hunter2" }) t:send "next\n"
+      end)
+      trace("", { count = 13, seconds = 60 })]]
+    assert.matches('redis://ann.*proof %(redacted%).*<%- %S+  "next', out)
+    assert.not_matches("hunter2", out)
+  end)
+
+  it("do not count memory for a weak table", function()
+    node.eval 'patch("found", { setmetatable({ tokens.hunter }, { __mode = "v" }), { held = tokens.hunter } })'
+    assert.equal('"found[*].held"\n', node.eval "tokens.hunter = nil return tools.heap()[1].path")
   end)
 
   it("evaluate a condition in the scope of its line", function()

@@ -11,7 +11,8 @@ local SCRIPT = [[
 local task = require "lunode.task"
 return require("lunode.node").define { name = "app", start = function(self)
   local other = self.id == "n1" and "n2" or "n1"
-  self.peers:serve { add = function(_, n) return n + 1 end, hold = function() task.sleep(900) end }
+  self.peers:serve { add = function(_, n) return n + 1 end, hold = function() task.sleep(900) end,
+    vote = function() task.sleep(self.id == "n2" and 900 or 0) end }
   for _, name in ipairs { "add", "hold" } do
     task.spawn(function()
       while true do
@@ -72,6 +73,25 @@ describe("attach with several consoles", function()
     assert.matches("n2 +127.0.0.1:%d+ +connected +[1-9]%d+ +[1-9]", attach("-e", "self.peers"))
     assert.matches("n1  %-> n2  add 1\n.*n2  <%- n1  add 1\n.*n2  %-> n1  add = 2.*n1  <%- n2  add = 2",
       attach("-e", 'trace("add", { count = 60, seconds = 60 })'))
+  end)
+
+  it("names only the members that have not answered a call", function()
+    local attach = start()
+    attach("-e", 'task.spawn(self.peers.all, self.peers, "vote", {}, { timeout = 900 })')
+    wait.till(function() return attach("-e", "tasks()"):find "the reply to vote from n2\n" end, 30)
+  end)
+
+  it("prints a timeline in the order of its times", function()
+    local dir = tmp.dir()
+    local _ <close> = assert(require("lunode.rpc").serve("unix:" .. dir .. "/console.sock", {
+      ["console.hello"] = function() return { version = 1, member = "n1" } end,
+      eval = function(ctx) -- real members cannot be made to arrive out of order
+        ctx.conn:notify("print", { "2  late\n", { time = 2 } })
+        ctx.conn:notify("print", { "1  early\n", { time = 1 } })
+        return { status = "ok" }
+      end,
+    }))
+    assert.matches("^1  n1  early\n2  n1  late\n", (select(2, lunode.run { "attach", dir, dir .. "/no", "-e", "1" })))
   end)
 
   it("names a member that is stuck or down, while the others answer", function()

@@ -220,6 +220,7 @@ local function load_rest(self)
       if client then
         self.clients[connection] = nil
         client.peers:close()
+        require("lunode.repl.tools").cancel(client.session)
         logger.info("console: %s detached", client.who)
       end
     end,

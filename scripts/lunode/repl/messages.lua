@@ -9,6 +9,7 @@ local secrets = require "lunode.repl.secrets"
 local M = {}
 
 local BRIEF = { depth = 3, items = 8, bytes = 100, size = 240, width = math.huge }
+local LOGIN_PARTS = 4 -- a user and a password, each after its length
 local IS_HANDSHAKE = { hello = true, challenge = true, proof = true, welcome = true }
 
 ---@class lunode.repl.message
@@ -68,6 +69,13 @@ local function from_bytes(bytes, socket, is_request)
   return { name = (is_request or not id) and "bytes" or nil, values = { bytes }, id = id, is_hidden = is_hidden }
 end
 
+-- A script that parses its own protocol may read a request line by line. The parts after a keyword are hidden.
+local function follows_keyword(socket, bytes)
+  local left = socket.hidden_parts or 0
+  socket.hidden_parts = secrets.is_sensitive(bytes:sub(-200)) and LOGIN_PARTS or left - 1
+  return left > 0
+end
+
 -- The leading elements of a list whose end was not recorded.
 local function decode_start(decode, bytes, position)
   local list, at = {}, bytes:match("^[\x91-\x9f]()", position) or bytes:match("^%*%d+\r\n()", position)
@@ -99,6 +107,11 @@ function M.read(bytes, position, socket, is_request, is_cut)
   local message = value == nil and from_bytes(bytes, socket, is_request)
     or (is_msgpack and from_msgpack or from_resp)(value, socket, is_request, bytes)
   message.bytes = bytes
+  if not is_request then
+    socket.hidden_parts = nil
+  elseif value == nil or not (is_msgpack or message.name) then
+    message.is_hidden = follows_keyword(socket, bytes) or message.is_hidden
+  end
   return message, after
 end
 

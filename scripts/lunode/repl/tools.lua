@@ -7,6 +7,7 @@ local listing = require "lunode.repl.listing"
 local loop = require "lunode.loop"
 local secrets = require "lunode.repl.secrets"
 local suggest = require "lunode.options.suggest"
+local task = require "lunode.task"
 
 local M = {}
 
@@ -18,7 +19,7 @@ local MAX_HEX = 4096 -- bytes
 ---@field count integer
 ---@field emit fun(time: number, text: string)  prints a line of the timeline
 
-local is_running = {} ---@type table<string, true?>  by the name of a tool
+local running = {} ---@type table<string, { session: table, task: lunode.task? }?>  by the name of a tool
 
 -- Checks the limits, and reserves the tool until the result is closed.
 local function start(session, name, options, seconds, count)
@@ -30,7 +31,7 @@ local function start(session, name, options, seconds, count)
       error(("%s: %s must be above 0 and at most %d, got %s"):format(name, key, LIMITS[key], inspect.inspect(value)), 0)
     end
   end
-  if is_running[name] then
+  if running[name] then
     error(("%s is already running in this process; wait until it has ended"):format(name), 0)
   end
   seconds, count = options.seconds or seconds, math.ceil(options.count or count)
@@ -42,8 +43,18 @@ local function start(session, name, options, seconds, count)
     end
   end
   local run = { seconds = seconds, ends = loop.clock() + seconds, count = count, emit = emit }
-  is_running[name] = true
-  return setmetatable(run, { __close = function() is_running[name] = nil end })
+  running[name] = { session = session, task = task.current() }
+  return setmetatable(run, { __close = function() running[name] = nil end })
+end
+
+---Ends the tools of a session, including those in tasks that it has spawned.
+---@param session table
+function M.cancel(session)
+  for _, owner in pairs(running) do
+    if owner.session == session and owner.task then
+      owner.task:cancel()
+    end
+  end
 end
 
 local function hex(bytes)

@@ -14,6 +14,7 @@ local M = {}
 
 local READ, CLOSE, OPEN = 0, 2, 3
 local REST = 0.008 -- seconds between slices, so decoding takes a fifth of the time at most
+local OVERTIME = 0.5 -- seconds for the records that are left when the time is up
 local MAX_ROWS, MAX_PEERS, SHOWN, SAMPLES = 1000, 1000, 15, 1
 local MAX_PENDING = 16 << 20 -- bytes of unanswered calls
 local OVERHEAD = 500 -- bytes of one, beside its encoding
@@ -119,6 +120,13 @@ local function on_message(self, socket, message)
   end
 end
 
+-- Once a record is skipped, so are all later ones, whose sockets may be unknown.
+local function skips(self, event)
+  self.is_late = self.is_late or loop.clock() > self.deadline
+  self.skipped = self.skipped + (self.is_late and event < CLOSE and 1 or 0)
+  return self.is_late
+end
+
 local function on_record(self, time, id, event, size, bytes)
   local socket = event == OPEN and open(bytes) or self.sockets[id]
   self.sockets[id] = event ~= CLOSE and socket or nil
@@ -134,7 +142,7 @@ local function on_record(self, time, id, event, size, bytes)
     })
   end
   local position, is_request = 1, (event == READ) == (socket.kind == "accepted")
-  while position <= #bytes do
+  while position <= #bytes and not skips(self, event) do
     local message, after = messages.read(bytes, position, socket, is_request, size > #bytes)
     ---@cast message table
     message.time, message.way = time, event == READ and "<-" or "->"
@@ -163,7 +171,8 @@ end
 function M.run(text, console, run)
   local self = {
     text = text, run = run, console = console and "unix:" .. console, pause = slices.new(REST), sockets = {},
-    pending = {}, held = 0, rows = {}, by_key = {}, lines = {}, shown = 0,
+    pending = {}, held = 0, rows = {}, by_key = {}, lines = {}, shown = 0, skipped = 0, is_late = false,
+    deadline = run.ends,
   }
   if text then -- as in the simulator, "v1" is not found in "v12"
     self.upper, self.pattern = text:upper(), text:gsub("%p", "%%%0") .. (text:find "%d$" and "%f[%D]" or "")
@@ -171,24 +180,27 @@ function M.run(text, console, run)
     self.is_exact = self.is_formatted or text:find "%d$"
   end
   local _ <close> = setmetatable({}, { __close = function() probe.set_tap(false) end })
-  local skipped, ends = 0, run.ends
+  local ends = run.ends
   probe.set_tap(true)
-  while loop.clock() < ends do
+  repeat
     task.sleep(REST)
-    local position, records, dropped = 1, probe.take_tapped()
+    local now, position, records, dropped = loop.clock(), 1, probe.take_tapped()
+    self.deadline = math.max(ends, now + OVERTIME)
     while position <= #records do
       local time, id, event, size, bytes, after = ("di8i8i8s8"):unpack(records, position)
-      on_record(self, time, id, event, size, bytes)
+      if not skips(self, event) then
+        on_record(self, time, id, event, size, bytes)
+      end
       self.pause()
       position = after
     end
     if dropped > 0 or self.held > MAX_PENDING then -- later replies must not be taken for those that were lost
-      skipped, self.pending, self.held = skipped + dropped, {}, 0
+      self.skipped, self.pending, self.held = self.skipped + dropped, {}, 0
     end
     ends = text and self.shown >= run.count and math.min(ends, loop.clock() + 0.2) or ends -- for the last replies
-  end
+  until now >= ends
   table.sort(self.rows, function(a, b) return a.count > b.count end)
-  return listing.new({ lines = self.lines, summary = self.rows, skipped = skipped }, format)
+  return listing.new({ lines = self.lines, summary = self.rows, skipped = self.skipped }, format)
 end
 
 return M

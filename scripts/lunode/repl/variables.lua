@@ -101,6 +101,8 @@ function methods:get(name, default)
   local value = own_global(self, name)
   if value ~= nil then
     return value
+  elseif default ~= nil and self.version == globals_of(self) and not self.found[name] then
+    return default -- a tool's name is not worth another search
   end
   local cells = cells_at(self, name)
   if is_unique(cells) then
@@ -156,6 +158,9 @@ function methods:patch(name, value, place)
     old = rawget(_G, name)
     rawset(_G, name, value)
     return old
+  elseif place and not cells[1] then
+    error(("patch: no local '%s' is listed at %s; without a place, patch finds it or lists the places"):format(name,
+      place), 0)
   elseif not (cells[1] and cells[1].fn) then
     error(("patch: the script has no global '%s', and no callback uses a local of that name"):format(name), 0)
   elseif cells[2] then
