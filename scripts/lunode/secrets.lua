@@ -48,6 +48,24 @@ function M.redact_value(value)
   return known[1] and redact_within(value, MAX_DEPTH) or value
 end
 
+---Returns new globals for a script, with a `print` and a `warn` that redact.
+---@return table globals
+function M.output_functions()
+  local globals = {}
+  function globals.warn(first, ...)
+    local text = M.redact(first .. table.concat { ... })
+    return warn(text, table.unpack { ... and "" }) -- only a single argument can be a control message
+  end
+  function globals.print(...)
+    local values = table.pack(...)
+    for i = 1, values.n do
+      values[i] = M.redact(tostring(values[i]))
+    end
+    return print(table.unpack(values, 1, values.n))
+  end
+  return globals
+end
+
 ---The first bytes of a text. It is redacted first, because a truncated secret would no longer be recognized.
 ---@param text string
 ---@param length integer

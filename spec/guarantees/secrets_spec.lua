@@ -23,7 +23,7 @@ local function plant(cluster)
   if cluster.kind.family == "kv" then -- its only secrets are its passwords
     local file = tmp.write(cluster.dir .. "/leak.lua",
       ('require("lunode.kv").command("LEAK", { arity = 2, flags = { "readonly" }, run = %s })'):format(
-        LEAK:format(("%q"):format(SECRET), "")))
+        LEAK:format(("%q"):format(SECRET), PRINTS)))
     cluster.words, cluster.client_options.password = { "--load", file, "--requirepass", SECRET }, SECRET
     return
   end
@@ -55,7 +55,7 @@ rows.real(it, "secrets stay out of the log, errors, the status page and the cons
       assert_redacted(select(2, cluster:lunode("reload", member.dir)))
     end
     cluster:stop(member)
-    for _, label in ipairs(is_kv and { "logged" } or { "logged", "printed", "warned" }) do
+    for _, label in ipairs { "logged", "printed", "warned" } do
       assert_redacted(cluster:log(member) .. member.process:stdout(), label)
     end
   end,

@@ -21,7 +21,7 @@ local running ---@type lunode.kv.loaded_files?
 local rejection ---@type string?
 
 local function run(code)
-  local env = {}
+  local env = secrets.output_functions()
   local function run_file(path, ...)
     local chunk, err = text_file.load(path, nil, env)
     code.digest = hash.of(code.digest, text_file.read(path) or "")

@@ -36,19 +36,6 @@ local function check_cycle(chain, name, loader)
   end
 end
 
-local function redacted_warn(first, ...)
-  local text = secrets.redact(first .. table.concat { ... })
-  return warn(text, table.unpack { ... and "" }) -- only a single argument can be a control message
-end
-
-local function redacted_print(...)
-  local values = table.pack(...)
-  for i = 1, values.n do
-    values[i] = secrets.redact(tostring(values[i]))
-  end
-  return print(table.unpack(values, 1, values.n))
-end
-
 ---Runs the top level of a script, and raises its errors.
 ---@param script lunode.node.script
 ---@param text string
@@ -57,7 +44,7 @@ end
 ---@return any result
 function M.run(script, text, find, restrict)
   local loaded = script.modules
-  local globals = setmetatable({ print = redacted_print, warn = redacted_warn }, { __index = _ENV })
+  local globals = setmetatable(secrets.output_functions(), { __index = _ENV })
   local function compile(source, name)
     local chunk, err = load(source:gsub("^#[^\n]*", ""), "@" .. name, "t", globals)
     return chunk or error(err, 0)
