@@ -417,7 +417,7 @@ end
 -- Everything up to index is on disk.
 local function synced(self, index)
   self.syncing = self.syncing - 1
-  self.sync_due = self.syncing > 0 and loop.now() + SLOW_SYNC or math.huge
+  self.sync_due = self.syncing > 0 and loop.clock() + SLOW_SYNC or math.huge
   self.release(index)
   self:commit(index)
   if self.too_slow then
@@ -433,7 +433,7 @@ function methods:sync_log()
   end
   self.unsynced = false
   self.syncing = self.syncing + 1
-  self.sync_due = math.min(self.sync_due, loop.now() + SLOW_SYNC)
+  self.sync_due = math.min(self.sync_due, loop.clock() + SLOW_SYNC)
   local ok, failure = self.log:sync(function(err, _, index)
     if self.closed then
       return
@@ -548,7 +548,7 @@ function methods:watch(full)
     return (stats.full or self.store:stats().full) and (full or healths.FULL)
   end)
   health:watch("stalled", function()
-    return healths.stalled_sync(self.sync_due - SLOW_SYNC)
+    return health:stalled_sync(self.sync_due - SLOW_SYNC)
   end)
   function health.on_change()
     self.refusal = health.causes.deleted

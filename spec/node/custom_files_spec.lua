@@ -33,7 +33,7 @@ describe("the own store of a self:replicate member", function()
       "n1=" .. address, cwd = dir }
     tmp.write(dir .. "/n.lua", [[return require("lunode.node").define { name = "test", start = function(self)
       self:serve {}
-      self:replicate { apply = print, snapshot = function() return "" end, restore = function() end }
+      self.state.raft = self:replicate { apply = print, snapshot = function() return "" end, restore = function() end }
     end }]])
   end)
 
@@ -71,6 +71,20 @@ describe("the own store of a self:replicate member", function()
     assert.equal("2\n", inside "1 + 1")
     host.disk.resume()
     stop(member)
+  end)
+
+  it("does not take a long callback before a sync for a hung disk", function()
+    local host = {}
+    disks.hanging(host)
+    words.env = host.env
+    local member = start()
+    inside "self.store:put('k', 0) while not self.state.raft:read() do end" -- the syncs of the start have ended
+    host.disk.hang()
+    lunode.run { "attach", "data", "-e", [[self.store:put("k", 1)
+      os.execute "sleep 5.1"
+      require("lunode.loop").timer(0.5, function() os.execute "kill -KILL $PPID" end)]], cwd = dir }
+    assert.not_equal(0, member:wait(60))
+    assert.not_matches("a sync of the log", member:stderr())
   end)
 
   it("counts as used if the script writes to it right after self:replicate", function()

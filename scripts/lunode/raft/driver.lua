@@ -171,7 +171,7 @@ end
 local function find_stall(self)
   local limit, oldest = math.max(STALL, 3 * self.options.election_timeout), self.journal.syncing[1]
   local flushing = self.store and self.state.flushing
-  return health.stalled_sync(oldest and oldest.began, limit)
+  return self.health:stalled_sync(oldest and oldest.began, limit)
     or flushing and loop.now() > flushing + FLUSH_STALL and not self:is_full()
     and ("a flush of the store has taken more than %g s"):format(FLUSH_STALL)
 end

@@ -21,7 +21,7 @@ M.NO_SOURCE = "self-repair waits for a sound leader"
 M.NO_MAJORITY = "self-repair waits for a sound majority with a leader"
 M.UNCONFIRMED = "self-repair waits until a majority confirms the leader's data (see `lunode cluster verify`)"
 
-local LOOK_INTERVAL, DIRECTORY_INTERVAL = 0.25, 1 -- seconds
+local LOOK_INTERVAL, DIRECTORY_INTERVAL, CONFIRM = 0.25, 1, 0.2 -- seconds
 local DELETED = "the data directory %s was deleted, or its FORMAT or LOCK file is lost, so writes are refused"
 local DAMAGE = { ECORRUPT = true, EIO = true }
 local GONE = { ENOENT = true, ENOTDIR = true, EFOREIGN = true }
@@ -168,6 +168,8 @@ local CAUSES = {
 ---@field private pass { began: number, failures: integer }?
 ---@field private scrub_at number
 ---@field private look_at number
+---@field private slow_sync number?  when the last sync that seemed slow began
+---@field private confirmed_at number  when its completion would have been seen
 ---@field private directory_at number
 ---@field private stop fun()?  for a store that has failed while the directory was gone
 local methods = {}
@@ -187,7 +189,7 @@ function M.new(dir, store)
     needs_repair = false, refusal = nil, floor = nil, member = nil, group = nil, has_sound_leader = false,
     obstacle = nil, on_change = nil, repairs = 0, scrubs = 0, probes = {}, failures = 0, pass = nil,
     scrub_at = loop.now() + 1, look_at = 0, directory_at = loop.now() + DIRECTORY_INTERVAL, stop = nil,
-    always_refuses = false, lacks_voters = false,
+    always_refuses = false, lacks_voters = false, slow_sync = nil, confirmed_at = 0,
   }, metatable)
 end
 
@@ -195,9 +197,16 @@ end
 ---@param began number?  when the oldest unfinished sync of the log began
 ---@param limit? number  seconds (default M.STALL)
 ---@return string?
-function M.stalled_sync(began, limit)
+function methods:stalled_sync(began, limit)
+  local now = loop.now()
   limit = limit or M.STALL
-  return began and loop.now() > began + limit and ("a sync of the log has taken more than %g s"):format(limit) or nil
+  if not began or now <= began + limit / 2 then
+    return nil
+  elseif self.slow_sync ~= began then -- it may have ended during a long callback, so the loop has to poll first
+    self.slow_sync, self.confirmed_at = began, now + CONFIRM
+  end
+  return now > began + limit and (now > self.confirmed_at or self.causes.stalled)
+    and ("a sync of the log has taken more than %g s"):format(limit) or nil
 end
 
 -- The store and the log advise as if they belonged to a standalone node.

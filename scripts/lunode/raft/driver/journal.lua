@@ -94,7 +94,7 @@ function methods:begin_sync()
     return
   end
   self.writing = nil
-  self.syncing[#self.syncing + 1], batch.began = batch, loop.now()
+  self.syncing[#self.syncing + 1], batch.began = batch, loop.clock()
   local ok, err = self.storage.log:sync(self.storage:when_durable(function()
     assert(table.remove(self.syncing, 1) == batch, "invariant: syncs complete in order")
     self.send(batch.after)
