@@ -41,6 +41,11 @@ local function replace(self, id)
     or "run " .. command(self, "remove " .. id)) .. ", and join it again with an empty directory and another id"
 end
 
+-- A bare driver of an earlier release ignores the requests of a repair, and so looks like a member that is down.
+local function upgrade(self)
+  return self.is_bare and "; members of 0.4.0 or earlier do not answer, so upgrade those" or ""
+end
+
 local function rebuild(self)
   if not self.member then
     return restore(self)
@@ -49,7 +54,7 @@ local function rebuild(self)
   elseif not self.obstacle or self.obstacle == M.OLD_LEADER then
     return self.obstacle or "self-repair will rebuild it from the leader"
   elseif self.obstacle == M.NO_SOURCE then
-    return ("%s; if no member is sound, %s"):format(self.obstacle, restore(self))
+    return ("%s%s; if no member is sound, %s"):format(self.obstacle, upgrade(self), restore(self))
   elseif self.is_bare then
     return "self-repair is off or has paused; " .. replace(self, self.member)
   elseif self.obstacle == M.NO_MAJORITY or self.obstacle == M.UNCONFIRMED then -- only --from needs no majority
@@ -62,7 +67,7 @@ end
 local function catch_up(self)
   return self.lacks_voters and ("too many voters may have lost entries to elect a leader; if that lasts, stop all "
     .. "members, and run `lunode cluster recover DATA` for the one with the longest log")
-    or "it catches up once the other voters have answered, so start those that are down"
+    or "it catches up once the other voters have answered, so start those that are down" .. upgrade(self)
 end
 
 local function choose(self)

@@ -168,9 +168,8 @@ end
 local function check_place(self, path)
   local disk, applied = self.storage, self.store:applied()
   if applied < disk.snapshot.index or applied > disk.log:last() then
-    return nil, ("the data in %s is at entry %d, but the log covers %d to %d, so one of them has lost data; "
-      .. "remove this member from the cluster, and add it again with an empty directory"):format(path, applied,
-      disk.snapshot.index + 1, disk.log:last()), "ECORRUPT"
+    return nil, ("the data in %s is at entry %d, but the log covers %d to %d, so one of them has lost data")
+      :format(path, applied, disk.snapshot.index + 1, disk.log:last()), "ECORRUPT"
   end
   return true
 end
@@ -268,7 +267,7 @@ function M.open(parts)
     return self
   elseif not ok then
     self.store:close()
-    return nil, err, code
+    return nil, err, code, "files"
   end
   self.durable = self.store:applied()
   roll_forward(self)
