@@ -27,8 +27,10 @@ rows.real(it, "a lost member is replaced, and a lost majority recovered", {
   end,
 })
 
+local NO_CONSOLE = "`lunode backup` needs a node's console. The program around a driver saves its machine itself."
+
 rows.real(it, "an online backup restores every acknowledged write", {
-  ["bare driver"] = "`lunode backup` needs a node's console. The program around a driver saves its machine itself.",
+  ["bare driver"] = NO_CONSOLE,
   all = function(cluster)
     cluster:launch()
     cluster:fill(20, 3200)
@@ -56,6 +58,29 @@ rows.real(it, "an online backup restores every acknowledged write", {
       local code, out = cluster:lunode(table.unpack(words))
       assert.equal(1, code, "a damaged backup passes: " .. out)
     end
+  end,
+})
+
+rows.real(it, "without a leader, a backup warns, and is refused if the state is lost", {
+  standalone = rows.NO_MEMBERS,
+  ["bare driver"] = NO_CONSOLE,
+  clustered = function(cluster)
+    local member = cluster[1]
+    cluster:launch()
+    cluster:fill(5)
+    cluster:check(member)
+    for _, other in ipairs { cluster:others(member) } do
+      cluster:stop(other, "KILL")
+    end
+    assert.matches("could not confirm that it is up to date", operator.succeed(cluster, "backup", member.dir, "stale"))
+    cluster:stop(member, "KILL")
+    data.sh("cd %s && rm -rf data-0 raft/data-0 raft/db", member.dir)
+    cluster:start(member)
+    cluster:till("the refusal", function()
+      local code, out = cluster:lunode("backup", member.dir, "empty")
+      assert.equal(1, code, out)
+      return out:find "back up another member", out
+    end)
   end,
 })
 

@@ -104,6 +104,10 @@ end
 function M.backup(source, copies, ...)
   local time, driver = now_ms(), source.driver
   local is_stale = driver ~= nil and not readiness.confirm(driver, CONFIRM)
+  if driver and is_stale and driver.applied == 0 then -- it has lost its state, or has it only in its log
+    error({ code = "ENOLEADER", message = "this member has applied no entry and cannot catch up with a leader, so the "
+      .. "copy would be empty; back up another member, or start the others" }, 0)
+  end
   time = is_stale and driver.time or time
   local result = copies:serve(...)
   result.complete_to, result.is_stale = time, is_stale
