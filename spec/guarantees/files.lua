@@ -67,6 +67,13 @@ function M.delete_log(dir)
   data.sh("rm -r %s", M.list(dir, M.SEGMENT)[1]:match "^(.*)/")
 end
 
+---Deletes the engine's directory that has the clients' rows, and returns it: `data-0/` sorts before `db/`.
+function M.delete_rows(dir)
+  local path = M.list(dir, "/db/CURRENT$")[1]:match "^(.*)/"
+  data.sh("rm -r %s", path)
+  return path
+end
+
 ---Gets the member's rows into the engine's tables, as on a node that has run for a while.
 function M.age(cluster, member)
   cluster:check(member)

@@ -97,6 +97,34 @@ rows.real(it, "a deleted directory is reported, and the remedy works", {
   end,
 })
 
+rows.real(it, "a deleted `db/` is reported, and the remedy works", {
+  standalone = function(cluster)
+    local member = cluster[1]
+    cluster.words = { "--console", "console.sock" }
+    cluster:launch()
+    cluster:fill(5)
+    files.age(cluster, member)
+    files.delete_rows(member.dir)
+    local message = await_report(cluster, member, "deleted", "was deleted")
+    assert.is_nil((cluster:append(member)))
+    cure(cluster, member, message)
+  end,
+  clustered = function(cluster)
+    cluster:launch()
+    cluster:fill(5)
+    local member = cluster:roles()
+    local path = files.delete_rows(member.dir)
+    cluster:till("the repair", function()
+      assert(cluster:is_running(member), member.id .. " has stopped")
+      return data.exists(path .. "/CURRENT") or logged(cluster, member, "no longer true: [^\n]*/db")
+    end)
+    cure(cluster, member, "self-repair will")
+    cluster:stop(member, "KILL")
+    cluster:start(member)
+    cluster:check()
+  end,
+})
+
 rows.real(it, "a running node replaces a deleted `log/`", {
   all = function(cluster)
     cluster:launch()

@@ -6,6 +6,7 @@
 
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local store_repair = require "lunode.raft.store_repair" --[[@as lunode.raft.store_repair]]
 local stores = require "lunode.store"
 
 local M = {}
@@ -165,6 +166,7 @@ local CAUSES = {
 ---@field on_change fun()?  one of `is_halted`, `refusal` and `causes` has changed
 ---@field repairs integer  completed automatically
 ---@field scrubs integer  completed passes
+---@field store_dir string  of the store that has the state
 ---@field private dir string
 ---@field private store fun(): lunode.store_handle?
 ---@field private worst table?
@@ -194,7 +196,7 @@ function M.new(dir, store)
     needs_repair = false, refusal = nil, floor = nil, member = nil, group = nil, has_sound_leader = false,
     obstacle = nil, on_change = nil, repairs = 0, scrubs = 0, probes = {}, failures = 0, pass = nil,
     scrub_at = loop.now() + 1, look_at = 0, directory_at = loop.now() + DIRECTORY_INTERVAL, stop = nil,
-    always_refuses = false, lacks_voters = false, slow_sync = nil, confirmed_at = 0,
+    always_refuses = false, lacks_voters = false, slow_sync = nil, confirmed_at = 0, store_dir = dir,
   }, metatable)
 end
 
@@ -357,7 +359,10 @@ end
 
 local function check_directory(self)
   local info, _, code = stores.inspect(self.dir)
-  self:set("deleted", (GONE[code] or info and not info.locked) and DELETED:format(self.dir))
+  local is_only_copy = info and info.engine ~= "memory" and not self.member -- a member is rebuilt instead
+  self:set("deleted", (GONE[code] or info and not info.locked) and DELETED:format(self.dir)
+    or is_only_copy and select(3, store_repair.mend(self.store_dir)) == "ENOENT"
+    and ("%s/db was deleted, so writes are refused"):format(self.store_dir))
   local stop = not self.causes.deleted and self.stop
   if stop then
     self.stop = nil

@@ -83,12 +83,13 @@ local function open_store(self, name, create, on_room)
   return handle, err, code
 end
 
----A store cannot be written. That is the end, unless the engine has met damage in its files, which a rebuild removes.
+---A store cannot be written. That is the end, unless its files are damaged or deleted, which a rebuild removes.
 ---@param store lunode.store_handle
 ---@param err string
 ---@param code string?
 function methods:store_failed(store, err, code)
-  if store == self.store and code == "ECORRUPT" then
+  local is_deleted = code == "ENOENT" and self.health.member and stores.inspect(self.dir)
+  if store == self.store and (code == "ECORRUPT" or is_deleted) then
     return self.halt(err)
   end
   self.health:flush_failed(function()
@@ -279,6 +280,7 @@ end
 ---@return string? err, lunode.code? code
 function methods:attach()
   self.applier:set_store(self.store)
+  self.health.store_dir = self.dir .. "/" .. self.name
   local ok, done, err, code = xpcall(self.applier.machine.attach, debug.traceback, self.store)
   local failures, failure, failure_code = self.store:failures()
   if failures > 0 then -- whatever the machine has made of it
@@ -317,7 +319,10 @@ function methods:scrub()
     local ok, err = metadata:reset(damage)
     return not ok and self.storage.fail(err) or nil
   elseif stores.inspect(self.dir) then
-    store_repair.mend(self.dir .. "/" .. self.name)
+    local path = self.dir .. "/" .. self.name
+    if select(3, store_repair.mend(path)) == "ENOENT" and self.health.member and not self.health.is_halted then
+      self.halt(("%s/db was deleted"):format(path))
+    end
   end
 end
 

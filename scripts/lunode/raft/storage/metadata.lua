@@ -82,7 +82,7 @@ end
 local function restore(self, copy, reason)
   logger.warn("raft: restoring the metadata of %s from their copy: %s", self.dir, reason:match "^[^;]*")
   local ok, err, code = store_repair.mend(self.dir, true) ---@type any, string?, string?
-  if ok then
+  if ok or code == "ENOENT" and stores.inspect(self.dir) then -- there is no db/ to set aside
     ok, err, code = stores.open(self.dir, { cache = CACHE })
   end
   if not ok then
@@ -205,6 +205,8 @@ function methods:scrub()
   code, self.failures = failures > self.failures and code or nil, failures
   if (DAMAGE[code] or not (info and info.locked)) and store_repair.mend(self.dir) then
     return DAMAGE[code] and err or "FORMAT or LOCK is lost", code
+  elseif info and select(3, store_repair.mend(self.dir)) == "ENOENT" then
+    return "db/ was deleted"
   end
 end
 
