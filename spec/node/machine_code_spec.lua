@@ -1,4 +1,5 @@
 -- Changing the code of a replicated state machine, in the simulator.
+local damage = require "spec.raft.damage"
 local sim = require "lunode.sim"
 local tmp = require "lunode.test.tmp"
 
@@ -158,6 +159,19 @@ describe("a snapshot machine", function()
       restart(id)
     end
     assert.equal("396 396 396", summary())
+  end)
+
+  it("does not save its empty state at a stop while it waits for a rebuild", function()
+    cluster:stop "n3"
+    restart "n3" -- now METADATA names the snapshot
+    world:kill "n3"
+    damage.flipped_state(world:get "n3".disk, "./raft", world:stream "spec")
+    restart "n3"
+    assert.equal("damaged", cluster:get "n3".state.raft:status().state)
+    cluster:stop "n3"
+    restart "n3"
+    world:run(10)
+    assert.equal("99 99 99", summary())
   end)
 
   it("keeps its snapshot if the move fails", function()

@@ -170,6 +170,33 @@ describe("a member that has lost its snapshot", function()
   end)
 end)
 
+describe("an only member whose metadata are damaged", function()
+  sim_it("does not give up its snapshot to repair them", SEEDS, function(world)
+    local cluster = start(world, {}, 1)
+    restart_with(world, "n1", "flipped_metadata")
+    world:run(1)
+    assert.equal("ECORRUPT", cluster.state.n1.refused)
+    world:get "n1".disk:find "data".corrupt = {}
+    world:restart "n1"
+    assert_sound(cluster, "n1")
+  end)
+end)
+
+describe("a read that waits for an entry", function()
+  sim_it("fails when the member's disk turns out to hang", SEEDS, function(world)
+    local cluster, odd = start(world, {})
+    world:fault { kind = "disk_stall", nodes = { odd }, duration = 100 }
+    cluster:write("k", "new")
+    local code
+    inside(cluster, odd, function(node) node:read(function(_, err) code = err.code end) end)
+    for _, name in ipairs(cluster:others(odd)) do -- without a sound leader, the member does not refuse all clients
+      world:kill(name)
+    end
+    world:run(10)
+    assert.equal("ENOLEADER", code)
+  end)
+end)
+
 describe("entries that change no row", function()
   sim_it("are not needed from the log after a clean stop", SEEDS, function(world)
     local cluster = start(world, { store = true }, 1)
