@@ -51,7 +51,7 @@ return {
     module = "lunode.node.wrappers",
     from = "local function timer(set, fn, delay, on_time, ...)\n",
     to = "local function timer(set, fn, delay, on_time, ...) "
-      .. "if set.is_retired then return fn(delay, on_time, ...) end\n",
+      .. "if set.is_retired then return fn(delay, ownership.bind(set, on_time), ...) end\n",
     violation = "^not exactly one version of the script runs",
   },
 }

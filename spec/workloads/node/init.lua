@@ -60,11 +60,21 @@ local function check_saved(run)
   end
 end
 
+-- Reading a snapshot takes so little time that an action seldom meets it by chance.
+local function await_snapshot(run, id)
+  local member = run.machine == "snapshot" and run.cluster:get(id)
+  if member then
+    local parts = member.state.parts
+    run.world:run_until(function() return member.state.parts ~= parts end, 0.5)
+  end
+end
+
 function actions.reload(run)
   if #run.cluster.ids == #CORE and not run.retired[1] then -- a member that joins with a lower version has to stop
     run.settings.version = run.settings.version + 1
   end
   local id = run.rng:chance(0.5) and run.rng:pick(CORE) or nil
+  await_snapshot(run, id or CORE[1])
   local member = id and run.world:get(id).state == "up" and run.cluster:get(id)
   local index = member and member.state.raft and member.state.raft.applied
   local ok, err = run.cluster:reload(nil, { id = id })
