@@ -12,7 +12,7 @@ local function started(guard, options)
   options = options or {}
   function options.protocol(address, name, key, value)
     local refusal = name == "write" and guard(world, world:get(address:match "[^:]*").name, key)
-    require("lunode.task").sleep(refusal == "hangs" and math.huge or 0.001)
+    require("lunode.task").sleep(refusal == "hangs" and math.huge or refusal == "is slow" and 10 or 0.001)
     data[key] = not refusal and value or data[key]
     return data[key], refusal and { definite = true } or nil
   end
@@ -47,6 +47,15 @@ describe("a workload", function()
     end
     run { { "n1" }, { "n2" }, { "n3" } }
     assert.error_matches(function() run { { "n1" }, { "n2" } } end, "within 3 s although a majority is connected")
+  end)
+
+  it("checks the result of a call that outlasts the final reads of the other clients", function()
+    local workload, world = started(function(world)
+      return world.current.name == "client2" and "is slow"
+    end)
+    workload:check()
+    world:run(60)
+    assert.is_nil(world.unchecked_histories[workload.history])
   end)
 
   it("can be stopped, and then checked", function()

@@ -259,13 +259,20 @@ local function probe_writes(world, plan, is_wanted)
   plan.probes = {}
 end
 
+local function await_calls(world, plan)
+  for number, node in ipairs(plan.clients) do
+    if not world:run_until(function() return plan.is_idle[number] or node.state ~= "up" end, 2 * RECOVERY) then
+      return false
+    end
+  end
+  return true
+end
+
 ---Stops the clients, and runs the world until their calls have ended. `check` may follow, unless its option is false.
 function methods:stop()
   local plan = self.plan
   plan.is_stopped = true
-  for number, node in ipairs(plan.clients) do
-    assert(self.world:run_until(function() return plan.is_idle[number] or node.state ~= "up" end, 2 * RECOVERY))
-  end
+  assert(await_calls(self.world, plan), "workload:stop: a client's call does not end")
 end
 
 ---Runs the world until the faults have ended, lets the clients write for another second and read every key through
@@ -297,6 +304,9 @@ function methods:check(limits)
     reads = world:run_until(function() return has_read_all(plan) end, RECOVERY)
   until reads or before == plan.reads
   probe_writes(world, plan, writes and reads and plan.is_whole() and plan.clients[1].state == "up")
+  if reads then -- a slow call can outlast the other clients' reads, and its result may be wrong too
+    await_calls(world, plan)
+  end
   local ok, why, verdict = self.history:check(self.model, limits --[[@as table]])
   local broken = find_broken_member(world, plan)
   if verdict == "EVIOLATED" then

@@ -226,7 +226,9 @@ return function(plan, number)
       task.sleep(TICK)
     end
     if plan.unread then
+      plan.is_idle[number] = false
       read_all()
+      plan.is_idle[number] = true
       while not plan.probes do
         task.sleep(SLOW)
       end
