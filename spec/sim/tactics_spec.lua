@@ -43,7 +43,7 @@ describe("a search of calm seeds", function()
 
   it("holds a rare message, and prints a directed test that still fails with more heartbeats", function()
     local _, out = kit.run(('local BEAT = 0.031 sim_it("a", function(world) %s end)'):format(BODY),
-      { "--for", "1h", "--seeds", "4..10", "--trace-html", "page.html" })
+      { "--for", "1h", "--seeds", "15..21", "--trace-html", "page.html" })
     local spec = assert(out:match "fails in the same way:(.*)to see it again", out)
     kit.has('message = "deposit"', spec)
     assert.equal(1, select(2, spec:gsub("world:fault", "")))
@@ -53,7 +53,7 @@ describe("a search of calm seeds", function()
 end)
 
 it("calm seeds leave the connections between other nodes alone", function()
-  for seed = 4, 10 do
+  for seed = 15, 21 do
     local world = require("lunode.sim").new { seed = seed }
     for _, name in ipairs { "a", "b", "c", "bystander" } do
       world:node(name, function()

@@ -64,6 +64,7 @@ local STOPS = fields.set "crash kill"
 -- A node may exit after an error of its disk.
 local TAKES_DOWN = fields.set("crash kill pause terminate host_lost disk_lost disk_rollback file_cut file_lost "
   .. "disk_eio disk_enospc read_error")
+local STORMY_SEEDS = 7 -- the first ones: most tests run only a few seeds, and storms find simple bugs sooner
 local CALM_SHARES = { latencies = 0, late_timers = 0, split_writes = 0 } -- of the conditions
 local AT_ONCE = fields.set "reset half_open bit_rot reload idle_reload host_lost"
 -- Each needs time for recovery.
@@ -443,7 +444,8 @@ function M.plan(world, options)
     end
   end
   local can_delay = #plan.nodes > 1 and (plan.allowed.latency or plan.allowed.split)
-  plan.is_calm = can_delay and (world.seed - 4) % 11 < world.calm_seeds -- a prime, so that each job gets both sorts
+  plan.is_calm = can_delay and world.seed > STORMY_SEEDS
+    and (world.seed - 4) % 11 < world.calm_seeds -- a prime, so that each job gets both sorts
   local is_chase = can_delay and not plan.is_calm and rng:chance(0.45)
   local member_kind, member_rng = draw_member_kind(plan, options)
   if plan.is_calm or ALONE[member_kind or false] then
