@@ -1,0 +1,8 @@
+-- The programs of 0.3.0 pass unedited with this binary.
+local programs = require "spec.released.programs"
+
+programs.describe { commit = "8d8b2fbf", files = programs.FILES_OF_0_3, exceptions = {
+  ["docs/testing.md does what it says, in line 244"] = "the report of a simulated test also counts its faults",
+  [programs.OPERATIONS_PAGE] = programs.DUMP,
+  [programs.CLUSTER_PAGE] = programs.RECOVER,
+} }
