@@ -67,6 +67,7 @@ local function corrupt_silently(run)
     elseif host.has_bad_disk and machine and host.member.driver.health.causes.outvoted then
       run.journal.exposed_seals.corrupt = not is_copied and world.now or nil
       world:sometimes("a corrupt member is found", true)
+      operator.change(run, "transfer", host) -- it must not lead, even on request
       return true
     elseif host.has_bad_disk and world.now >= verifies_at then
       verifies_at = world.now + 1
@@ -92,6 +93,13 @@ local function is_dispensable(run, host, config_index)
   return true
 end
 
+local function restart_with(world, host, copy)
+  local fault = world:fault { kind = "disk_rollback", nodes = { host.name } }
+  fault.parts[host.node], host.has_bad_disk = copy, true
+  fault:stop()
+  world:sometimes("a member returns with an older disk", true)
+end
+
 local function roll_back(run)
   local world, host, copy, config_index, not_before = run.world, nil, nil, nil, nil
   attempt(run, 0.005, function()
@@ -102,13 +110,27 @@ local function roll_back(run)
     elseif copy and is_running(host) and is_running(host).config_index > config_index then
       copy = nil
     elseif copy and world.now >= not_before and is_dispensable(run, host, config_index) then
-      local fault = world:fault { kind = "disk_rollback", nodes = { host.name } }
-      fault.parts[host.node], host.has_bad_disk = copy, true
-      fault:stop()
-      world:sometimes("a member returns with an older disk", true)
+      restart_with(world, host, copy)
       copy = nil
     end
   end)
+end
+
+---Rolls back a follower after the faults. During them, a new leader soon forgets what the follower has acknowledged.
+---@param serve fun()  writes and reads through each member
+function M.roll_back_at_rest(run, serve)
+  for _, host in ipairs(run.damage == "rollback" and run.deployment:members() or {}) do
+    local core = is_running(host)
+    if core and core.role == "follower" then
+      local copy, config_index = host.node.disk:copy(), core.config_index
+      serve()
+      if run.world:run_until(function() return is_dispensable(run, host, config_index) end, 1) then
+        restart_with(run.world, host, copy)
+        serve()
+      end
+      return
+    end
+  end
 end
 
 ---Draws the kind of damage, if any, into `run.damage`.

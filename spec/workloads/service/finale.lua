@@ -144,10 +144,16 @@ local function recover(run)
   for _, host in ipairs(run.outdated and deployment:members(run.outdated.group) or {}) do
     has_two_unsound = has_two_unsound or host ~= run.outdated and host.has_bad_disk
   end
-  repeat_until(run, "the cluster does not serve", function()
-    return not has_two_unsound and (complete_memberships(run) or probe(run, run.outdated)) or nil
-  end)
+  local function serve(except)
+    repeat_until(run, "the cluster does not serve", function()
+      return not (except and has_two_unsound) and (complete_memberships(run) or probe(run, except)) or nil
+    end)
+  end
+  serve(run.outdated)
   if run.outdated then
+    operator.change(run, "transfer", run.outdated) -- without the code it must not lead, even on request
+    run.world:run(1)
+    serve(run.outdated)
     run.outdated.script, run.outdated.env.LACKS_SETTING_OF = deployment.script, nil
     run.world:restart(run.outdated.node)
   end
@@ -155,9 +161,8 @@ local function recover(run)
     return complete_memberships(run) or complete_deployment(run)
   end)
   finish_moves(run)
-  repeat_until(run, "the cluster does not serve", function()
-    return complete_memberships(run) or probe(run)
-  end)
+  serve()
+  damage.roll_back_at_rest(run, serve)
   if deployment.groups and run.rng:chance(0.3) then
     operator.move_keys(run, run.keys, "1")
     run.world:run(1)
