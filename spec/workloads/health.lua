@@ -85,7 +85,9 @@ end
 local function is_healthy(self, names)
   for _, name in ipairs(names) do
     local driver = self.drivers[name]
-    if not driver or driver.closed or not driver:leader() or driver.health:problem() then
+    -- A member whose loop waits for a hung disk, as when it creates a store, answers no health check either.
+    local is_blocked = driver and self.world:get(name).loop.free_at > self.world.now + M.SETTLE
+    if not driver or is_blocked or driver.closed or not driver:leader() or driver.health:problem() then
       return false
     end
   end
