@@ -87,7 +87,7 @@ end
 
 local function reload(node, paths)
   local old, undo_declarations = custom.commands(), declarations.savepoint()
-  local err = needs_restart(old, old)
+  local err = needs_restart(old, old) ---@type string?
   if err then
     return err
   end

@@ -39,7 +39,7 @@ end
 
 -- An older version may still be draining, with the same locals. Those that the current one reaches replace them.
 local function cells_of(self)
-  local caller, globals = task.current() or false, globals_of(self)
+  local caller, globals = task.current() or false, globals_of(self) ---@type any, table
   if self.is_due[caller] or self.version ~= globals then
     local script, pause = self.script(), self.is_due[caller] ~= nil and slices.new() or nil
     local own = script

@@ -187,7 +187,8 @@ function methods:save()
   end)
   if err or not ok then
     logger.warn("the state machine was not saved, so the next start applies entries again, with the code that it "
-      .. "finds: %s", err or "a reload keeps only what is in self.state, because snapshot fails: " .. tostring(failure))
+      .. "finds: %s",
+      err or ("a reload keeps only what is in self.state, because snapshot fails: " .. tostring(failure)))
   end
   return pieces
 end

@@ -207,7 +207,7 @@ function methods:run(seconds)
         and (self.answers.commit[upgrades.driver.id].err or "the files have changed meanwhile") or nil
     end
     if objection then
-      return nil, abort(self, objection, seconds)
+      return nil, (abort(self, objection, seconds))
     end
     self.offer = upgrades.offer
   end
