@@ -77,15 +77,17 @@ local function corrupt_silently(run)
 end
 
 -- No protocol survives it if a member forgets a vote or an entry that a majority depends on. None does while all other
--- members follow one leader, and have synced all that this follower has.
+-- members follow one leader, and have synced all that this follower has. `config_index` is needed while the
+-- membership may change.
 local function is_dispensable(run, host, config_index)
   local own = is_running(host)
-  if not own or own.role ~= "follower" or not own.leader or own.config_index ~= config_index then
+  if not own or own.role ~= "follower" or not own.leader then
     return false
   end
   for _, other in ipairs(run.deployment:members(host.group)) do
     local core = is_running(other)
-    if not core or core.term ~= own.term or core.leader ~= own.leader or core.config_index ~= config_index
+    if not core or core.term ~= own.term or core.leader ~= own.leader
+      or config_index and core.config_index ~= config_index
       or other ~= host and (core.log.persisted < own.log.last or core.log:term(own.log.last) ~= own.term) then
       return false
     end
@@ -122,9 +124,9 @@ function M.roll_back_at_rest(run, serve)
   for _, host in ipairs(run.damage == "rollback" and run.deployment:members() or {}) do
     local core = is_running(host)
     if core and core.role == "follower" then
-      local copy, config_index = host.node.disk:copy(), core.config_index
+      local copy = host.node.disk:copy()
       serve()
-      if run.world:run_until(function() return is_dispensable(run, host, config_index) end, 1) then
+      if run.world:run_until(function() return is_dispensable(run, host) end, 1) then
         restart_with(run.world, host, copy)
         serve()
       end
