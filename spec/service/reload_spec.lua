@@ -57,6 +57,15 @@ describe("a rejected deploy", function()
     assert.same({ 2 }, cluster.state())
   end)
 
+  sim_it("is rejected again by a member that has restarted with its files", { seeds = 1 }, function(world)
+    local cluster = start(world, "").install(OBJECTS)
+    assert.equal(1, cluster:deploy("n1").exit)
+    world:restart "n3"
+    assert.same({ 1, "rejected" }, cluster.state())
+    assert.equal(1, cluster:deploy("n1").exit)
+    assert.same({ 1, "rejected" }, cluster.state())
+  end)
+
   sim_it("takes the earlier offers of the same code with it", { seeds = 1 }, function(world)
     local cluster = start(world, "").install(OBJECTS)
     cluster.hang_up("n1", "n2")

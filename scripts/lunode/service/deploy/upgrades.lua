@@ -212,23 +212,24 @@ end
 
 -- ---------------------------------------------------------------- this member's files
 
-local function examine(self, found)
+local function examine(self, found, is_reload)
   local name = self.own.definition.name
   if found.definition.name ~= name then
     return nil, ("%s now defines another service, %s; this is a member of %s"):format(found.file, found.definition.name,
       name)
   end
   local code, fault = codes.prepare(found, self.source, self.own)
-  return code or found, fault or code ~= self.own and self.member.serving:rehearse(code) or nil
+  local is_untried = code ~= self.own or is_reload and found.id ~= self.machine.code_id -- a start does not rehearse
+  return code or found, fault or is_untried and self.member.serving:rehearse(code) or nil
 end
 
 -- Returns `own` if nothing has changed. With an error it returns the code too, if that loads.
-local function prepare(self)
+local function prepare(self, is_reload)
   local found, err = self.read_code(true)
   if not found then
     return nil, err
   end
-  local code, fault = examine(self, found)
+  local code, fault = examine(self, found, is_reload)
   found.resources:end_trial()
   return code, fault
 end
@@ -262,7 +263,7 @@ local steps = {}
 
 function steps.prepare(self, token)
   if not (self.prepared and self.prepared.token == token) then
-    local code, err = prepare(self)
+    local code, err = prepare(self, true)
     self.prepared = { token = token, code = code, err = err }
   end
   local code, err = self.prepared.code, self.prepared.err
@@ -317,7 +318,7 @@ end
 ---@return lunode.service.code?
 ---@return string? err
 function methods:read(is_reload)
-  local code, err = prepare(self)
+  local code, err = prepare(self, is_reload)
   err = err or (is_reload or code ~= self.own) and offer(self, code, self.new_token(), is_reload == true) or nil
   self.failure = err and {
     id = code and code.id, version = code and code.definition.version, message = ("%s: %s"):format(self.driver.id, err),
