@@ -26,7 +26,6 @@
 -- `session` is the leader's number for its progress of one peer over one connection, given back with each answer.
 
 local config = require "lunode.raft.core.config"
-local sorted = require "lunode.sorted"
 
 local M = {}
 
@@ -108,7 +107,12 @@ end
 -- The names of each type's fields as a list: every message is checked, and a list is faster to walk than a map.
 local names_of = {}
 for kind, fields in pairs(M.fields) do
-  names_of[kind] = sorted.keys(fields)
+  local names = {}
+  for name in pairs(fields) do
+    names[#names + 1] = name
+  end
+  table.sort(names)
+  names_of[kind] = names
 end
 
 local of_an_entry = { prev_term = true, log_term = true, last_term = true }
