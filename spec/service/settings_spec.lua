@@ -99,6 +99,7 @@ describe("lunode run, with settings,", function()
     assert(store:commit(true))
     store:close()
     assert(os.rename(dir .. "/data/log", dir .. "/log")) -- the store is now ahead of it
+    assert(os.remove(dir .. "/data/METADATA")) -- with this file, a missing log is damage too
     assert.matches("^1 .*lacks the record.*to rebuild it", run("check", dir .. "/data"))
   end)
 
