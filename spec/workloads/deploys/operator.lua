@@ -48,8 +48,14 @@ local function expect_running(run, what, app, name)
 end
 
 function M.dry_run(run, app)
+  local cluster = run.cluster
+  for _, from in ipairs(cluster.names) do -- a member that has just restarted would be reported as absent
+    for _, to in ipairs(cluster.names[2] and cluster.names or {}) do
+      cluster:till("the members to reconnect", function() return cluster:member(from).upgrades:is_present(to) end)
+    end
+  end
   M.install(run, app)
-  return run.cluster:dry_run(run.random:pick(run.cluster.names))
+  return cluster:dry_run(run.random:pick(cluster.names))
 end
 
 -- Returns the outcome of `kit.deploy`, and the member that is down afterwards.
