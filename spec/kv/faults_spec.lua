@@ -56,7 +56,7 @@ describe(("a write or sync that fails (LUNODE_SEED=%d)"):format(SEED), function(
   local function replies_after(trace)
     local failed, replies = nil, 0
     for _, call in ipairs(strace.calls(trace)) do
-      failed = failed or call.text:find("(INJECTED)", 1, true)
+      failed = failed or call.text:find("(INJECTED)", 1, true) and not call.file:find "/SYNCED$"
       replies = replies + (failed and call.name == "sendto" and 1 or 0)
     end
     assert(failed, "nothing has failed")
@@ -64,7 +64,7 @@ describe(("a write or sync that fails (LUNODE_SEED=%d)"):format(SEED), function(
   end
 
   local function stops(sync, call, at, value)
-    local node, trace = start(sync, ("%s:error=EIO:when=%d"):format(call, at))
+    local node, trace = start(sync, ("%s:error=EIO:when=%s"):format(call, at))
     local writers = {}
     for i = 1, 3 do
       writers[i] = writer.new("w" .. i, { batch = 2 << i, value = value or 300 })
@@ -85,7 +85,8 @@ describe(("a write or sync that fails (LUNODE_SEED=%d)"):format(SEED), function(
     it("of the log's bytes stops the node, and no reply leaves, --sync " .. sync, function()
       math.randomseed(SEED)
       for _ = 1, FULL and 20 or 2 do
-        assert.equal(0, stops(sync, "pwrite64", math.random(3, 200))) -- the start has two
+        -- The start has three writes. The first to fail may be of log/SYNCED, whose previous contents stay true.
+        assert.equal(0, stops(sync, "pwrite64", math.random(4, 200) .. "+"))
       end
     end)
   end
