@@ -47,10 +47,10 @@ describe("a continuous backup of a service", function()
     end
     local function wait_for_copy()
       local last = applied()
-      wait.till(function()
-        return index() >= last
+      return wait.till(function() -- a copy that starts late may begin after that entry
+        local copied = index()
+        return copied >= last and copied
       end, 60, "entry " .. last)
-      return last
     end
     local copier = follow() -- perhaps before there is anything to copy
     assert.equal(3, counter:add("a", 3))
