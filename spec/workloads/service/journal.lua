@@ -166,7 +166,8 @@ function steps.credited(state, entry, places)
   end
 end
 
-local FAILURES = { declines = "EDECLINED", crashes = "EWAIT", fails = "EPOST" }
+-- "later" fails once for each load of the script, without a code, so many reloads can use up its attempts.
+local FAILURES = { declines = "EDECLINED", crashes = "EWAIT", fails = "EPOST", later = "nil" }
 
 function steps.returned(state, entry, places)
   local token, mode, code = entry.detail:match "(%S+) (%S+) (%S+)"
