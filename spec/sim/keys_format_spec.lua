@@ -37,12 +37,12 @@ local function formats(world, cluster)
 end
 
 describe("the newest keys format", function()
-  for format = 4, 5 do
+  for format = 4, 6 do
     sim_it("comes into force when the last member is upgraded from format " .. format, { seeds = 1 }, function(world)
       local cluster = cluster_kit.cluster(world, 3, { prepare = old_members("n3", format) })
       assert.equal(tostring(format):rep(3), formats(world, cluster))
       upgrade(world, cluster, "n3")
-      assert.equal("666", formats(world, cluster))
+      assert.equal("777", formats(world, cluster))
     end)
   end
 
@@ -57,7 +57,7 @@ describe("the newest keys format", function()
       cluster.states[name].is_upgraded = true
       world:restart(name)
     end
-    assert.equal("666", formats(world, cluster))
+    assert.equal("777", formats(world, cluster))
     assert.same({ { "a", "b" }, 2 }, kit.ask_at(world, cluster.places[2], { "LRANGE", "l", 0, -1 }, { "INCR", "n" }))
   end)
 
@@ -72,7 +72,7 @@ describe("the newest keys format", function()
       assert.matches("n3[^\n]* is refused: [^\n]*only consecutive releases can share a cluster", world:trace())
       assert.same({ "4", "3" }, { cluster:is_up("n1").db.format, cluster:is_up("n3").db.format })
       upgrade(world, cluster, "n3")
-      assert.equal("666", formats(world, cluster))
+      assert.equal("777", formats(world, cluster))
     end)
 
   sim_it("holds back slots that move to a group of an older format, but not from one", { seeds = 1 }, function(world)

@@ -221,7 +221,7 @@ describe("data of keys format 4", function()
         if name ~= leader then
           cluster:is_up(name).db.store:commit(true)
           cluster.states[name].is_old = false
-          cluster:is_up(name).cluster.options.format = 6
+          cluster:is_up(name).cluster.options.format = 7
         end
       end
       cluster:is_up(leader).cluster.repair.integrity.contents.essence = function() end -- as the older release

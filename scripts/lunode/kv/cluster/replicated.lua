@@ -428,7 +428,9 @@ function apply(self, entry)
   end
   local proposal = origin == self.origin and self.proposals:take(number) or nil
   self.applying, self.node.executor.is_legacy = proposal, format < RECORDED
-  if format >= 6 and not db.format_6 then
+  if format >= 7 and not db.format_7 then
+    db:use_format_7()
+  elseif format >= 6 and not db.format_6 then
     db:use_format_6()
   elseif format >= 5 and not db.format_5 then
     db:use_format_5()

@@ -52,6 +52,7 @@ local M = {}
 ---@field format_4 boolean  keys format 4 is in force: commands may write its layouts and have its outcomes
 ---@field format_5 boolean  keys format 5 is in force: commands have its outcomes (docs/data-format.md lists them)
 ---@field format_6 boolean  the same for keys format 6
+---@field format_7 boolean  the same for keys format 7
 ---@field lists lunode.packed  small collections, by type: what these have, no collection is opened for
 ---@field sets lunode.packed
 ---@field zsets lunode.packed
@@ -120,6 +121,7 @@ end
 local function bind(self, store, format, replicated)
   self.store = store
   self.format, self.format_4, self.format_5, self.format_6 = format, format >= "4", format >= "5", format >= "6"
+  self.format_7 = format >= "7"
   self.packs = self.format_4 or format == keys.PACKED_FORMAT or not replicated
   self.version, self.stored_version, self.due = 0, 0, {}
   local ok, err, code = databases.open(self)
@@ -157,6 +159,7 @@ function M.open(store, replicated)
     format_4 = false,
     format_5 = false,
     format_6 = false,
+    format_7 = false,
     members = nil,
     elements = nil,
     chunks = nil,
@@ -402,6 +405,12 @@ end
 function methods:use_format_6()
   self:use_format_5()
   self.format_6 = true
+end
+
+---Switches to keys format 7. The end of the entry stores that.
+function methods:use_format_7()
+  self:use_format_6()
+  self.format_7 = true
 end
 
 ---A command has changed a collection's elements.
@@ -1091,7 +1100,7 @@ function methods:save_counts()
   if self.due[1] then
     expiries.save(self)
   end
-  local format = self.format_6 and "6" or self.format_5 and "5" or self.format_4 and "4"
+  local format = self.format_7 and "7" or self.format_6 and "6" or self.format_5 and "5" or self.format_4 and "4"
     or self.packs and keys.PACKED_FORMAT or self.format
   if format ~= self.format then
     self.store:put(keys.FORMAT_ROW, format)

@@ -1,4 +1,4 @@
--- The log commands that switch the keys to formats 4 to 6 (kv.keys).
+-- The log commands that switch the keys to formats 4 to 7 (kv.keys).
 --
 -- Entries of a standalone node carry no format, so the log itself must say where the switch happened: a replay then
 -- gives earlier entries their original outcome. Members of a cluster switch by the format of an entry instead.
@@ -20,13 +20,13 @@ local function switch_to(format)
   end, { touches = false, frees = true })
 end
 
-local SWITCHES = { [4] = switch_to(4), [5] = switch_to(5), [6] = switch_to(6) }
+local SWITCHES = { [4] = switch_to(4), [5] = switch_to(5), [6] = switch_to(6), [7] = switch_to(7) }
 
-M.ENTRY = SWITCHES[6]
+M.ENTRY = SWITCHES[7]
 
 ---Puts the switch in front of the commands of a cluster's entry, for a standalone node that replays them.
 ---@param commands string  an encoded batch
----@param format 4|5|6
+---@param format 4|5|6|7
 ---@return string
 function M.insert(commands, format)
   local first = batch.new()
