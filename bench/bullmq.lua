@@ -54,7 +54,7 @@ end
 print(("%-7s %9s %12s %8s %7s"):format("server", "jobs", "CPU us/job", "jobs/s", "MiB"))
 local ok, err = pcall(task.run, function()
   run("lunode", arg[-2])
-  run("redis", "redis-server")
+  run("redis", os.getenv "LUNODE_BENCH_REDIS" or "redis-server")
 end)
 cleanup.end_file()
 assert(ok, err)

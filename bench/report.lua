@@ -37,6 +37,11 @@ local benchmarks = {
     title = "groups of one node, 10 cluster-aware clients for each, pipeline 16; CPU is the sum of all nodes",
     names = { lunode = "nine groups", three = "three groups", one = "one group", alone = "no groups" },
   },
+  aged = {
+    title = "redis-benchmark, 50 clients, pipeline 16, random keys and members",
+    names = { lunode = "lunode", ["redis-aof"] = "Redis, AOF", valkey = "Valkey, AOF" },
+    mean = { "redis-aof", "valkey" },
+  },
   multi = {
     title = "MULTI ... EXEC, 10 clients, 10,000 users; an operation is a transaction",
     names = { lunode = "lunode", ["redis-aof"] = "Redis, AOF" },
@@ -64,14 +69,14 @@ local benchmarks = {
   vocabulary = {
     title = "redis-benchmark's default tests, 50 clients, 3 B values; random: 100,000 keys or members",
     names = { lunode = "lunode", ["redis-aof"] = "Redis, AOF" },
-    mean = { peer = "redis-aof" },
+    mean = { "redis-aof" },
   },
   kv = {
     title = "redis-benchmark, 50 clients, random keys, 3 B values",
     names = {
       lunode = "lunode", redis = "Redis, memory", ["redis-aof"] = "Redis, AOF", ["redis-always"] = "Redis, AOF",
     },
-    mean = { peer = "redis-aof", only = "preloaded" },
+    mean = { "redis-aof", only = "preloaded" },
   },
 }
 
@@ -160,26 +165,26 @@ for _, group in ipairs(groups) do
 end
 
 -- The geometric mean of all ratios of CPU, for each kind of workload: what stands behind the comma.
-local function print_means(mean)
+local function print_means(mean, peer)
   local kinds, logs = {}, {}
   for _, group in ipairs(groups) do
     local kind = group.name:match(", (.+)$")
-    if group.lunode and group[mean.peer] and (mean.only or kind) == kind then
+    if group.lunode and group[peer] and (mean.only or kind) == kind then
       if not logs[kind] then kinds[#kinds + 1], logs[kind] = kind, {} end
-      table.insert(logs[kind], math.log(summarise(group.lunode).cpu / summarise(group[mean.peer]).cpu))
+      table.insert(logs[kind], math.log(summarise(group.lunode).cpu / summarise(group[peer]).cpu))
     end
   end
   for _, kind in ipairs(kinds) do
     local sum = 0
     for _, log in ipairs(logs[kind]) do sum = sum + log end
     local ratio = math.exp(sum / #logs[kind])
-    print(("\n%s: the geometric mean of %d CPU ratios is %.2f"):format(kind, #logs[kind], ratio))
+    print(("\n%s: the geometric mean of %d CPU ratios to %s is %.2f"):format(kind, #logs[kind], peer, ratio))
   end
 end
 
 print(("\n%s; CPU: minimum of %d runs, the rest: median\n"):format(benchmark.title, reps))
 print_table(rows)
-if benchmark.mean then print_means(benchmark.mean) end
+for _, peer in ipairs(benchmark.mean or {}) do print_means(benchmark.mean, peer) end
 for line in io.lines(arg[3]) do
   local server, remedy = line:match("^([^\t]+)\t(.+)$")
   print(("\n%s is missing (%s)"):format(benchmark.names[server], remedy))

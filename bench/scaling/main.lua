@@ -18,7 +18,7 @@ usage: bench/run scaling [options]
   --commands NAME,... such as zrank,xinfo (default: all)
   --budget SECONDS    CPU time of the servers for one command at one size and state (default 0.02)
   --rows N            rows of the table, the worst first (default 60)
-  --redis PROGRAM     the server to compare with (default redis-server)
+  --redis PROGRAM     the server to compare with (default: see bench/run help)
   --cache BYTES       lunode's option (default 256 bytes for each element of a key, at least 64mb)
 ]]
 
@@ -39,7 +39,7 @@ end
 
 local options = {
   sizes = "10,10000,1000000", states = table.concat(STATES, ","), types = table.concat(TYPES, ","), commands = "",
-  budget = "0.02", rows = "60", redis = "redis-server", cache = "",
+  budget = "0.02", rows = "60", redis = os.getenv "LUNODE_BENCH_REDIS" or "redis-server", cache = "",
 }
 for i = 1, #arg, 2 do
   local name = arg[i]:match "^%-%-(.*)"

@@ -28,6 +28,7 @@ local wait = require "lunode.test.wait"
 local M = {}
 
 local UNPACKED = "build/redis-7.0/redis-server"
+local INSTALLED = "build/redis-8/bin/redis-server:build/valkey-9/bin/valkey-server"
 
 ---@class spec.redis.client
 ---@field conn lunode.conn
@@ -271,12 +272,13 @@ function M.reference(options)
   return M.server(options, reference_program)
 end
 
----The servers that LUNODE_REDIS_SERVERS names: paths of other versions of Redis or Valkey, separated by colons.
+---Other versions of Redis or Valkey: the paths in LUNODE_REDIS_SERVERS, separated by colons, or else those that
+---`./dev test` has installed.
 ---@return string[]
 function M.other_programs()
-  local list = {}
-  for path in (os.getenv "LUNODE_REDIS_SERVERS" or ""):gmatch "[^:]+" do
-    list[#list + 1] = path
+  local list, named = {}, os.getenv "LUNODE_REDIS_SERVERS"
+  for path in (named or INSTALLED):gmatch "[^:]+" do
+    list[#list + 1] = (named or tmp.read(path, 1, 1)) and path or nil
   end
   return list
 end
