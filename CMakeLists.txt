@@ -642,12 +642,15 @@ set(BENCH_PROGRAMS
     store_bench)
 
 add_custom_target(bench)
-foreach(name IN LISTS BENCH_PROGRAMS)
+foreach(name IN LISTS BENCH_PROGRAMS ITEMS raft_libraft)
   add_executable(bench_${name} EXCLUDE_FROM_ALL bench/${name}.c)
   set_target_properties(bench_${name} PROPERTIES OUTPUT_NAME ${name} RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/bench)
   target_link_libraries(bench_${name} PRIVATE lunode_options)
-  add_dependencies(bench bench_${name})
+  if(name IN_LIST BENCH_PROGRAMS) # the others need a peer's library
+    add_dependencies(bench bench_${name})
+  endif()
 endforeach()
+target_link_libraries(bench_raft_libraft PRIVATE raft uv)
 add_library(iterations MODULE EXCLUDE_FROM_ALL bench/iterations.c)
 set_target_properties(iterations PROPERTIES LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/bench)
 target_link_libraries(iterations PRIVATE lunode_options)

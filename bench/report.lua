@@ -29,6 +29,10 @@ local benchmarks = {
     title = "strings of 64 B; CPU is the sum of all processes, except for the RPC server; dynamo.lua: 50 clients",
     names = { lunode = "lunode", rpc = "plain RPC", erlang = "Erlang", tarantool = "Tarantool", kv = "lunode kv" },
   },
+  raft = {
+    title = "three members, entries of 64 B, each synced and proposed by one call; CPU is the sum of all three",
+    names = { lunode = "lunode", libraft = "libraft" },
+  },
   cluster = {
     title = "three nodes, 100 clients, keys of 16 B, values of 64 B; CPU is the sum of all three",
     names = { lunode = "lunode", etcd = "etcd", single = "single node" },
