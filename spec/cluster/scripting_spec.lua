@@ -2,6 +2,7 @@
 local kit = require "spec.cluster.kit"
 local resp = require "lunode.resp"
 local script = require "lunode.script"
+local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
 local TAKE = [[
@@ -73,24 +74,24 @@ describe("a script in a cluster", function()
   end)
 
   it("that lasts is killed by all, whoever is asked, while all say that they are busy", function()
-    local c = kit.cluster { members = 3 }
+    local unlimited = tmp.dir() .. "/unlimited.lua" -- otherwise the kill races against the limit of steps
+    tmp.write(unlimited, 'require("lunode.kv.commands.script_runner").STEPS = 1 << 50')
+    local c = kit.cluster { members = 3, words = { "--load", unlimited } }
     local asked = c:follower()
     c:leader():ask("SET", "k", "before")
     for _, m in ipairs(c.members) do
       m:ask("CONFIG", "SET", "busy-reply-threshold", "1")
     end
-    wait.till(function() -- on a machine that stands still it may come to its limit first: then it is sent again
-      local client = c:leader():client()
-      client:send(resp.encode { "EVAL", "while true do redis.call('set', KEYS[1], 'script') end", "1", "k" })
-      for _, m in ipairs(c.members) do
-        wait.till(function()
-          local reply = m:ask("GET", "k")
-          return type(reply) == "table" and reply.err:find "^BUSY" or client:bytes() ~= ""
-        end)
-      end
-      asked:ask("SCRIPT", "KILL")
-      return client:reply().err:find "Script killed by user"
-    end)
+    local client = c:leader():client(100)
+    client:send(resp.encode { "EVAL", "while true do redis.call('set', KEYS[1], 'script') end", "1", "k" })
+    for _, m in ipairs(c.members) do
+      wait.till(function()
+        local reply = m:ask("PING")
+        return reply.err and reply.err:find "^BUSY"
+      end, 100, m.id .. " to be busy")
+    end
+    assert.same({ ok = "OK" }, asked:ask("SCRIPT", "KILL"))
+    assert.matches("Script killed by user", client:reply().err)
     for _, m in ipairs(c.members) do
       assert.equal("before", get_when_idle(m, "k"))
     end
