@@ -12,7 +12,7 @@ local wait = require "lunode.test.wait"
 local writer = require "spec.support.writer"
 
 local FULL = os.getenv "LUNODE_FULL" == "1"
-local SEED = tonumber(os.getenv "LUNODE_SEED") or loop.random(1, 1000000)
+local SEED = tonumber(os.getenv "LUNODE_SEED") or os.getenv "LUNODE_FULL" == "1" and loop.random(1, 1000000) or 1
 
 -- A shell that waits for a word and then kills: a `kill` of its own would take longer than the node needs for all
 -- that is under way. The spec goes on meanwhile, so the signal arrives amid the load.

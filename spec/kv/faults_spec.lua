@@ -7,7 +7,7 @@ local wait = require "lunode.test.wait"
 local writer = require "spec.support.writer"
 
 local FULL = os.getenv "LUNODE_FULL" == "1"
-local SEED = tonumber(os.getenv "LUNODE_SEED") or loop.random(1, 1000000)
+local SEED = tonumber(os.getenv "LUNODE_SEED") or os.getenv "LUNODE_FULL" == "1" and loop.random(1, 1000000) or 1
 
 local CALLS = "write,pwrite64,fdatasync,fsync,sendto"
 

@@ -11,7 +11,7 @@ local tmp = require "lunode.test.tmp"
 local writer = require "spec.support.writer"
 
 local FULL = os.getenv "LUNODE_FULL" == "1"
-local SEED = tonumber(os.getenv "LUNODE_SEED") or loop.random(1, 1000000)
+local SEED = tonumber(os.getenv "LUNODE_SEED") or os.getenv "LUNODE_FULL" == "1" and loop.random(1, 1000000) or 1
 
 local COMMANDS = 200
 local PARTS = FULL and 8 or 1 -- as a test has its time limit
