@@ -884,6 +884,11 @@ static int store_remove(lua_State *L) {
     return push_result(L, ln_store_remove(dir, lua_toboolean(L, 2), &detail), &detail);
 }
 
+static int store_lacks_engine(lua_State *L) {
+    lua_pushboolean(L, ln_store_lacks_engine(luaL_checkstring(L, 1)));
+    return 1;
+}
+
 static int store_mend(lua_State *L) {
     const char *dir = luaL_checkstring(L, 1);
     struct ln_detail detail;
@@ -981,7 +986,8 @@ int luaopen_lunode_store(lua_State *L) {
 }
 
 int luaopen_lunode_raft_store_repair(lua_State *L) {
-    static const luaL_Reg functions[] = {{"mend", store_mend}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"lacks_engine", store_lacks_engine}, {"mend", store_mend}, {NULL, NULL}};
     luaL_newlib(L, functions);
     return 1;
 }

@@ -402,6 +402,14 @@ void ln_store_dir_drop_engine(int fd) {
         (void)remove_tree(fd, LN_STORE_NEW_ENGINE, REMOVE_DEPTH);
 }
 
+bool ln_store_lacks_engine(const char *path) {
+    int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    bool lacks = (fd < 0 || faccessat(fd, "db", F_OK, 0) != 0) && errno == ENOENT;
+    if (fd >= 0)
+        close(fd);
+    return lacks;
+}
+
 static int mend_format(struct dir *d) {
     if (faccessat(d->fd, "db", F_OK, 0) != 0)
         return fail_errno(d, "repair");

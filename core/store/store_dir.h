@@ -43,6 +43,9 @@ struct ln_store_info {
  * or nothing in it; LN_EFOREIGN, LN_EVERSION, -EACCES, … as ln_store_open. */
 int ln_store_inspect(const char *path, struct ln_detail *detail, struct ln_store_info *out);
 
+/* Whether the directory or its db/ does not exist. */
+bool ln_store_lacks_engine(const char *path);
+
 /* Writes a missing or unreadable FORMAT again, for a caller who knows that the directory is a
  * store. reset: also empties the store, whose engine is kept as db.damaged. -ENOENT: there is no
  * engine; LN_EVERSION: FORMAT is intact and newer; LN_ELOCKED, with reset; -EACCES, … */

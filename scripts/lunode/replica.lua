@@ -23,8 +23,6 @@
 local buggify = require "lunode.buggify"
 local file_io = require "lunode.file_io"
 local guarded_log = require "lunode.raft.guarded_log" --[[@as lunode.raft.guarded_log]]
-local healths = require "lunode.raft.health"
-local log_scrub = require "lunode.raft.repair.log_scrub"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local store = require "lunode.store"
@@ -92,7 +90,7 @@ local IN_FLIGHT = buggify.value("replica bytes in flight", 64 << 20, 500)
 ---@field waiting integer    entries proposed and not yet applied
 ---@field closed boolean
 ---@field refusal string?  why nothing may be written, although that would succeed
----@field private on_flush_error fun(err: string)?  called instead of failing
+---@field on_flush_error fun(err: string)?  called instead of failing
 ---@field private flushed_to integer  the store has made entries up to there durable
 ---@field private retained { index: integer, ends: number }?
 local methods = {}
@@ -529,45 +527,9 @@ function methods:retain(index, seconds)
   self.retained = { index = index, ends = loop.now() + seconds }
 end
 
----Creates the health of a node without a second copy.
----@param full? string  the reason to give while the disk is full
----@return lunode.raft.health health
----@return fun() tick  scrubs the rows and the log; to be called several times a second, between entries
-function methods:watch(full)
-  local health = healths.new(self.dir, function()
-    return not self.closed and self.store or nil
-  end)
-  health:watch("full", function()
-    if self.closed then
-      return nil
-    end
-    local stats = self.log:stats()
-    if stats.full then -- the log tries again only when it is asked, and a node that is not ready gets no writes
-      self.log:room(stats.disk_bytes // stats.segments, false)
-    end
-    return (stats.full or self.store:stats().full) and (full or healths.FULL)
-  end)
-  health:watch("stalled", function()
-    return health:stalled_sync(self.sync_due - SLOW_SYNC)
-  end)
-  function health.on_change()
-    self.refusal = health.causes.deleted
-  end
-  function self.on_flush_error(err)
-    health:flush_failed(function()
-      self:fail(err)
-    end)
-  end
-  local scrub_log = log_scrub.new(self.log, health, function(index)
-    if self.store:stats().durable < index then
-      return self:flush_store()
-    end
-    self.log:truncate_prefix(index)
-  end)
-  return health, function()
-    health:tick()
-    return self.closed or scrub_log()
-  end
+---@return number time  since when the log has waited for a sync, by `loop.clock`; infinite if it does not wait
+function methods:syncing_since()
+  return self.sync_due - SLOW_SYNC
 end
 
 -- A failed write or sync is never tried again: what is on disk is unknown then.

@@ -23,6 +23,7 @@ local once = require "lunode.kv.commands.idempotent"
 local options_of = require "lunode.kv.options"
 local orphans = require "lunode.kv.node.orphans"
 local parameters = require "lunode.kv.node.parameters"
+local replica_health = require "lunode.node.replica_health"
 local replicas = require "lunode.replica"
 local replicated_watches = require "lunode.kv.cluster.watches"
 local routers = require "lunode.kv.path.router"
@@ -222,7 +223,7 @@ function methods:use_log(new_log, ...)
   if self.cluster then
     self.health = self.cluster:get_health()
   else
-    self.health, self.check_health = self.replica:watch()
+    self.health, self.check_health = replica_health.new(self.replica)
   end
   self.ctx = context.new(self, self.db)
   self.started = self:read_clock()

@@ -361,7 +361,7 @@ local function check_directory(self)
   local info, _, code = stores.inspect(self.dir)
   local is_only_copy = info and info.engine ~= "memory" and not self.member -- a member is rebuilt instead
   self:set("deleted", (GONE[code] or info and not info.locked) and DELETED:format(self.dir)
-    or is_only_copy and select(3, store_repair.mend(self.store_dir)) == "ENOENT"
+    or is_only_copy and store_repair.lacks_engine(self.store_dir)
     and ("%s/db was deleted, so writes are refused"):format(self.store_dir))
   local stop = not self.causes.deleted and self.stop
   if stop then

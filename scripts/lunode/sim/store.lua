@@ -105,6 +105,9 @@ end
 ---@return table
 function M.repair_module(node)
   local store, module = M.module(node), {}
+  function module.lacks_engine(dir)
+    return select(3, store.inspect(dir)) == "ENOENT"
+  end
   function module.mend(dir, reset)
     local info, err, code = store.inspect(dir)
     if info and reset and info.locked then

@@ -12,6 +12,7 @@ local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local marks = require "lunode.node.marks"
 local msgpack = require "lunode.msgpack"
+local replica_health = require "lunode.node.replica_health"
 local replicas = require "lunode.replica"
 local store_repair = require "lunode.raft.store_repair" --[[@as lunode.raft.store_repair]]
 local stores = require "lunode.store"
@@ -232,7 +233,7 @@ local function open(self, engine)
     self:write(format.IDENTITY, msgpack.encode { format.WITH_LOG, self.name, self.options.id })
     self:sync()
   end
-  self.health, self.check_health = replica:watch(FULL)
+  self.health, self.check_health = replica_health.new(replica, FULL)
 end
 
 local function replace(self, reason)

@@ -320,7 +320,7 @@ function methods:scrub()
     return not ok and self.storage.fail(err) or nil
   elseif stores.inspect(self.dir) then
     local path = self.dir .. "/" .. self.name
-    if select(3, store_repair.mend(path)) == "ENOENT" and self.health.member and not self.health.is_halted then
+    if store_repair.lacks_engine(path) and self.health.member and not self.health.is_halted then
       self.halt(("%s/db was deleted"):format(path))
     end
   end

@@ -25,6 +25,7 @@ local DAMAGE = { ECORRUPT = true, EIO = true }
 
 ---bindings/store/store.c. See ln_store_mend in core/store/store_dir.h.
 ---@class lunode.raft.store_repair
+---@field lacks_engine fun(dir: string): boolean
 ---@field mend fun(dir: string, reset: boolean?): true?, string?, lunode.code?
 
 ---@class lunode.raft.metadata
@@ -205,7 +206,7 @@ function methods:scrub()
   code, self.failures = failures > self.failures and code or nil, failures
   if (DAMAGE[code] or not (info and info.locked)) and store_repair.mend(self.dir) then
     return DAMAGE[code] and err or "FORMAT or LOCK is lost", code
-  elseif info and select(3, store_repair.mend(self.dir)) == "ENOENT" then
+  elseif info and store_repair.lacks_engine(self.dir) then
     return "db/ was deleted"
   end
 end
