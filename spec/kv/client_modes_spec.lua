@@ -271,18 +271,33 @@ end)
 
 describe("what takes long", function()
   local node, client
+  local real_time, now = loop.time, loop.time()
+
+  -- On the real clock, any command is slow if the process is preempted while it runs.
+  local function set_clock(clock)
+    local run, i = node.executor.run, 1
+    while assert(debug.getupvalue(run, i)) ~= "clock" do
+      i = i + 1
+    end
+    debug.setupvalue(run, i, clock)
+    loop.time = clock
+  end
 
   before_each(function()
     node = fake_node.new()
     client = node:client()
+    set_clock(function()
+      now = now + 1e-6
+      return now
+    end)
     command.command("DAWDLE", { arity = -2, variadic = true, replace = true, run = function(_, args)
-      local till = loop.time() + tonumber(args[1]) / 1000
-      repeat until loop.time() >= till
+      now = now + tonumber(args[1]) / 1000
       return resp.OK
     end })
   end)
 
   after_each(function()
+    set_clock(real_time)
     command.by_name.DAWDLE, command.by_name.dawdle = nil, nil
     node:close()
   end)
