@@ -116,9 +116,13 @@ describe("lunode cluster verify and rebuild", function()
     local code, output = cluster_command(nodes, "verify")
     assert.matches('n3  diverged in 1 row\nrow "stray"\n  n1  missing\n  n2  missing\n  n3  row "stray" 7\n', output)
     assert.equal(1, code)
-    code, output = cluster_command(nodes, "rebuild", "n3")
-    assert.equal(0, code, output)
-    assert.equal(0, cluster_command(nodes, "verify"))
+    for _ = 1, 2 do -- the first keeps the diverged store, and the second deletes a sound one
+      run("sh", "-c", 'for store in "$0"/data-[01]; do echo mine >"$store/notes"; done', s.data(3))
+      code, output = cluster_command(nodes, "rebuild", "n3")
+      assert.equal(0, code, output)
+      assert.equal(0, cluster_command(nodes, "verify"))
+    end
+    assert.equal("mine\nmine\n", (select(2, run("sh", "-c", 'cat "$0"/data-*/notes', s.data(3)))))
   end)
 
   it("verify every group of a sharded deployment", function()

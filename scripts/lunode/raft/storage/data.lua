@@ -101,11 +101,26 @@ local function other(name)
   return name == NAMES[1] and NAMES[2] or NAMES[1]
 end
 
+-- Frees the path of a store. Files that someone else has put there are moved aside.
+local function remove(path)
+  local ok, err, code = stores.remove(path)
+  if code == "ENOTEMPTY" or code == "EFOREIGN" then
+    local aside = ("%s.left-%d"):format(path, loop.time() * 1000 // 1)
+    if rename(path, aside) then
+      logger.warn("raft: unknown files in %s were moved to %s; delete them if they are not needed", path, aside)
+      return true
+    end
+  elseif ok or code == "ENOENT" then
+    return true
+  end
+  return nil, err, code
+end
+
 -- A majority can be wrong, so a store that it has outvoted may have the only right copy of a row.
 local function set_aside(self)
   local path, kept = self.dir .. "/" .. other(self.name), self.dir .. "/" .. KEPT
   if stores.inspect(path) then -- otherwise it was renamed before a crash
-    stores.remove(kept)
+    remove(kept)
     local ok, err = rename(path, kept)
     if not ok then
       return nil, ("the old store cannot be kept as %s: %s; move one of them away"):format(kept, err), "EEXIST"
@@ -124,11 +139,7 @@ function methods:remove_other()
   if self.storage:note "set aside" == other(self.name) then
     return set_aside(self)
   end
-  local ok, err, code = stores.remove(self.dir .. "/" .. other(self.name))
-  if not ok and code ~= "ENOENT" then
-    return nil, err, code
-  end
-  return true
+  return remove(self.dir .. "/" .. other(self.name))
 end
 
 ---Makes a store in that directory.
@@ -200,8 +211,7 @@ end
 local function import_snapshot(self)
   local disk, machine = self.storage, self.applier.machine
   local meta, chunks = disk.snapshot, disk:chunks(disk.snapshot)
-  local _, err, code = stores.remove(self.dir .. "/" .. self.name)
-  assert(not err or code == "ENOENT", err)
+  assert(remove(self.dir .. "/" .. self.name))
   local store <close> = assert(open_store(self, self.name, true))
   local is_attached, refusal = machine.attach(store)
   assert(is_attached, refusal or "attach has refused the store")
