@@ -338,6 +338,19 @@ save "saved_spec.lua"
     assert.matches("n1 at node.lua:2: .*before: 1\nafter:  2", out)
   end)
 
+  it("does not blame the last line of `start` for a value that an earlier line has set after a restart", function()
+    tmp.write(dir .. "/node.lua", [[
+      return require("lunode.node").define { name = "a", start = function(self)
+        self.state.started = require("lunode.loop").now()
+        self:serve {}
+      end }]])
+    local out, err = run({ "repl", "--sim", "node.lua", "--members", "1" },
+      'crash "n1" restart "n1" run(1) changed "n1.self.state.started"')
+    assert.equal("", err)
+    assert.matches("after:  %d", out)
+    assert.not_matches("at node.lua:[^2]", out)
+  end)
+
   it("shows the self, the locals and the decoded rows of a custom node", function()
     tmp.write(dir .. "/node.lua", [[
       return require("lunode.node").define { name = "mine", start = function(self)
