@@ -420,8 +420,10 @@ describe("a custom node", function()
         forward = true,
         apply = function() state.sum = (state.sum or 0) + 1 return state.sum end,
         snapshot = function() -- as with copy-on-write, only the latest iterator is valid
-          state.frozen, state.left = state.sum, 50
+          local own = {}
+          state.frozen, state.left, state.latest = state.sum, 50, own
           return function()
+            state.is_misread = state.is_misread or state.latest ~= own
             state.left = state.left - 1
             return state.left > 0 and (" "):rep(128 << 10) or state.left == 0 and tostring(state.frozen) or nil
           end
@@ -439,6 +441,7 @@ describe("a custom node", function()
     assert.is_true(cluster:get("n1").state.left > 0)
     assert(cluster:reload())
     world:run(5)
+    assert(not cluster:get("n1").state.is_misread, "an outdated snapshot is read")
     world:kill "n1"
     world:restart "n1"
     world:run(5)

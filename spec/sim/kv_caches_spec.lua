@@ -87,6 +87,26 @@ describe("members with different caches", function()
     assert_no_mismatch(cluster)
   end)
 
+  sim_it("store the same first id of a stream whose later entry is deleted", { seeds = 1 }, function(world)
+    local cluster, ask = start(world)
+    add_entries(ask)
+    ask("n1", { "XDEL", "s", "1-0" })
+    ask("n2", { "XINFO", "STREAM", "s" })
+    assert.equal(1, ask("n1", { "XDEL", "s", "4-0" }))
+    assert_no_mismatch(cluster)
+  end)
+
+  sim_it("keep no rank rows of a sorted set that a range command has emptied", { seeds = 1 }, function(world)
+    local cluster, ask = start(world)
+    world:run(10) -- the cleanup after older formats, which would hide such rows, has ended
+    local store = cluster:is_up("n1").db.store
+    local before = store:count("", keys.SYSTEM_START)
+    ask("n1", large("ZADD", "z", true))
+    ask("n1", { "ZREMRANGEBYSCORE", "z", "0", "800" }, { "ZREMRANGEBYSCORE", "z", "0", "1000" })
+    assert_no_mismatch(cluster)
+    assert.equal(before, store:count("", keys.SYSTEM_START))
+  end)
+
   sim_it("write the same rows after a command on a large collection was undone", { seeds = 1 }, function(world)
     local cluster, ask = start(world)
     ask("n1", large("HSET", "h", true), large("ZADD", "z", true))

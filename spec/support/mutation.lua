@@ -13,6 +13,7 @@
 local body = require "lunode.test.body"
 local channel = require "lunode.test.channel"
 local cleanup = require "lunode.test.cleanup"
+local collections = require "lunode.collections"
 local sim = require "lunode.sim"
 local tmp = require "lunode.test.tmp"
 
@@ -107,6 +108,36 @@ function M.assert_detected(bug, scenario)
   end
   remove()
   error(("seeds %d to %d did not report %q%s"):format(first, last, bug.violation, table.concat(others)), 0)
+end
+
+---Returns a simulated test of another spec as a scenario, with the `before_each` hooks that precede it.
+---@param path string
+---@param name string  a part of the full name of exactly one test
+---@return fun(seed: integer)
+function M.scenario_of(path, name)
+  local found, title, hooks = {}, "", {}
+  local env = setmetatable({ assert = require "luassert" }, { __index = _G })
+  function env.describe(text, fn)
+    local outer_title, outer_hooks = title, hooks
+    title, hooks = title .. text .. " ", { table.unpack(hooks) }
+    fn()
+    title, hooks = outer_title, outer_hooks
+  end
+  function env.before_each(fn)
+    hooks[#hooks + 1] = fn
+  end
+  function env.it(text, options, fn)
+    local own_hooks = hooks
+    found[#found + 1] = (title .. text):find(name, 1, true) and function(seed)
+      for _, hook in ipairs(own_hooks) do
+        hook()
+      end
+      (fn or options)(sim.new(collections.merge({ seed = seed }, fn and options.world or {})))
+    end
+  end
+  env.sim_it = env.it
+  assert(loadfile(path, "t", env))()
+  return assert(#found == 1 and found[1], ("%s has %d tests named %q"):format(path, #found, name))
 end
 
 ---Declares a test for each bug. Besides the fields of spec.mutation, a bug has:

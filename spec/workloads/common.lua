@@ -1,7 +1,8 @@
--- Measures an undirected workload: injects known bugs one at a time, and asserts that its search finds each.
+-- Injects known bugs one at a time, and asserts that a directed test or a workload's search finds each.
 --
--- A file of pins has a seed that finds each bug. Any change to the code may shift what a seed does, so the search only
--- starts there. If that has become slow, run the spec with LUNODE_REPIN=1, which rewrites the pins.
+-- Any change to the code may shift what a seed does. So a bug that few seeds find names a `directed` test, and the
+-- workload searches for it only with LUNODE_SEARCH=1. For the others, a file of pins has the seed at which the search
+-- starts. If that has become slow, run the spec with LUNODE_REPIN=1, which rewrites the pins.
 
 local mutation = require "spec.support.mutation"
 local sim = require "lunode.sim"
@@ -11,6 +12,7 @@ local tmp = require "lunode.test.tmp"
 local M = {}
 
 local SEEDS = 500 -- for each bug: about ten minutes of CPU time
+local DIRECTED_SEEDS = 10
 
 local function write_pins(path, pins)
   local lines = { "-- A seed that finds each bug. LUNODE_REPIN=1 rewrites this file: see ../common.lua.", "return {" }
@@ -38,9 +40,16 @@ function M.explore(world, options)
   world:explore(options)
 end
 
+local function assert_directed(bug)
+  local path, name, violation = table.unpack(bug.directed)
+  mutation.assert_detected(setmetatable({ violation = violation, seeds = DIRECTED_SEEDS }, { __index = bug }),
+    mutation.scenario_of(path, name))
+end
+
 ---Declares a test for each bug.
 ---@param title string
----@param bugs table[]  each with a `name`, and the fields of spec.mutation except `seed`
+---@param bugs table[]  each with a `name`, and the fields of spec.mutation except `seed`. `directed` is a list of
+---  a spec's path, a part of a test's name, and the violation that this test reports
 ---@param workload fun(world: lunode.sim.world)
 ---@param path string  of the pins
 function M.mutations(title, bugs, workload, path)
@@ -48,6 +57,9 @@ function M.mutations(title, bugs, workload, path)
   busted.describe(title, function()
     for _, bug in ipairs(bugs) do
       busted.it(bug.name, function()
+        if bug.directed and os.getenv "LUNODE_SEARCH" ~= "1" then
+          return assert_directed(bug)
+        end
         local pinned = setmetatable({ seed = pins[bug.name], seeds = bug.seeds or SEEDS }, { __index = bug })
         pins[bug.name] = mutation.assert_detected(pinned, function(seed)
           workload(sim.new { seed = seed })

@@ -9,11 +9,13 @@ common.mutations("the kv workload finds the injected bug:", {
     from = "index.first = c.count > c.more and M.first(db, c) or index.last",
     to = "index.first = index.head or index.first",
     violation = "members have diverged",
+    directed = { "spec/sim/kv_caches_spec.lua", "whose later entry is deleted", "leaves another state" },
   },
   {
     name = "a sorted set that a range command empties leaves its rank rows behind",
     module = "lunode.kv.data.zset", from = "c.count > 0 or db.format_5", to = "c.count > 0",
     violation = "rows belong to no key",
+    directed = { "spec/sim/kv_caches_spec.lua", "keep no rank rows", "to be equal" },
   },
   {
     name = "an undone command rewrites the collections that a member has cached",
@@ -25,5 +27,6 @@ common.mutations("the kv workload finds the injected bug:", {
     module = "lunode.kv.cluster.applier", from = "return self.driver:has_store_failed()",
     to = "self.driver.applier.failures_before = self.driver.store:failures() return false",
     violation = "members have diverged",
+    directed = { "spec/sim/health_spec.lua", "no outcome of a command on the leader", "to be the same" },
   },
 }, require "spec.workloads.kv", "spec/workloads/kv/pins.lua")

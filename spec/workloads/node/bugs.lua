@@ -38,6 +38,7 @@ return {
     from = "self:read_ahead() -- a machine need not support two at a time",
     to = "",
     violation = "an outdated snapshot is read",
+    directed = { "spec/node/host_spec.lua", "reads the driver's snapshot to its end", "an outdated snapshot" },
   },
   {
     name = "a restart that applies old entries with new code",
@@ -45,6 +46,9 @@ return {
     from = "return self.driver:save_state(pieces)",
     to = "",
     violation = "^entries are applied again",
+    directed = {
+      "spec/node/machine_code_spec.lua", "snapshot machine applies no entry again after a reload", "to be equal",
+    },
   },
   {
     name = "a timer that a running handler sets again after a reload",

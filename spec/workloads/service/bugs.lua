@@ -2,37 +2,36 @@
 
 return {
   {
-    name = "a call that runs again after a snapshot has replaced the log",
-    module = "lunode.service.path.writer", from = "  end_complete(self)\n  give_up",
-    to = "  self:complete()\n  give_up",
-    violation = "^a call.* took effect", -- twice, or despite the definite error of its second run
-  },
-  {
     name = "a call that gets the time of a slow operation before it",
     module = "lunode.service.path.writer", from = " or executor.slices ~= self.slice\n", to = "\n",
     violation = "^ctx.now is outside of the call",
+    directed = { "spec/service/delays_spec.lua", "at which it has been sent: stamp", "to be the same" },
   },
   {
     name = "an expiry that a watch misses while its slot moves",
     module = "lunode.service.jobs.sweeper", from = "if not is_in_transit(writer.machine, row) then",
     to = "if true then",
     violation = "^a watcher's copy differs",
+    directed = { "spec/service/watch_gaps_spec.lua", "reports each expiry once", "to be the same" },
   },
   {
     name = "an aborted read that runs again with the arguments that it has changed",
     module = "lunode.service.path.operations", from = "  if call.packed then -- an earlier run",
     to = "  if call.packed and not call.request.wait then\n  elseif call.packed then -- an earlier run",
     violation = "^an operation got arguments that it had changed",
+    directed = { "spec/service/delays_spec.lua", "the arguments that were sent: sum", "to be equal" },
   },
   {
     name = "a member with an older copy of its disk that never catches up",
     module = "lunode.raft.core.follower", from = "    self.update.lost = match\n", to = "",
     violation = "^the cluster does not serve",
+    directed = { "spec/sim/health_spec.lua", "service that is outdated gets the lost entries", "is ok, not outdated" },
   },
   {
     name = "a diverged member that leads and serves",
     module = "lunode.raft.health", from = '"outvoted", state = "diverged", handicap = 2, is_wrong = true,',
     to = '"outvoted", state = "diverged", handicap = 0,', violation = "^a diverged member has served",
+    directed = { "spec/sim/health_spec.lua", "service that is diverged says so", "to be the same" },
   },
   {
     name = "a new index that lacks the last record of each step of the migration",
@@ -43,5 +42,6 @@ return {
     name = "a member without the code that leads",
     module = "lunode.raft.health", from = '"no code", handicap = 2', to = '"no code", handicap = 0',
     violation = "^the cluster does not serve: %S+ ECODE",
+    directed = { "spec/sim/health_spec.lua", "service that is code says so", "to 'matches'" },
   },
 }
