@@ -1,6 +1,5 @@
 -- The pages on testing, each run in one directory: ```lua that begins with `-- name.lua` becomes that file,
 -- other ```lua is run and prints what stands behind `-->` or in the ```text after it; so does ```sh its ```text.
--- `…` in a line stands for anything, and a line of nothing else for any lines.
 
 local lunode = require "spec.support.lunode"
 local page = require "spec.support.page"
@@ -8,41 +7,6 @@ local process = require "lunode.test.process"
 local tmp = require "lunode.test.tmp"
 
 local TREE = lunode.bin:gsub("/bin/[^/]*$", "")
-
-local function line_matches(line, wanted)
-  local pattern = wanted:gsub("%p", "%%%0"):gsub("…", ".*")
-  return line:find("^" .. pattern .. "$") ~= nil
-end
-
-local function lines_of(text)
-  local lines = {}
-  for line in text:gmatch("([^\n]*)\n") do
-    lines[#lines + 1] = line
-  end
-  return lines
-end
-
--- Does the output, from a line on, match what is expected, from a line on?
-local function matches(output, wanted, i, k)
-  if k > #wanted then
-    return i > #output
-  elseif wanted[k]:match("^%s*…$") then
-    for from = i, #output + 1 do
-      if matches(output, wanted, from, k + 1) then
-        return true
-      end
-    end
-    return false
-  end
-  return i <= #output and line_matches(output[i], wanted[k]) and matches(output, wanted, i + 1, k + 1)
-end
-
-local function assert_output(block, output)
-  local expected = page.expected(block)
-  if not matches(lines_of(output), lines_of(expected), 1, 1) then
-    assert.equal(expected, output)
-  end
-end
 
 for _, name in ipairs { "docs/testing.md", "docs/guide/simulation.md", "docs/guide/histories.md" } do
   describe(name, function()
@@ -77,7 +41,7 @@ for _, name in ipairs { "docs/testing.md", "docs/guide/simulation.md", "docs/gui
             }
             code, out, err = process.run(words)
           end
-          assert_output(block, out .. err)
+          page.assert_output(block, out .. err)
           assert.equal(out:find("[1-9]%d* failed\n$") and 1 or 0, code)
         end)
       end

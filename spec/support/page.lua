@@ -44,4 +44,42 @@ function M.expected(block)
   return block.text or table.concat(lines)
 end
 
+local function line_matches(line, wanted)
+  local pattern = wanted:gsub("%p", "%%%0"):gsub("…", ".*")
+  return line:find("^" .. pattern .. "$") ~= nil
+end
+
+local function lines_of(text)
+  local lines = {}
+  for line in text:gmatch("([^\n]*)\n") do
+    lines[#lines + 1] = line
+  end
+  return lines
+end
+
+-- Does the output, from a line on, match what is expected, from a line on?
+local function matches(output, wanted, i, k)
+  if k > #wanted then
+    return i > #output
+  elseif wanted[k]:match("^%s*…$") then
+    for from = i, #output + 1 do
+      if matches(output, wanted, from, k + 1) then
+        return true
+      end
+    end
+    return false
+  end
+  return i <= #output and line_matches(output[i], wanted[k]) and matches(output, wanted, i + 1, k + 1)
+end
+
+---Fails unless `output` is what the page shows. `…` stands for any text, and on a line of its own for any lines.
+---@param log? string  added to the failure's message
+function M.assert_output(block, output, log)
+  local expected = M.expected(block)
+  if output:find "[^\n]$" or not matches(lines_of(output), lines_of(expected), 1, 1) then
+    error(("the block in line %d should print:\n%sbut printed:\n%s\n%s"):format(block.line, expected, output,
+      log or ""), 2)
+  end
+end
+
 return M

@@ -405,7 +405,7 @@ function M.main(words)
     arguments.refuse(words, "%s", fault)
   end
   local variable = os.getenv "LUNODE_NODE"
-  given.node = given.data and consoles_in(given.data) or given.node
+  given.node = given.data and task.run(consoles_in, given.data) or given.node
   given.node = given.node or OPTIONS.node.parse(variable and variable ~= "" and variable or "127.0.0.1:6380")
   if not given.node then
     return files.complain(("LUNODE_NODE: %q is not acceptable; give %s"):format(variable, OPTIONS.node.accepts),
