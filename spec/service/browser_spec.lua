@@ -13,13 +13,13 @@ local wait = require "lunode.test.wait"
 
 local GUIDE = assert(tmp.read "docs/guide/browser.md")
 
-local function start_nginx(address, members)
+local function start_nginx(heading, address, members)
   if not os.execute "test -x /usr/sbin/nginx" then
     pending "nginx is not installed (./dev test --all installs it)"
   end
   local dir = tmp.dir()
-  local site = GUIDE:match "```nginx\n(.-)```":gsub("listen 80", "listen " .. address):gsub("10%.0%.0%.(%d):8080",
-    function(i) return members[tonumber(i)] end)
+  local site = GUIDE:match("## " .. heading .. "\n.-```nginx\n(.-)```"):gsub("listen 80", "listen " .. address)
+    :gsub("10%.0%.0%.(%d):8080", function(i) return members[tonumber(i)] end)
   local paths = ("client_body proxy fastcgi uwsgi scgi"):gsub("%S+", "%0_temp_path %0;")
   tmp.write(dir .. "/nginx.conf",
     ("daemon off; master_process off; pid pid; events {} http { access_log off; %s %s }"):format(paths, site))
@@ -52,7 +52,7 @@ describe("a page of another origin, behind nginx", function()
       end,
     }, { handler_timeout = 3600 }))
     local origin = "http://" .. site:address()
-    local nginx = start_nginx(proxy, webs)
+    local nginx = start_nginx("The proxy", proxy, webs)
     local cluster = services.start(mailbox.SCRIPT, 3, "--requirepass", "admin", "--http-origins", origin, function(i)
       return { "--http-listen", webs[i] }
     end)
@@ -91,4 +91,20 @@ describe("a page of another origin, behind nginx", function()
     local story = table.concat(seen, "; "):gsub("E%u+; ", "")
     assert.equal("snapshot a; rows a,b; rows a,b,c; closed", story)
   end)
+end)
+
+it("a WebSocket behind nginx accepts the proxy's own origin, and no other", function()
+  local proxy = "127.0.0.1:" .. ports.free()
+  local server <close> = assert(http.listen("127.0.0.1:0", {
+    ["GET /"] = function() return "up" end,
+    ["GET /socket"] = function(request) return request:websocket(function(socket) socket:send "hello" end) end,
+  }))
+  start_nginx("A WebSocket behind nginx", proxy, { server:address() })
+  wait.till(function() return http.get("http://" .. proxy) end, 60, "nginx")
+  local function open(origin)
+    return http.websocket("ws://" .. proxy .. "/socket", { headers = { Origin = origin } })
+  end
+  local socket <close> = assert(open("http://" .. proxy))
+  assert.equal("hello", (socket:receive()))
+  assert.matches("403", (select(2, open "http://127.0.0.1")))
 end)
