@@ -415,7 +415,7 @@ describe("a custom command in a cluster", function()
     local cluster, _, follower = start(world)
     local commands = {}
     for i = 1, 200 do
-      commands[i] = { "RUN", "EVAL", "return redis.call('INCR', 'k')", "0" }
+      commands[2 * i - 1], commands[2 * i] = { "FUNCTION", "FLUSH" }, { "RUN", "INCR", "k" } -- the first ends a trial
     end
     world:fault { kind = "disk_latency", nodes = cluster.names, seconds = 0.1 }
     local began, replies = world.now, send(world, follower, commands)
@@ -427,7 +427,7 @@ describe("a custom command in a cluster", function()
     assert(world:run_until(function()
       return replies.closed and later.closed
     end, 60))
-    assert.same({ 200, "1" }, { replies[200], later[2] })
+    assert.same({ 200, "1" }, { replies[400], later[2] })
   end)
 
   sim_it("fails alone if its handler is faulty", { seeds = 1 }, function(world)

@@ -67,6 +67,7 @@
 --   0xFF "version"  → version:u64be                the last one that a collection was given; survives FLUSHALL
 --   0xFF "once…", "script…", "function…"           see kv.commands.idempotent, script_rows and function_rows there
 --   0xFF "watch/…", "member/…"                     see kv.cluster.watches, kv.cluster.members
+--   0xFF "declared/…"                              see kv.custom.declarations (format 7)
 --   0xFF "user/…"                                  see kv.acl
 --   0xFF "slots", "groups", "joined"               of one of many groups: see groups.ownership and groups.place
 --   0xFF "copy", "taken…", "leaving/…"               … whose slots move: see groups.transitions,

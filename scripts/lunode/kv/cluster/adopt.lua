@@ -8,7 +8,7 @@ local stores = require "lunode.store"
 local M = {}
 
 -- Rows about the members of the cluster that a backup is of.
-local OF_MEMBERS = { "\xFFmember/", "\xFFwatch/" }
+local OF_MEMBERS = { "\xFFdeclared/", "\xFFmember/", "\xFFwatch/" }
 
 ---Whether the directory holds keys of a node by itself, and the member is to found a cluster alone.
 ---@param options lunode.kv.options

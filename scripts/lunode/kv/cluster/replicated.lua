@@ -27,8 +27,8 @@ local appliers = require "lunode.kv.cluster.applier"
 local batch = require "lunode.batch"
 local buggify = require "lunode.buggify"
 local committed = require "lunode.kv.path.committed"
-local custom = require "lunode.kv.custom"
 local declarations = require "lunode.kv.custom.declarations"
+local declaring = require "lunode.kv.cluster.declaring"
 local errors = require "lunode.kv.errors"
 local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
@@ -84,6 +84,7 @@ function M.new(node, driver, patience)
     waiting = 0, -- this and `applied` are as of the end of the last turn
     batch = batch.new(), -- encodes one command
     vocabulary = vocabulary.new(driver),
+    declaring = declaring.new(node.db, driver.id),
     sequences = nil,
     heart = nil, -- the timer that calls `tick`
     is_handing_over = false,
@@ -215,8 +216,9 @@ end
 
 local function encode(self, request, entry, args)
   local name, database = entry.log_name, request.database or 0
-  if declarations.any() and log_commands.may_record(entry) then
-    local declared = custom.declarations_for(entry, args)
+  local declared, is_recorded = self.declaring:of(entry, args)
+  if declared then
+    request.is_recorded = is_recorded
     self.batch:add(log_commands.name_in(database, recording.NAME), declared, "", name, args)
   else
     self.batch:add_list(log_commands.name_in(database, name), args)
@@ -254,7 +256,7 @@ local function take_write(self, request)
   chunks[#chunks + 1], proposal.bytes = bytes, proposal.bytes + #bytes
   join(proposal, request)
   self.activity = self.activity + 1
-  if entry.custom then
+  if entry.custom or request.is_recorded then
     proposal.gathers_until = proposal.gathers_until or loop.now() + GATHER
   end
   if session then
@@ -317,7 +319,7 @@ end
 ---A command of the node's own, on any member. It is given up like others, and `fn` is called in any case.
 ---@param name string
 ---@param args string[]
----@param fn fun()
+---@param fn fun(reply: string)
 function methods:submit_and_tell(name, args, fn)
   take_write(self, { session = nil, entry = log_commands.find_own(name), args = args, on_done = fn })
 end
@@ -509,6 +511,9 @@ end
 ---At the end of each turn of the loop.
 function methods:end_turn()
   self.sequences:seal()
+  if self.declaring.is_due then
+    self.declaring:store(self)
+  end
   if self.filling and is_worth_sending(self) and not polls_again(self) then
     close_proposal(self)
   end

@@ -8,7 +8,6 @@ local batch = require "lunode.batch"
 local command = require "lunode.kv.command"
 local committed = require "lunode.kv.path.committed"
 local custom = require "lunode.kv.custom"
-local declarations = require "lunode.kv.custom.declarations"
 local errors = require "lunode.kv.errors"
 local log_commands = require "lunode.kv.log_commands"
 local recordings = require "lunode.kv.custom.recording"
@@ -131,7 +130,7 @@ function methods:accepts(session, entry)
   end
   self.session, self.entry, self.is_mixed = session, self.entry or entry, self.entry ~= nil
   self.kind = kind
-  return entry, entry.catches and declarations.any() and declarations.of(entry)
+  return entry, entry.catches and log.declaring:of(entry)
 end
 
 ---Makes the open sequence a request.

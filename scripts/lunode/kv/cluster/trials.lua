@@ -1,8 +1,9 @@
 -- Runs custom commands on a leader to obtain their recordings, and undoes them. kv.cluster.recordings logs the result.
 --
 -- A round trip for each command would be slow, so a trial continues with the rest of its transaction and of its entry.
--- All these commands share one rollback mark of the store. The trial ends before a command that has an effect outside
--- the keys, which that mark could not undo.
+-- All these commands share one rollback mark of the store. The trial must predict the keys exactly, so it also follows
+-- the watches, which decide whether a transaction runs. It skips messages, and ends before any other command with an
+-- effect that the mark could not undo.
 local acl = require "lunode.kv.acl"
 local batch = require "lunode.batch"
 local buggify = require "lunode.buggify"
@@ -21,6 +22,8 @@ local MAX_BYTES = buggify.value("kv trial bytes", 2 << 20, 100)
 local MAX_SECONDS = 0.02 -- or after this time
 
 local ENDS_WITH_TRANSACTION = { ["\0exec"] = true, ["\0watched_exec"] = true }
+local PUBLISHES = { ["\0publish"] = true, ["\0spublish"] = true }
+local CHANGES_ONLY_ROWS = { ["\0watch"] = true, ["\0unwatch"] = true, ["\0script"] = true } -- of internal commands
 
 ---@class lunode.kv.trial
 ---@field executor lunode.kv.executor
@@ -28,6 +31,7 @@ local ENDS_WITH_TRANSACTION = { ["\0exec"] = true, ["\0watched_exec"] = true }
 ---@field units any[][]  the result so far
 ---@field bytes integer  their size
 ---@field deadline number
+---@field recorded_at integer?  a position in the entry up to which a further custom command is known to follow
 
 -- Runs one unit without ending it. Returns whether it has succeeded.
 ---@param executor lunode.kv.executor
@@ -36,17 +40,21 @@ local ENDS_WITH_TRANSACTION = { ["\0exec"] = true, ["\0watched_exec"] = true }
 ---@return boolean
 local function try(executor, entry, args)
   local _ <close> = args.user and executor:act_as(args.user)
-  return (not executor.groups or pcall(executor.groups.check, executor.groups, entry, args))
+  local ok = (not executor.groups or pcall(executor.groups.check, executor.groups, entry, args))
     and pcall(entry.run, executor.ctx, args)
+  if ok and executor.watched and executor.db.changed then
+    executor.node.changes:touch(entry, args)
+  end
+  return ok
 end
 
--- Whether a command changes nothing but keys.
+-- Whether a command changes nothing that the end of the trial would not undo.
 ---@param executor lunode.kv.executor
 ---@param entry lunode.kv.entry
 ---@param args string[]
 ---@return boolean
 local function can_share_mark(executor, entry, args)
-  if entry.custom then
+  if entry.custom or CHANGES_ONLY_ROWS[entry.log_name] then
     return true
   elseif not executor.db.format_6 and log_commands.may_record(entry) then
     return false
@@ -54,7 +62,7 @@ local function can_share_mark(executor, entry, args)
     local inner, own = command.inside_once(args)
     return not inner or can_share_mark(executor, inner, own)
   end
-  return entry.lasts ~= nil or entry.called ~= nil and entry.touches == "keys" and not entry.blocks
+  return entry.called ~= nil and entry.log_name ~= "function" -- libraries are loaded into the interpreter
 end
 
 -- Runs a further command. Returns whether the trial can continue.
@@ -92,7 +100,9 @@ local function try_transaction(trial, words, at)
     local logged, logged_args, next_at = transactions.command_at(words, at)
     local entry, args = acl.decode(logged, logged_args)
     executor.part, ctx.seed = at, seed + at
-    if entry.name == "select" or logged.write and not (entry.write and try_next(trial, entry, args)) then
+    if entry.name == "select" and not entry.custom then
+      executor.db:try_between(pcall, entry.run, ctx, args)
+    elseif logged.write and not (entry.write and try_next(trial, entry, args)) then
       return false
     end
     at = next_at
@@ -111,12 +121,20 @@ local function try_logged(trial, name, logged_args)
   local found, logged = pcall(log_commands.find, name, logged_args[1])
   if not found then
     return false
-  elseif name ~= "\0exec" then
+  elseif PUBLISHES[name] then
+    return executor.db:try_next(false)
+  elseif not ENDS_WITH_TRANSACTION[name] then
     local entry, args = acl.decode(logged, logged_args)
     return entry.write and try_next(trial, entry, args)
+  elseif not (executor.db.format_6 and pcall(executor.check_keys, executor, logged, logged_args)) then
+    return false
+  elseif name == "\0exec" then
+    return try_transaction(trial, logged_args, 1)
   end
-  return executor.db.format_6 and pcall(executor.check_keys, executor, logged, logged_args)
-    and try_transaction(trial, logged_args, 1)
+  local watching = executor.node.writes.watching
+  local ok, passes = pcall(watching.passes, watching, executor.ctx, logged_args[1])
+  return ok and executor.db:try_next(false)
+    and (not passes or try_transaction(trial, table.move(logged_args, 2, #logged_args, 1, {}), 1))
 end
 
 -- Runs the command that batch.next has read.
@@ -130,24 +148,26 @@ local function step(trial, bytes, position, logged_name, ...)
     return false
   end
   local executor, declarations = trial.executor, ""
-  local name, args
+  local database, name = log_commands.database_of(logged_name)
+  local args, _
   executor.ordinal, executor.ctx.seed = executor.ordinal + 1, false
-  if logged_name == log_commands.name_in(executor.db.number, recordings.NAME) then
-    local _
+  if database ~= executor.db.number then
+    executor.db:try_between(executor.select, executor, database)
+  end
+  if name == recordings.NAME then
     declarations, _, name, args = recordings.unwrap(...)
-    local entry = custom.find_declared(declarations, name, args)
-    if entry then
-      return try_next(trial, entry, args) and position
-    end
-  else
-    local database
-    database, name = log_commands.database_of(logged_name)
-    args = type((...)) == "table" and ... or { ... }
-    if database ~= executor.db.number or not bytes:find(recordings.NAME, position, true) then
+  elseif position > trial.recorded_at then
+    trial.recorded_at = bytes:find(recordings.NAME, position, true)
+    if not trial.recorded_at then
       return false
     end
   end
-  local _ <close> = custom.pin(executor:declarations_of(declarations))
+  args, declarations = args or type((...)) == "table" and ... or { ... }, executor:declarations_of(declarations)
+  local entry = declarations ~= "" and custom.find_declared(declarations, name, args)
+  if entry then
+    return try_next(trial, entry, args) and position
+  end
+  local _ <close> = custom.pin(declarations)
   return try_logged(trial, name, args) and position
 end
 
@@ -162,8 +182,9 @@ function M.run(executor, entry, args, bytes, position)
   local ctx, ordinal, part, real = executor.ctx, executor.ordinal, executor.part, executor.recording
   local seed, session, in_transaction = ctx.seed, ctx.session, ctx.in_transaction
   local recording = recordings.reusable("trial", real and real.is_declared)
-  local trial = { executor = executor, recording = recording, units = {}, bytes = 0, deadline = 0 }
+  local trial = { executor = executor, recording = recording, units = {}, bytes = 0, deadline = 0, recorded_at = 0 }
   executor.recording, recording.has_waited = recording, true
+  ctx.session = nil -- only one member has the client, and it need not be the leader
   executor.db:try(function()
     local ok = try(executor, entry, args)
     local unit = recording[part] or { part }
@@ -172,7 +193,7 @@ function M.run(executor, entry, args, bytes, position)
       return
     end
     trial.bytes, trial.deadline = recording.bytes, loop.time() + MAX_SECONDS
-    recording.is_chained, ctx.session = true, nil
+    recording.is_chained = true
     if in_transaction then
       local words = assert(executor.transaction)
       if not executor.db.format_6 or not try_transaction(trial, words, select(3, transactions.command_at(words, part)))

@@ -75,9 +75,11 @@ function M.attach(node, origin)
   local self = M.new(node, origin)
   table.insert(node.changes.listeners, self)
   node.changes:update() -- the store may hold some that others watch
-  function node.db.on_rollback()
-    if self.changed then
+  local is_tentative = false -- the rows were read in a trial, whose end undoes more of them
+  function node.db.on_rollback(is_partial)
+    if self.changed or is_tentative and not is_partial then
       self:read()
+      is_tentative = is_partial or false
     end
   end
   return self
@@ -220,8 +222,11 @@ local function is_same(db, record)
   return same
 end
 
--- Whether nothing has changed that an id watches; its row goes.
-local function passes(self, ctx, id)
+---Ends a watch, and returns whether its keys are unchanged.
+---@param ctx lunode.kv.ctx
+---@param id string
+---@return boolean
+function methods:passes(ctx, id)
   local record = self.rows[id]
   if record then
     remove(self, id)
@@ -259,7 +264,7 @@ function methods:forget_one(id)
 end
 
 local WATCHED_EXEC = log_commands.add("watched_exec", function(ctx, args)
-  if not passes(ctx.node.writes.watching, ctx, args[1]) then
+  if not ctx.node.writes.watching:passes(ctx, args[1]) then
     return resp.null_array
   end
   return log_commands.find_own("exec").run(ctx, table.move(args, 2, #args, 1, {}))

@@ -112,10 +112,12 @@ end
 
 local LOGGED = log_commands.add("once", once, {
   variadic = true, getkeys = keys_of, counted_as = "once",
-  verify = function(args)
-    local _, _, refusal = inner(args, command.find_logged)
+  verify = function(args, visit)
+    local entry, _, refusal = inner(args, command.find_logged)
     if refusal then
       error("the log holds an ONCE of a command that this node does not know: " .. args[2], 0)
+    elseif visit then
+      visit(entry)
     end
   end,
 })

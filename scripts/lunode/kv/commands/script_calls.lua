@@ -233,6 +233,8 @@ function M.new(node)
     local recording = (not entry or entry.custom) and db.writing and executor:require_recording()
     if recording and not recording.is_declared then -- members may have different custom commands
       entry = command.built_in(entry)
+    elseif recording and entry then
+      executor:note_needed(entry.log_name)
     end
     if protocol == CHECK then
       return check(ctx, entry, args)

@@ -15,6 +15,7 @@ local reply = require "lunode.kv.custom.reply"
 local resp = require "lunode.resp"
 local runners = require "lunode.runner"
 local strings = require "lunode.kv.data.strings"
+local touched = require "lunode.kv.custom.touched"
 
 local decode_reply, time, math_type, pcall, type = context.decode, loop.time, math.type, pcall, type
 
@@ -108,6 +109,12 @@ end
 
 ---@param name string  a method of ctx or of ctx.db, or "collections"
 local function run_method(name, ...)
+  if outer_pinned == false then
+    outer_pinned = command.pin(BUILT_IN_ONLY)
+  end
+  if M.touched then
+    M.touched:method(opened, name, ...)
+  end
   if inline[name] then
     return inline[name](ctx.db, ...)
   elseif name == "delete_row" and not ctx.db.writing then -- the other methods check that themselves
@@ -115,9 +122,6 @@ local function run_method(name, ...)
   elseif name == "collections" then
     opened = opened or {}
     return collections.execute(ctx.db, opened, ...)
-  end
-  if outer_pinned == false then
-    outer_pinned = command.pin(BUILT_IN_ONLY)
   end
   local target = RECORDED[name] and ctx.db or ctx
   return target[name](target, ...)
@@ -136,6 +140,9 @@ local function run_short(entry, a, b, c)
     end
   end
   if left <= 0 or is_checked then
+    if M.touched then
+      M.touched:command(entry, dispatching.list(a, b, c))
+    end
     return ctx.node.executor:run(entry, handler, a, b, c)
   end
   entry.left = left - 1
@@ -167,7 +174,7 @@ local function call_long(self, ...)
     return decode_reply(value)
   elseif script_call > 0 and entry.options.group == "scripting" then -- the interpreter of scripts is not reentrant
     error(NESTED_SCRIPT, 0)
-  elseif entry.lasts and recording and recording.is_chained then -- a script needs a rollback mark of its own
+  elseif entry.lasts and recording and recording.is_chained and not ctx.db.format_6 then -- see can_share_mark
     recording:void()
   elseif entry.blocks then -- XREAD, which 0.3.0 cannot replay; its only effect is to delete expired keys
     for _, key in ipairs(getkeys.find(entry, args) or {}) do
@@ -339,6 +346,7 @@ local GUARD = setmetatable({}, { __close = function()
 end })
 
 M.active = false -- while a handler runs or its calls are replayed
+M.touched = false ---@type lunode.kv.touched|false  of the last handler, if anybody listens for changes
 
 ---@return table guard  for a to-be-closed variable
 local function enter(own_ctx)
@@ -352,6 +360,7 @@ local function enter(own_ctx)
   ctx, outer_session, is_checked = own_ctx, own_ctx.session, own_ctx.node.executor:needs_every_call()
   M.active, own_ctx.session = true, nil -- no reply may depend on the client
   changes_before, may_have_written = own_ctx.db.changes, false
+  M.touched = is_checked and ctx.node.executor.watched and ctx.db.format_7 and ctx.db.writing and touched.new(ctx.db)
   return GUARD
 end
 

@@ -114,6 +114,7 @@ end
 ---@param is_outermost? boolean  for a write that is not part of another command, nor of a trial
 ---@return fun(ctx: lunode.kv.ctx, args: string[]): any
 local function runner(name, legacy, is_outermost)
+  local log_name = name:match "^[^|]*"
   return function(ctx, args)
     local executor, call = ctx.node.executor, ctx.script_call
     local recording, step, kind, value, cost
@@ -123,6 +124,7 @@ local function runner(name, legacy, is_outermost)
       if not recording then
         return assert(legacy)(ctx, args)
       end
+      executor:note_needed(log_name)
       step = recording:find(executor.part, call)
       if not step and ctx.keeps and recording.mode == "replay" then -- see prepare_once
         step, call = recording:find(executor.part, 0), 0
@@ -140,6 +142,9 @@ local function runner(name, legacy, is_outermost)
       ctx.node.scripts.calls.state:spend(cost)
     end
     if kind == "returned" then
+      if handler.touched then
+        handler.touched:report(ctx.node, call > 0)
+      end
       return reply.restore(value)
     elseif kind == "raised" and is_outermost then
       executor:undo() -- raising it again would end the batch of commands, which costs more than a success
@@ -195,7 +200,7 @@ function M.command(name, options)
       reading.run, reading.short, reading.custom, reading.catches = entry.run, nil, entry.custom, true
     end
     registered[entry.name], entry.declaration = entry, declaration
-    declarations.add(name, declaration)
+    declarations.add(name, declaration, entry.custom.replaced ~= nil)
     return entry
   end)
 end
@@ -230,26 +235,6 @@ local function declared_entry(name, options, container)
   entry.run = options.has_handler and runner(name, nil) or nil
   entry.short = entry.run and runner(name, nil, entry.write)
   return entry
-end
-
----The declarations that a member logs with a command. The id of ONCE moves with the slot of its keys, so if `getkeys`
----finds those, this call's positions are declared, provided that they are evenly spaced.
----@param entry lunode.kv.entry
----@param args string[]
----@return string
-function M.declarations_for(entry, args)
-  if entry.name ~= "once" then
-    return declarations.of(entry)
-  end
-  local inner, own = command.inside_once(args)
-  local found = inner and inner.custom and inner.options.getkeys and inner.options.getkeys(own) or {}
-  local step = found[2] and found[2].at - found[1].at or 1
-  local is_even = found[1] and step > 0
-  for i = 3, #found do
-    is_even = is_even and found[i].at - found[i - 1].at == step
-  end
-  return inner and is_even and declarations.with_keys(entry, inner, { found[1].at, found[#found].at, step })
-    or declarations.of(entry)
 end
 
 ---A stand-in for a command that has no declaration. The leader runs its handler if it has one; otherwise it fails.
@@ -288,7 +273,7 @@ end
 
 -- kv.path.committed unwraps this command before it runs.
 log_commands.add("recorded", function() end, { variadic = true, touches = false, verify = function(args)
-  local _ <close> = M.pin(args[1])
+  local _ <close> = M.pin((declarations.split(args[1])))
   local own = table.move(args, 4, #args, 1, {})
   log_commands.verify(log_commands.find(args[3], own[1]), own)
 end })
@@ -305,6 +290,7 @@ function M.prepare_once(ctx)
   elseif not recording.is_declared then -- members may have different custom commands
     return false, M.pin(declarations.NONE)
   end
+  ctx.node.executor:note_needed()
   return recording.mode ~= "trial" or ctx.db.format_6
 end
 

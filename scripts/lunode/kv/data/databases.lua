@@ -209,6 +209,20 @@ function M.rollback(db, restore)
   switch(db, savepoint.home)
 end
 
+---Makes all databases forget what they have not saved.
+---@param db lunode.kv.db
+function M.reset(db)
+  for _, own in ipairs(db.list) do
+    local counts = own == db.own and db or own --[[@as table]]
+    counts.keys, counts.expires = math.max(counts.stored_keys, 0), math.max(counts.stored_expires, 0)
+    counts.saved = false
+    own.collections:reset()
+    for _, box in pairs(own.packed) do -- in any order
+      box:forget()
+    end
+  end
+end
+
 ---Deletes all keys of the selected database, or of all. The store keeps a mark or two for their rows.
 ---@param db lunode.kv.db
 ---@param all boolean

@@ -65,7 +65,7 @@ local M = {}
 ---@field on_expired fun(row: string)  a command that reads has met a key whose time has come
 ---@field on_deleted fun(row: string)  a key was deleted because its time had come
 ---@field on_fields_expired fun(key: string, is_gone: boolean)  expired fields were deleted; the key too, if `is_gone`
----@field on_rollback fun()  a command's rows were put back
+---@field on_rollback fun(is_partial: boolean?)  a command's rows were put back; is_partial: by `try_next`
 ---@field groups lunode.kv.groups?   where it has some of the slots only
 ---@field resized table<string, true>|false  if eviction asks for them: the meta rows of keys that may be large and have
 ---  been written; `all`: keys have come or gone in bulk
@@ -1045,18 +1045,13 @@ end
 ---@param fn fun()
 function methods:try(fn)
   local hits, misses, expired, changes, number = self.hits, self.misses, self.expired, self.changes, self.number
-  local expired_fields, count, expires, version = self.expired_fields, self.keys, self.expires, self.version
+  local expired_fields, places, version = self.expired_fields, self.places, self.version
   self:begin()
   fn()
-  self:select(number)
   self:rollback()
-  self.keys, self.expires, self.version = count, expires, version -- as they were before the first `try_next`
-  for _, own in ipairs(self.list) do
-    own.collections:reset()
-    for _, box in pairs(own.packed) do -- in any order
-      box:forget()
-    end
-  end
+  self.places, self.version = places, version -- as they were before the first `try_next`
+  databases.reset(self)
+  self:select(number)
   self.due, self.changed, self.expired_fields = {}, false, expired_fields
   self.hits, self.misses, self.expired, self.changes = hits, misses, expired, changes
 end
@@ -1065,21 +1060,31 @@ end
 ---@param has_failed boolean
 ---@return boolean begun  false: only the end of `try` can undo the command
 function methods:try_next(has_failed)
-  local collections = self.collections
-  if self.savepoint then
-    return false
-  elseif has_failed or not self.changed and collections.grown == collections.command then
+  if has_failed or not self.changed and (self.collections.grown == self.collections.command or self.savepoint) then
     if not self.store:restore() then
       return false
+    elseif self.savepoint then
+      databases.rollback(self, restore)
     end
     restore(self)
+    self.on_rollback(true)
   elseif not self.changed and self.saved then
     self.version = self.saved_version
   end
   self.store:save()
-  collections:begin()
+  self.collections:begin()
   self.changed, self.saved = false, false
   return true
+end
+
+---Within `try`, between two commands: calls a function that may select another database for the next one.
+---@param fn function
+---@param ... any
+function methods:try_between(fn, ...)
+  self.writing = false
+  fn(...)
+  self.collections:begin()
+  self.writing, self.saved = true, false
 end
 
 local function save_own(self)

@@ -32,11 +32,18 @@ function methods:update()
   self.node.executor:set { watched = listening }
 end
 
+-- A leader's trial is undone, so only the replicated watches hear of it: they are undone with it.
+---@return lunode.kv.change_listener[]
+local function listeners_of(self)
+  local recording = self.node.executor.recording
+  return recording and recording.mode == "trial" and { self.node.writes.watching } or self.listeners
+end
+
 ---A key of the selected database has changed.
 ---@param key string
 ---@param session? lunode.kv.session  whose command did it
 function methods:tell(key, session)
-  for _, listener in ipairs(self.listeners) do
+  for _, listener in ipairs(listeners_of(self)) do
     if listener.count > 0 then
       listener:touch(key, session, self.node.db.number)
     end
@@ -46,7 +53,7 @@ end
 ---All keys of a database are gone.
 ---@param database integer
 function methods:tell_flushed(database)
-  for _, listener in ipairs(self.listeners) do
+  for _, listener in ipairs(listeners_of(self)) do
     if listener.count > 0 then
       listener:touch_all(database)
     end
@@ -64,9 +71,12 @@ function methods:touch(entry, args, database)
   local session = self.node.ctx.session
   database = database or self.node.db.number
   local inner = entry.name == "once" and self.node.db.format_6 and command.inside_once(args)
+  if (inner or entry).custom and self.node.db.format_7 then
+    return -- see kv.custom.touched
+  end
   local written = entry.touches == "keys" and not (inner and inner.custom and inner.touches == "all")
     and getkeys.written(entry, args)
-  for _, listener in ipairs(self.listeners) do
+  for _, listener in ipairs(listeners_of(self)) do
     if listener.count > 0 and not written then
       listener:touch_all()
     end

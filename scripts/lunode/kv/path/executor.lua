@@ -49,6 +49,7 @@ local M = {}
 ---@field transaction string[]?  the arguments of the transaction that runs
 ---@field recording lunode.kv.recording|false  of the logged command that runs
 ---@field live lunode.kv.recording  the one that a standalone node uses; empty between commands
+---@field needed table<string, true>|false  the custom commands to declare with it; false: all
 ---@field part integer      the position of the running command in its transaction; 0 outside transactions
 ---@field counted any  the last error reply of a script, which its runner has counted
 ---@field run_short fun(entry: lunode.kv.entry, a: any, b: any, c: any): any
@@ -71,8 +72,10 @@ local function settle(self, entry, value, a, b, c)
     logged, first = acl.encode(entry, a)
   end
   if records and recording then
-    bytes = self.batch:add(log_commands.name_in(db.number, recordings.NAME), declarations.of(logged),
-      recording:encode(), logged.log_name, first, b, c)
+    local declared = entry.custom and declarations.of(entry) or self.needed and declarations.of_names(self.needed)
+      or declarations.all()
+    bytes = self.batch:add(log_commands.name_in(db.number, recordings.NAME), declared, recording:encode(),
+      logged.log_name, first, b, c)
     self:end_recording()
   elseif records then
     bytes = self.batch:add(log_commands.name_in(db.number, logged.log_name), first, b, c)
@@ -167,7 +170,7 @@ function M.new(node, batch, reserve)
     recorded = false, room = 0, watched = false, does_more = false, seed = 0, ordinal = nil,
     applying = nil, change = nil, groups = false,
     is_legacy = false, recording = false, live = recordings.reusable("live", true), part = 0, transaction_bytes = 0,
-    transaction = nil,
+    transaction = nil, needed = {},
     started = nil, a = nil, b = nil, c = nil, -- when the command that runs and is timed began, and its arguments
   }, executor_mt)
   self:set_records(true)
@@ -208,13 +211,24 @@ function methods:require_recording()
   return self.recording
 end
 
----Makes a standalone node log its custom commands with the command that runs.
+---A replay of the running command will look up a custom command, so a standalone node must log its declaration.
+---@param name string?  as the log has it; nil: any
+function methods:note_needed(name)
+  if name and self.needed then
+    self.needed[name] = true
+  else
+    self.needed = false
+  end
+end
+
+---Makes a standalone node log all custom commands with the command that runs.
 function methods:require_declarations()
+  self:note_needed()
   return declarations.any() and self:require_recording()
 end
 
 function methods:end_recording()
-  self.recording = false
+  self.recording, self.needed = false, {}
   self.live:reset()
   self:set_records(self.db.records)
 end
@@ -331,7 +345,10 @@ end
 ---@param logged string  "": its member had no custom commands
 ---@return string
 function methods:declarations_of(logged)
-  return logged == "" and self.db.format_6 and declarations.NONE or logged
+  if logged == "" then
+    return self.db.format_6 and declarations.NONE or logged
+  end
+  return declarations.resolve(self.db.store, logged)
 end
 
 ---Checks a script's calls against the rules of its user, until the result is closed.
@@ -339,6 +356,7 @@ end
 ---@return table guard
 function methods:act_as(user)
   self.ctx.as = { user = user, session = self.ctx.session }
+  self:note_needed() -- its rules may name any command
   self:set {}
   return setmetatable({}, { __close = function()
     self.ctx.as = nil

@@ -78,6 +78,7 @@ local function run_one(node, session, args, at, seed)
   local entry, own = acl.decode(logged, logged_args)
   if entry.custom and seed then
     node.executor:require_recording() -- a replay must know whether the command wrote
+    node.executor:note_needed(entry.log_name)
   elseif entry.custom and entry.write then -- it was queued as a read, so this transaction is not in the log
     return resp.encode(REDEFINED)
   end

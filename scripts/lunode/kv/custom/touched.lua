@@ -1,0 +1,80 @@
+-- Finds the keys that a handler changes, for kv.path.changes. They follow from its calls, which every member repeats,
+-- and not from its declaration: a handler can derive keys, and need not write those that it declares.
+--
+-- A call can raise after it has written, and the handler can catch that. So a call is judged when the next one begins.
+local command = require "lunode.kv.command"
+local entries = require "lunode.kv.entry"
+local keys = require "lunode.kv.keys"
+
+local M = {}
+
+-- Stand-ins for the methods of ctx.db.
+local NAMED_KEYS = entries.new("named keys", { effect = "write", keys = { 1, -1, 1 } })
+local ALL_KEYS = entries.new("all keys", { effect = "write" })
+local BY_KEY = entries.to_set { "add", "delete", "delete_row", "make_way", "set", "set_expiry" }
+local BY_ROW = entries.to_set { "move", "put", "remove" }
+local OPENS_TO_WRITE = entries.to_set { "create", "make", "open", "replace" }
+local CHANGES_OPENED = entries.to_set { "changed", "delete", "delete_range", "put" }
+
+---@class lunode.kv.touched
+---@field [integer] any[]  the arguments of changes:touch for each call that has written
+---@field private db lunode.kv.db
+---@field private last any[]|false|nil  the same for the latest call, if that can write
+---@field private changes integer  db.changes before that call
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.kv.touched" }
+
+---@param db lunode.kv.db
+---@return lunode.kv.touched
+function M.new(db)
+  return setmetatable({ db = db, last = false, changes = 0 }, metatable)
+end
+
+---Ends the previous call, and begins one of a command if that is given.
+---@param entry lunode.kv.entry?
+---@param args string[]?
+function methods:command(entry, args)
+  local db = self.db
+  if self.last and db.changes > self.changes then
+    self[#self + 1] = self.last
+  end
+  self.last, self.changes = entry and entry.write and { entry, args, db.number }, db.changes
+end
+
+---As `command`, for a recorded method. Its arguments are unchecked scalars.
+---@param opened lunode.kv.collection[]?  see kv.custom.collections
+---@param name string
+---@param first any
+---@param ... any
+function methods:method(opened, name, first, ...)
+  local second, third = ...
+  if name == "call" then
+    self:command(command.entry_for(first, { ... }, command.find_logged), { ... })
+  elseif BY_KEY[name] then
+    self:command(NAMED_KEYS, { tostring(first) })
+  elseif BY_ROW[name] then
+    self:command(NAMED_KEYS, { keys.key(tostring(first)), name == "move" and keys.key(tostring(third)) or nil })
+  elseif name == "collections" and OPENS_TO_WRITE[first] then
+    self:command(NAMED_KEYS, { tostring(second) })
+  elseif name == "collections" and CHANGES_OPENED[first] then
+    self:command(NAMED_KEYS, { assert(opened)[second].key })
+  else
+    self:command(name == "flush" and ALL_KEYS or nil, {})
+  end
+end
+
+---Reports the keys of a handler that has succeeded.
+---@param node lunode.kv.node
+---@param in_script boolean  the script reports them at its end, unless it is undone
+function methods:report(node, in_script)
+  self:command()
+  for _, call in ipairs(self) do
+    if in_script then
+      table.insert(node.scripts.calls.touched, call)
+    else
+      node.changes:touch(table.unpack(call))
+    end
+  end
+end
+
+return M
