@@ -15,6 +15,7 @@ local dispatch = require "lunode.rpc.dispatch"
 local errors = require "lunode.rpc.errors"
 local greeting = require "lunode.rpc.greeting"
 local handlers = require "lunode.rpc.handlers"
+local ignored = require "lunode.ignored"
 local list = require "lunode.task.list"
 local loop = require "lunode.loop"
 local options = require "lunode.rpc.options"
@@ -25,6 +26,8 @@ local tcp_client = require "lunode.tcp_client"
 local wire = require "lunode.rpc.wire"
 
 local M = {}
+
+local MIN_USER_TIMEOUT = 1 -- seconds; a live kernel may delay its acknowledgement, or need a retransmission
 
 local OPTIONS = {
   timeout = { "seconds", 5 },
@@ -65,6 +68,7 @@ local OPTIONS = {
 ---@field private timer lunode.timer|false  until the next attempt
 ---@field private next_at number     when that is, as loop.clock() counts
 ---@field private failed_at number   when the last one has failed, or the connection was lost
+---@field private user_timeout number|false  of its connections, from the first notification on
 ---@field private trouble string?     why there is no connection
 ---@field private settled lunode.task.event  of the attempt under way
 local methods = {}
@@ -118,8 +122,11 @@ local function send_held(self)
     end
     release(self, call)
     if call.is_notification then
-      if #bytes <= connection.max_sent then -- else it is lost, as notifications can be
+      if #bytes <= connection.max_sent then
         connection.conn:write(bytes)
+      else
+        ignored.warn("peer:notify", "%s was not sent: it is %d bytes, but the max_message of %s is %d", call.name,
+          #bytes, self.address, connection.max_sent)
       end
     else
       local refused = connection:send_call(call, bytes)
@@ -210,6 +217,7 @@ function connect(self)
     high = set.max_queued,
     low = math.max(set.max_queued // 4, 1),
     keepalive = set.keepalive,
+    user_timeout = self.user_timeout,
     tls = set.tls,
     on_connect = function(conn, err, code)
       on_connect(self, conn, err, code)
@@ -290,8 +298,18 @@ function methods:call(name, args, opts)
   return calls.perform(self, name, args, opts, "peer:call")
 end
 
+-- A ping would go unanswered by a receiver that applies backpressure, or that handles only notifications. Its kernel
+-- still answers, so the connection counts as dead once TCP's acknowledgements stop.
+local function expect_acknowledgements(self)
+  self.user_timeout = math.max(self.options.heartbeat + self.options.heartbeat_timeout, MIN_USER_TIMEOUT)
+  if self.conn then
+    self.conn:set { user_timeout = self.user_timeout }
+  end
+end
+
 ---Sends a notification, which has no reply and no delivery confirmation. Like a call, it is queued until there is a
----connection.
+---connection. The peer reconnects if the other machine acknowledges no bytes for `heartbeat` plus `heartbeat_timeout`
+---seconds; the notifications of that time are lost. A receiver that only stops reading keeps its connection.
 ---@param name string
 ---@param args? any[]
 ---@return boolean? ok
@@ -299,6 +317,9 @@ end
 function methods:notify(name, args)
   calls.check_method(name, args, "peer:notify")
   local params = calls.params(args)
+  if not self.user_timeout then
+    expect_acknowledgements(self)
+  end
   if self.connection and not self.held.first then
     local ok, err = self.connection:submit_notification(name, params, true)
     if err ~= greeting.TOO_EARLY then
@@ -408,6 +429,7 @@ function M.new(address, opts)
     timer = false,
     next_at = 0,
     failed_at = 0,
+    user_timeout = false,
     trouble = nil,
     settled = sync.event(),
     data = nil, -- for the script's own use
