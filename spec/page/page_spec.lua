@@ -177,3 +177,18 @@ it("a browser shows the page, with what users wrote as text", function()
   assert.is_truthy(dom:find("1 found, 1 of 1 scanned", 1, true))
   assert.equal(0, node:stop())
 end)
+
+it("a browser shows the numbers of a service's panel with all their digits", function()
+  local address = "127.0.0.1:" .. ports.free()
+  local script = require("spec.service.kit").script [[panels = { "numbers" }, read = {
+    numbers = function() return { 19.99, 0.004, 1234567, 0.1 + 0.2, 1 << 53, (1 << 53) + 1 } end }]]
+  lunode.start { "run", script, "--data", script .. ".data", "--listen", "127.0.0.1:0", "--http", address }
+  require("lunode.test").till(function()
+    local response = require("lunode.http").get("http://" .. address .. "/api/status")
+    return response and response.body:find "Numbers"
+  end, 60)
+  local dom = browser.dom("http://" .. address .. "/", "--virtual-time-budget=3000")
+  for _, text in ipairs { "19.99", "0.004", "1,234,567", "0.3", "9,007,199,254,740,992", "9007199254740993" } do
+    assert.matches(">" .. text .. "</td>", dom, 1, true)
+  end
+end)

@@ -142,9 +142,12 @@ function show_shards(shards) {
 
 const is_number = unit => !["code", "time", "text"].includes(unit);
 
+// A number without a unit may be a price or an id, so it keeps its digits.
+const exact = value => value?.toLocaleString("en", { maximumSignificantDigits: Number.isInteger(value) ? 21 : 15 }) ?? "–";
+
 function cell(value, { unit, spare }) {
   if (unit === "number" || typeof value !== "string" && is_number(unit)) {
-    return make("td", { class: "number" }, typeof value === "string" ? value : show(value, unit));
+    return make("td", { class: "number" }, typeof value === "string" ? value : unit ? show(value, unit) : exact(value));
   }
   if (unit === "time") return make("td", { class: "time" }, day(value));
   return make("td", spare ? { class: unit + " spare", title: value } : { class: unit }, value);

@@ -13,9 +13,10 @@ local users = require "lunode.service.state.users"
 local M = {}
 
 local MOST_ROWS, MOST_COLUMNS = 100, 12
+local MAX_EXACT = 1 << 53 -- JavaScript rounds larger integers
 
 local function cell(value)
-  if type(value) == "number" and value == value and value < math.huge and value > -math.huge then
+  if type(value) == "number" and value <= MAX_EXACT and value >= -MAX_EXACT then
     return value
   end
   return value ~= nil and logger.escape(tostring(value)) or ""
