@@ -1,5 +1,6 @@
 -- Options that are given several times, as redis-server takes them.
 local lunode = require "spec.support.lunode"
+local parser = require "lunode.options.parser"
 local tmp = require "lunode.test.tmp"
 
 describe("lunode kv", function()
@@ -21,5 +22,97 @@ describe("lunode kv", function()
     local a, b, c = file "A", file "B", file "C"
     local client = lunode.kv { "--load", a .. "," .. b, "--load", b .. "," .. c }:client()
     assert.same({ 1, 2, 3 }, { client:call "A", client:call "B", (client:call "C") })
+  end)
+
+  it("logs that it drops a value", function()
+    local node = lunode.kv { "--maxclients", "7771", "--maxclients", "72" }
+    assert.same({ "maxclients", "72" }, node:client():call("CONFIG", "GET", "maxclients"))
+    assert.matches("warn --maxclients is given more than once, and only the last value is used\n", node.process:stderr(), 1, true)
+  end)
+end)
+
+describe("a subcommand", function()
+  it("reports that it drops a value", function()
+    local script = tmp.write(tmp.dir() .. "/empty.lua", "")
+    local code, _, err = lunode.run { "run", "--log-format", "json", "--log-format", "text", script }
+    assert.same({ 0, "--log-format" }, { code, err:match "(%S+) is given more than once" })
+    assert.same({ 0, "", "" }, { lunode.run { "run", "--log-format", "text", "--log-format", "text", script } })
+  end)
+end)
+
+-- The option table with which a kind of node would start.
+local function options_of(kind)
+  local process, file = require "lunode.node.process", tmp.dir() .. "/node.lua"
+  local main = process.main
+  process.main = function(started) return started.options end
+  finally(function() process.main = main end)
+  if kind == "service" then
+    local definition = require("lunode.service").define { name = "s", read = { get = print } }
+    return require("lunode.cli.service").main(nil, definition, file, {})
+  end
+  tmp.write(file, 'return require("lunode.node").define { name = "n", start = print }')
+  return kind == "kv" and require("lunode.cli.kv").options or require("lunode.cli.custom").main(file, {})
+end
+
+-- Returns a function from a config file's text and a command line to the settings, and the warnings or the error.
+local function reader(list)
+  local path = tmp.dir() .. "/config.lua"
+  return function(config, ...)
+    local warnings = {}
+    local settings, err = parser.read(list, { "--config", tmp.write(path, config), ... }, function() end)
+    parser.report_unused(settings, function(text) warnings[#warnings + 1] = text end)
+    return settings, err or table.concat(warnings, "\n")
+  end
+end
+
+local SAMPLES = [[yes no 10 20 2000 3000 1mb 2mb 64mb 128mb 127.0.0.1:1 127.0.0.1:2 a=127.0.0.1:1 b=127.0.0.1:2
+  http://a http://b a b 1 2 16 100000 200000 ]]
+
+local function two_values(option)
+  local found = {}
+  for text in (SAMPLES .. option.accepts):gmatch "[^%s,]+" do
+    found[#found + 1] = text ~= found[1] and option.parse(text) ~= nil and text or nil
+  end
+  return found[1], found[2]
+end
+
+for _, kind in ipairs { "kv", "service", "custom" } do
+  it("each option of a node joins two values or reports the loss of one: " .. kind, function()
+    local list, count = options_of(kind), 0
+    local read = reader(list)
+    for _, option in ipairs(list) do
+      local word, key, a, b = "--" .. option.name, parser.config_key(option.name), two_values(option)
+      assert(b or option.hidden, "SAMPLES needs two values for " .. word)
+      local function check(settings, said)
+        assert.same(option.parse(option.repeats and a .. "," .. b or b), settings[option.setting or key], word)
+        assert.matches(option.repeats and "^$" or key:gsub("_", ".") .. " is given more than once", said)
+      end
+      if b and not option.only_first then
+        count = count + 1
+        check(read("", word, a, word, b))
+        check(read(("%s = %q\n%s = %q"):format(key, a, key, b)))
+        assert.matches(option.repeats and "is in the table twice" or "is given more than once",
+          (select(2, read(("return { %s = %q, %s = %q }"):format(key, a, key, b)))))
+        assert.equal("", (select(2, read("", word, a, word, a))))
+      end
+    end
+    assert.is_true(count > 20)
+  end)
+end
+
+describe("a list", function()
+  it("is replaced where joining would allow more than was meant", function()
+    local read = reader(options_of "service")
+    for _, case in ipairs {
+      { "more than once", "", "--http-origins", "*", "--http-origins", "http://b" },
+      { "more than once", 'http_origins = "http://a"\nif true then http_origins = "http://b" end' },
+      { "replaces the whole list", 'http_origins = "http://a"', "--http-origins", "http://b" },
+      { "^$", 'http_origins = "http://a"\nhttp_origins = http_origins and "http://b"' },
+      { "^$", 'if false then return { http_origins = "*" } else return { http_origins = "http://b" } end' },
+    } do
+      local settings, said = read(table.unpack(case, 2))
+      assert.same({ "http://b" }, settings.http_origins)
+      assert.matches(case[1], said)
+    end
   end)
 end)

@@ -16,6 +16,8 @@ local M = {}
 ---@field repeats? boolean  `parse` returns a list, and the lists of a repeated option are joined
 ---@field take? fun(text: string)  replaces `parse` for an option that can be repeated
 
+local texts = {} -- the last value of each option on the command line
+
 M.FLAG = { flag = true }
 M.TEXT = { parse = options.nonempty, accepts = "a value" }
 
@@ -53,6 +55,7 @@ function M.settle(words, result, message)
     print(require("lunode.cli").help(words[1]))
     os.exit(0, true)
   end
+  options.report_unused(result, files.complain)
   return result or M.refuse(words, "%s", message)
 end
 
@@ -79,6 +82,10 @@ function M.scan(words, known, i, given, if_unknown)
       return option.take(text)
     end
     local value = option.parse(text) or M.refuse(words, "%s: %q is not acceptable; give %s", word, text, option.accepts)
+    if not option.repeats and (texts[word] or text) ~= text then
+      files.complain(options.REPEATED:format(word))
+    end
+    texts[word] = text
     local earlier = option.repeats and given[syntax.name]
     given[syntax.name] = earlier and table.move(value, 1, #value, #earlier + 1, earlier) or value
   end))

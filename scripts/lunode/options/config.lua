@@ -25,6 +25,9 @@ local MARGIN = 256 -- kilobytes that must be free after a collection, or each in
 ---@field value any
 ---@field where string  "FILE:LINE", or "FILE" if the line is unknown
 ---@field typed? string  the source of a number that is one word, such as 007 or 2024-06-20
+---@field is_read? boolean  the file itself has used the value
+---@field is_conditional? boolean  the file has an `if`, so this value may be meant to replace a default
+---@field is_duplicate? boolean  its table has the key twice, and Lua has kept only this value
 
 -- Runs the chunk with nothing but its own globals. Returns as coroutine.resume does, and how many instructions it took.
 local function run_bounded(chunk)
@@ -57,7 +60,7 @@ local _, _, INSTRUCTIONS_OF_NOTHING = run_bounded(load "")
 ---@param path string
 ---@param other_format? lunode.options.other_format
 ---@param has_words? boolean  yes, no, on and off need no quotes
----@return lunode.options.config_entry[]? entries  the last one of a key counts
+---@return lunode.options.config_entry[]? entries  in the order of their assignments
 ---@return string? err  one line, with the path in it
 ---@return string? text  of the file, if the error may quote it
 function M.load(path, other_format, has_words)
@@ -66,21 +69,22 @@ function M.load(path, other_format, has_words)
     return nil, err
   end
 
-  local entries, values = {}, {}
+  local entries, latest = {}, {}
   local env = setmetatable({}, {
     __index = function(_, name)
-      local value = values[name]
+      local value = latest[name] and latest[name].value
       if value == nil and has_words and yes_no(name) ~= nil then
         return name
       elseif value == nil then -- in a table that is returned, it would count as not given
         error(name .. ' is not set in this file; to use it as a string, put it in quotes: "' .. name .. '"', 2)
       end
+      latest[name].is_read = true
       return value
     end,
     __newindex = function(_, key, value)
-      values[key] = value
       local line = debug.getinfo(2, "l").currentline
-      entries[#entries + 1] = { key = key, value = value, where = path .. ":" .. line }
+      latest[key] = { key = key, value = value, where = path .. ":" .. line }
+      entries[#entries + 1] = latest[key]
     end,
   })
   local chunk, syntax = load(text, "@" .. path, "t", env)
@@ -92,7 +96,8 @@ function M.load(path, other_format, has_words)
   end
   if not chunk then
     local has_place = syntax:find("^[^:]+:%d+: ")
-    return nil, has_place and syntax .. EXAMPLE or path .. ": " .. syntax, text
+    local advice = syntax:find "near '#'$" and "; a comment starts with --" or EXAMPLE
+    return nil, has_place and syntax .. advice or path .. ": " .. syntax, text
   end
 
   local ok, result, instructions = run_bounded(chunk)

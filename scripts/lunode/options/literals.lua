@@ -81,7 +81,14 @@ local function set_typed(entry, source, where)
   end
 end
 
+-- Whether the last two assignments of a key are fields of one table.
+local function is_duplicate(text, list)
+  local earlier, last = list[#list - 1], list[#list]
+  return earlier and text:find("^[^{]*}", earlier.first) and not text:sub(earlier.first, last.first):find "}" and true
+end
+
 ---Sets `typed` and the line in the entries whose number is a float, or was not typed as Lua prints it.
+---Also sets `is_conditional` and `is_duplicate`.
 ---@param entries lunode.options.config_entry[]
 ---@param text string
 ---@param path string
@@ -94,8 +101,11 @@ function M.annotate(entries, text, path)
       select(2, text:sub(1, cut):gsub("\n", "")) + 1)
   end
   local by_key, listed = assignments(text), listed_values(text)
+  local has_condition = text:find "%f[%w_]if%f[^%w_]" ~= nil
   for _, entry in ipairs(entries) do
     local is_returned = entry.where == path
+    entry.is_conditional = has_condition or nil
+    entry.is_duplicate = is_returned and is_duplicate(text, by_key[entry.key] or {}) or nil
     local found = last_up_to(by_key[entry.key] or {}, is_returned and math.huge or tonumber(entry.where:match "%d+$"))
     local source = not is_returned and listed[("%s %s"):format(entry.where:match "%d+$", entry.key)]
     if source then

@@ -22,11 +22,14 @@ local M = {}
 ---@field instead_of? string[]  names that people try, as another program has them
 ---@field hidden? boolean  not in the list of `help`, which names it otherwise
 ---@field is_lenient? boolean  `parse` also gets the booleans and floats of a config file, as text
----@field repeats? boolean  its value is a list or a map, to which each use on the command line adds
+---@field repeats? boolean  its value is a list or a map, to which each use in the same place adds
 ---@field flag? boolean  takes no value: the option alone means "yes". Its values are those of `yes_no`
 
 M.EXIT_FAILURE = 1
 M.EXIT_USAGE = 2
+M.REPEATED = "%s is given more than once, and only the last value is used"
+
+local warnings_of = setmetatable({}, { __mode = "k" }) -- by the result of `read`
 
 ---@param name string
 ---@return string
@@ -231,6 +234,30 @@ local function text_of(option, entry)
   return tostring(value)
 end
 
+-- Extends a list by the items that it lacks, or a map by all pairs.
+local function combine(earlier, later)
+  if not later[1] then
+    return collections.merge(earlier, later)
+  end
+  local is_listed = collections.set_of(earlier)
+  for _, item in ipairs(later) do
+    earlier[#earlier + 1] = not is_listed[item] and item or nil
+  end
+  return earlier
+end
+
+-- Returns {value, text, warning} after one more use of an option. A repetition is not refused, because wrappers rely
+-- on it to override their defaults. The warning has no values, which may be passwords.
+local function add_use(option, earlier, text, where, replaces)
+  local value = parse_value(option, text, where)
+  if not earlier or earlier.text == text then
+    return earlier or { value, text = text }
+  elseif option.repeats and not replaces and type(earlier[1]) == "table" and type(value) == "table" then
+    return { combine(earlier[1], value), text = text, warning = earlier.warning }
+  end
+  return { value, text = text, warning = M.REPEATED:format(where) }
+end
+
 -- Returns a map of option names to {value}. `loaded` has the file for a second pass, because it may be a pipe.
 local function read_config(list, path, loaded, is_lenient)
   loaded[path] = loaded[path] or table.pack(config.load(path, list.other_format, list.extended ~= nil))
@@ -255,7 +282,15 @@ local function read_config(list, path, loaded, is_lenient)
   for _, entry in ipairs(entries) do
     local option = known[type(entry.key) == "string" and M.config_key(entry.key)] -- `["log-level"]` in a table, too
     if option then
-      found[option.name] = { parse_value(option, text_of(option, entry), entry.where .. ": " .. entry.key) }
+      local where, earlier = entry.where .. ": " .. entry.key, found[option.name]
+      if entry.is_duplicate and option.repeats then
+        refuse(M.EXIT_USAGE, "%s is in the table twice, and Lua keeps only the last; join the values with a comma",
+          where)
+      end
+      local use = add_use(option, earlier and not earlier.is_read and earlier, text_of(option, entry), where,
+        entry.is_conditional)
+      use.is_read, use.warning = entry.is_read, entry.is_duplicate and M.REPEATED:format(where) or use.warning
+      found[option.name] = use
     elseif not is_lenient then
       local key = tostring(entry.key)
       refuse(M.EXIT_USAGE, "%s: unknown key %s%s", entry.where, key, suggest.hint(key, keys))
@@ -281,27 +316,15 @@ local function credential(name, getenv)
   end
 end
 
--- Extends a list by the items that it lacks, or a map by all pairs.
-local function combine(earlier, later)
-  if not later[1] then
-    return collections.merge(earlier, later)
-  end
-  local is_listed = collections.set_of(earlier)
-  for _, item in ipairs(later) do
-    earlier[#earlier + 1] = not is_listed[item] and item or nil
-  end
-  return earlier
-end
-
 -- Option, environment or credential: {value}, or nil.
 local function from_outside(option, given, getenv)
-  local texts, value = given[option.name], nil
+  local texts, use = given[option.name], nil
   if texts then
-    for i = option.repeats and 1 or #texts, #texts do
-      local parsed = parse_value(option, texts[i], "--" .. option.name)
-      value = value and combine(value, parsed) or parsed
+    for _, text in ipairs(texts) do
+      local is_replaced = not option.repeats and text ~= texts[#texts] -- so it need not be valid
+      use = is_replaced and {} or add_use(option, use, text, "--" .. option.name)
     end
-    return { value }
+    return use
   end
   local text = variable(option.name, getenv)
   if text then
@@ -330,7 +353,7 @@ local function gather(list, words, getenv, loaded, is_lenient)
     end
   end
   local in_file = path and read_config(list, path, loaded, is_lenient) or {}
-  local settings = {}
+  local settings, warnings = {}, {}
   for _, option in ipairs(list) do
     local found = outside[option.name] or in_file[option.name]
     local value = found and found[1]
@@ -338,7 +361,13 @@ local function gather(list, words, getenv, loaded, is_lenient)
       value = option.parse(option.default)
     end
     settings[option.setting or M.config_key(option.name)] = value
+    warnings[#warnings + 1] = found and found.warning
+    if option.repeats and outside[option.name] and in_file[option.name] then
+      warnings[#warnings + 1] = ("%s: %s is not used, because --%s or %s replaces the whole list"):format(path,
+        M.config_key(option.name), option.name, M.variable(option.name))
+    end
   end
+  warnings_of[settings] = warnings
   return settings
 end
 
@@ -374,6 +403,15 @@ function M.read(list, words, getenv)
     return M.caught(gather, list.extended(known), words, getenv, loaded)
   end
   return settings, message, code
+end
+
+---Reports the values that `read` has not used. This is a separate step because the settings say how to log.
+---@param settings any  the result of `read`
+---@param report fun(warning: string): any
+function M.report_unused(settings, report)
+  for _, warning in ipairs(warnings_of[settings] or {}) do
+    report(warning)
+  end
 end
 
 ---Variables that look like a misspelt one of ours. Other LUNODE_* variables are nobody's business.

@@ -282,6 +282,7 @@ function M.main(kind, words)
   logger.level = settings.log_level
   loop.on_error(logger.traceback)
   warn_of_misspelt(kind.options)
+  options.report_unused(settings, logger.warn)
   require("lunode.repl.stalls").start(settings.log_format)
   local node, signals, on_hangup
   -- A reload during a long start must not end the process. The signal is delivered once the loop runs.

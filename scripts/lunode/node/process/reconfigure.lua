@@ -213,6 +213,7 @@ local function reload(self)
   if not read then
     return logger.error("SIGHUP: the configuration stays unchanged: %s", err)
   end
+  options.report_unused(read, logger.warn)
   self.skipped = {}
   local had_password = self.settings.requirepass ~= nil
   apply_options(self, read)
