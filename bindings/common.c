@@ -101,6 +101,19 @@ int ln_unknown_option(lua_State *L, const char *key, const char *const names[]) 
     return luaL_error(L, "%s", lua_tostring(L, -1));
 }
 
+void ln_ignored(lua_State *L, const char *function, const char *subject, const char *text) {
+    luaL_checkstack(L, 4, NULL);
+    lua_getglobal(L, "require"); /* in a simulation, that of the running node */
+    lua_pushliteral(L, "lunode.ignored");
+    if (lua_pcall(L, 1, 1, 0) == LUA_OK) {
+        lua_getfield(L, -1, function);
+        lua_pushstring(L, subject);
+        lua_pushstring(L, text);
+        lua_call(L, 2, 0);
+    }
+    lua_pop(L, 1);
+}
+
 static bool is_among(const char *key, const char *const names[]) {
     for (int i = 0; names[i]; i++)
         if (strcmp(key, names[i]) == 0)

@@ -185,6 +185,7 @@ static void drop_taken(struct decoder_box *box) {
 }
 
 static int decoder_feed(lua_State *L) {
+    ln_check_excess(L, 3, "decoder:feed", "make one call for each");
     struct decoder_box *box = check_decoder(L);
     size_t len;
     const char *data = luaL_checklstring(L, 2, &len);

@@ -181,6 +181,21 @@ static const char *check_key(lua_State *L) {
     return lua_tostring(L, -2);
 }
 
+static bool has_callback(lua_State *L, int list, enum ln_conn_callback which) {
+    bool has = lua_rawgeti(L, list, which) == LUA_TFUNCTION;
+    lua_pop(L, 1);
+    return has;
+}
+
+/* No error, because a program that only sends may have such options. */
+static void check_receiver(lua_State *L, int list, bool decodes) {
+    bool reads = has_callback(L, list, LN_ON_READ), takes = has_callback(L, list, LN_ON_MESSAGE);
+    if (decodes && reads && !takes)
+        ln_ignored(L, "warn", "on_read", "it is not called with a decoder; use on_message");
+    else if (!decodes && takes && !reads)
+        ln_ignored(L, "warn", "on_message", "it is not called without a decoder; use on_read");
+}
+
 void ln_conn_check_options(lua_State *L, int index, enum ln_conn_side side,
                            struct ln_conn_options *o) {
     luaL_checktype(L, index, LUA_TTABLE);
@@ -200,6 +215,7 @@ void ln_conn_check_options(lua_State *L, int index, enum ln_conn_side side,
         if (!take_callback(L, key, list) && !take_option(L, key, side, list, o))
             ln_unknown_option(L, key, side == LN_CLIENT ? client_names : server_names);
     }
+    check_receiver(L, list, o->decoder.ops != NULL);
 }
 
 void ln_conn_check_settings(lua_State *L, int index, struct ln_conn_options *o) {

@@ -146,6 +146,7 @@ static int store_put(lua_State *L) {
 }
 
 static int store_delete(lua_State *L) {
+    ln_check_excess(L, KEY + 1, "store:delete", "make one call for each");
     lua_settop(L, KEY);
     return write_row(L, "store:delete");
 }

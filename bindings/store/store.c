@@ -127,6 +127,7 @@ static int store_get(lua_State *L) {
 }
 
 static int store_put(lua_State *L) {
+    ln_check_excess(L, 4, "store:put", "remove it (this store has no expiry)");
     struct store_box *box = check_store(L);
     size_t key_len, value_len;
     const char *key = luaL_checklstring(L, 2, &key_len);
@@ -135,6 +136,7 @@ static int store_put(lua_State *L) {
 }
 
 static int store_delete(lua_State *L) {
+    ln_check_excess(L, 3, "store:delete", "make one call for each");
     struct store_box *box = check_store(L);
     size_t len;
     const char *key = luaL_checklstring(L, 2, &len);

@@ -2,6 +2,7 @@
 -- encrypt. In the simulator, all results follow from the seed. Guide: docs/guide/crypto.md.
 
 local base64 = require "lunode.base64"
+local ignored = require "lunode.ignored"
 local loop = require "lunode.loop"
 local mac = require "lunode.mac"
 local password_io = require "lunode.password_io"
@@ -84,7 +85,10 @@ end
 ---Computes SHA-256. Use it to store tokens, and `hash_password` for passwords.
 ---@param message string
 ---@return string digest  32 bytes
-function M.sha256(message)
+function M.sha256(message, excess)
+  if excess ~= nil then
+    ignored.argument("crypto.sha256", "concatenate the strings")
+  end
   return mac.from_hex(mac.sha256(check(message, "sha256", "message"))) --[[@as string]]
 end
 
@@ -92,7 +96,10 @@ end
 ---@param key string  of any length
 ---@param message string
 ---@return string mac  32 bytes
-function M.hmac(key, message)
+function M.hmac(key, message, excess)
+  if excess ~= nil then
+    ignored.argument("crypto.hmac", "concatenate the strings")
+  end
   return mac.of(check(key, "hmac", "key"), check(message, "hmac", "message"))
 end
 
@@ -117,7 +124,10 @@ end
 ---@param private_key string  32 bytes
 ---@param message string
 ---@return string signature  64 bytes
-function M.sign(private_key, message)
+function M.sign(private_key, message, excess)
+  if excess ~= nil then
+    ignored.argument("crypto.sign", "concatenate the strings")
+  end
   return (select(2, mac.sign(check(private_key, "sign", "private key", 32), check(message, "sign", "message"))))
 end
 
@@ -155,7 +165,10 @@ end
 ---@param password string  at most 4096 bytes
 ---@return string? hash  in the PHC string format, with its salt and cost
 ---@return string? err, lunode.code? code  "EMSGSIZE": too long; "EAGAIN": 64 passwords are queued; "ENOMEM"
-function M.hash_password(password)
+function M.hash_password(password, excess)
+  if excess ~= nil then
+    ignored.argument("crypto.hash_password", "remove it (the salt and the cost are built in)")
+  end
   scheduler.runner "crypto.hash_password"
   return run(check(password, "hash_password", "password"), nil)
 end

@@ -10,6 +10,7 @@
 
 local errors = require "lunode.rpc.errors"
 local http = require "lunode.http.client"
+local ignored = require "lunode.ignored"
 local leases = require "lunode.etcd.lease"
 local members = require "lunode.etcd.members"
 local options = require "lunode.rpc.options"
@@ -70,6 +71,7 @@ local OPTIONS = {
 ---@field private closed boolean
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.etcd.client" }
+metatable.__newindex = ignored.assignment("etcd.connect", OPTIONS)
 
 ---@param given lunode.etcd.options
 ---@return lunode.etcd.client

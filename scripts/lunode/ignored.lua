@@ -3,7 +3,6 @@
 --
 -- A function that would lose data in a further argument declares the parameter `excess`, which the reference omits.
 
-local collections = require "lunode.collections"
 local logger = require "lunode.logger"
 local suggest = require "lunode.options.suggest"
 
@@ -20,19 +19,22 @@ local function may_search(subject)
   return count < MAX_SEARCHES
 end
 
-local function is_script(frame)
-  return frame and frame.currentline > 0 and frame.source:sub(1, #LIBRARY) ~= LIBRARY
+local function is_library(frame)
+  return frame and frame.source:sub(1, #LIBRARY) == LIBRARY
 end
 
 local function log(subject, text)
-  local level, frame = 2, nil
-  repeat
-    frame, level = debug.getinfo(level, "Sl"), level + 1
-  until not frame or is_script(frame)
+  local level, frame = 1, debug.getinfo(1, "Sl")
+  while frame and (frame.currentline <= 0 or is_library(frame)) do
+    level, frame = level + 1, debug.getinfo(level + 1, "Sl")
+  end
   local where = frame and ("%s:%d: %s"):format(frame.short_src, frame.currentline, subject) or subject
   if not is_logged[where] then
     is_logged[where] = true
     logger.warn("%s: %s", where, text)
+    if debug.getinfo(logger.sink, "S").source == LIBRARY .. "logger.lua" then -- a spec, whose log is discarded
+      warn(logger.escape(where .. ": " .. text)) -- luacheck: globals warn
+    end
   end
 end
 
@@ -47,8 +49,10 @@ end
 
 ---@param name string  of the function that was given an argument too many
 ---@param remedy string
-function M.argument(name, remedy)
-  if may_search(name) then
+---@param level? integer  of that function (default 1: the caller)
+function M.argument(name, remedy, level)
+  level = (level or 1) + 1
+  if may_search(name) and (debug.getinfo(level, "t").istailcall or not is_library(debug.getinfo(level + 1, "S"))) then
     log(name, ("an extra argument is ignored; %s, or put a call with several results in parentheses"):format(remedy))
   end
 end
@@ -68,12 +72,11 @@ end
 
 ---The `__newindex` of an object, on which `object.timeout = 1` would look like a change of that option.
 ---@param name string  of the function that takes the options
----@param options string[]
+---@param options table<string, any>  a set
 ---@return fun(object: table, key: any, value: any)
 function M.assignment(name, options)
-  local is_option = collections.set_of(options)
   return function(object, key, value)
-    if is_option[key] and is_script(debug.getinfo(2, "Sl")) then
+    if options[key] and not is_library(debug.getinfo(2, "S")) then
       M.warn(name, "an assignment does not set the option '%s'; pass it to this function", key)
     end
     rawset(object, key, value)

@@ -8,6 +8,7 @@
 
 local addresses = require "lunode.rpc.options"
 local clusters = require "lunode.redis.cluster"
+local ignored = require "lunode.ignored"
 local links = require "lunode.redis.link"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
@@ -106,7 +107,10 @@ end
 ---@param commands (string|number)[][]  as in `{ { "INCR", "a" }, { "GET", "b" } }`
 ---@return any[]? replies  the replies in order; a null is resp.null, and an error is `{ err = "ERR …" }`
 ---@return string? err, lunode.code? code
-function methods:pipeline(commands)
+function methods:pipeline(commands, excess)
+  if excess ~= nil then
+    ignored.argument("client:pipeline", "put all commands in one list")
+  end
   local all = {}
   for i, words in ipairs(commands) do
     all[i] = check_words(tostring(words[1]), table.unpack(words))
@@ -186,7 +190,10 @@ end
 ---@param channel string
 ---@return any reply
 ---@return string? err, lunode.code? code
-function methods:unsubscribe(channel)
+function methods:unsubscribe(channel, excess)
+  if excess ~= nil then
+    ignored.argument("client:unsubscribe", "make one call for each")
+  end
   self.handlers["message " .. tostring(channel)] = nil
   return unsubscribe(self, "UNSUBSCRIBE", channel)
 end
@@ -195,7 +202,10 @@ end
 ---@param pattern string
 ---@return any reply
 ---@return string? err, lunode.code? code
-function methods:punsubscribe(pattern)
+function methods:punsubscribe(pattern, excess)
+  if excess ~= nil then
+    ignored.argument("client:punsubscribe", "make one call for each")
+  end
   self.handlers["pmessage " .. tostring(pattern)] = nil
   return unsubscribe(self, "PUNSUBSCRIBE", pattern)
 end
@@ -211,6 +221,7 @@ local commands = {}
 local metatable = {
   __name = "lunode.redis.client",
   __close = methods.close,
+  __newindex = ignored.assignment("redis.connect", OPTIONS),
   __index = function(_, name)
     if methods[name] then
       return methods[name]

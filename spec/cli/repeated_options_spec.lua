@@ -27,7 +27,8 @@ describe("lunode kv", function()
   it("logs that it drops a value", function()
     local node = lunode.kv { "--maxclients", "7771", "--maxclients", "72" }
     assert.same({ "maxclients", "72" }, node:client():call("CONFIG", "GET", "maxclients"))
-    assert.matches("warn --maxclients is given more than once, and only the last value is used\n", node.process:stderr(), 1, true)
+    assert.matches("warn --maxclients is given more than once, and only the last value is used\n",
+      node.process:stderr(), 1, true)
   end)
 end)
 

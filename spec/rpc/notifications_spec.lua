@@ -49,3 +49,15 @@ sim_it("a queued notification that is too large for the receiver is logged", { s
   world:run(1)
   assert.matches("note was not sent", world:get("client"):require("lunode.logger").recent()[1].text)
 end)
+
+sim_it("a notification with a nil among its arguments arrives", { seeds = { 1 } }, function(world)
+  local got
+  world:node("server", function()
+    assert(require("lunode.rpc").serve("0.0.0.0:7000", { note = function(_, ...) got = table.pack(...) end }))
+  end)
+  world:node("client", function()
+    require("lunode.rpc").peer("server:7000"):notify("note", { 1, nil, 3, nil })
+  end)
+  world:run(1)
+  assert.same({ 1, nil, 3, n = 3 }, got)
+end)

@@ -202,6 +202,7 @@ end
 local function signature(member, name)
   local definition = member:definition()
   local handler, names = definition.write[name] or definition.read[name], {}
+  handler = handler and require("lunode.service.tables.arguments").unwrap(handler)
   for i = 2, handler and debug.getinfo(handler, "u").nparams or 0 do -- the first is ctx
     names[i - 1] = debug.getlocal(handler, i)
   end

@@ -2,6 +2,7 @@
 
 local collections = require "lunode.collections"
 local endpoint = require "lunode.task.endpoint"
+local ignored = require "lunode.ignored"
 local loop = require "lunode.loop"
 local options = require "lunode.rpc.options"
 local responses = require "lunode.http.response"
@@ -66,6 +67,7 @@ end
 ---@field private closed boolean
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.http.client" }
+metatable.__newindex = ignored.assignment("http.client", OPTIONS)
 
 ---@param url string
 ---@param given table?

@@ -6,6 +6,7 @@ local cors = require "lunode.http.cors"
 local endpoint = require "lunode.task.endpoint"
 local guards = require "lunode.http.guard"
 local handshake = require "lunode.http.handshake"
+local ignored = require "lunode.ignored"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local options = require "lunode.rpc.options"
@@ -55,6 +56,7 @@ local LINGER = 1 -- seconds in which a client that goes on sending may read why 
 ---@field on_close fun()?  called once, when the server stops listening
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.http.server" }
+metatable.__newindex = ignored.assignment("http.listen", OPTIONS)
 
 ---@class lunode.http.connection
 ---@field number integer  in the order of arrival

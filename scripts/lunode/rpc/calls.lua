@@ -6,6 +6,7 @@
 
 local callable = require "lunode.task.callable"
 local errors = require "lunode.rpc.errors"
+local ignored = require "lunode.ignored"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local scheduler = require "lunode.task.scheduler"
@@ -13,6 +14,7 @@ local suggest = require "lunode.options.suggest"
 
 local M = {}
 
+local MAX_SPARSE = 255 -- the highest position that counts after a nil
 local NO_ARGS = msgpack.array {}
 
 ---@class lunode.rpc.call
@@ -78,6 +80,21 @@ function M.check_method(name, args, what)
   end
 end
 
+---The number of arguments in a list. Unlike `#`, it does not stop at a nil. Warns of a key that is no position.
+---@param args table
+---@return any count  an integer, unless `args.n` is something else
+function M.count(args)
+  local count = #args
+  for key in next, args do
+    if math.type(key) == "integer" and key > 0 and key <= math.max(count, MAX_SPARSE) then
+      count = math.max(count, key)
+    elseif key ~= "n" and not args.n then
+      ignored.warn("a list of arguments", "the key '%s' is ignored; pass a table as one argument: { { … } }", key)
+    end
+  end
+  return args.n or count
+end
+
 ---The array of arguments. With holes they need `n`, as table.pack has it.
 function M.params(args)
   if args == nil then
@@ -86,6 +103,24 @@ function M.params(args)
     return args
   end
   return msgpack.array(table.move(args, 1, args.n, 1, { n = args.n }))
+end
+
+---As `params`, for a notification: no reply would say that a list with a hole or a name was sent as a map.
+---@param args table?
+---@return table
+function M.notification_params(args)
+  if args == nil or args.n ~= nil then
+    return M.params(args)
+  end
+  local count = 0
+  for key in next, args do
+    count = count + 1
+    if key ~= count then
+      count = M.count(args)
+      return msgpack.array(table.move(args, 1, count, 1, { n = count }))
+    end
+  end
+  return args
 end
 
 local function check_options(opts, what)

@@ -11,6 +11,7 @@
 
 local buggify = require "lunode.buggify"
 local errors = require "lunode.rpc.errors"
+local ignored = require "lunode.ignored"
 local list = require "lunode.task.list"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -85,7 +86,10 @@ end
 
 ---Sends a chunk to the caller, waiting for flow control. Raises an error if the stream has ended.
 ---@param chunk string
-function methods:send(chunk)
+function methods:send(chunk, excess)
+  if excess ~= nil then
+    ignored.argument("ctx:send", "concatenate the strings")
+  end
   local ok, err = stream_of(self, "ctx:send"):send(chunk)
   return ok or error(err, 0)
 end

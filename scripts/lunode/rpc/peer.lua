@@ -73,6 +73,7 @@ local OPTIONS = {
 ---@field private settled lunode.task.event  of the attempt under way
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.rpc.peer" }
+metatable.__newindex = ignored.assignment("rpc.peer", OPTIONS)
 
 local function set_state(self, state, err)
   self.current = state
@@ -314,9 +315,12 @@ end
 ---@param args? any[]
 ---@return boolean? ok
 ---@return lunode.rpc.error? err
-function methods:notify(name, args)
+function methods:notify(name, args, excess)
+  if excess ~= nil then
+    ignored.argument("peer:notify", "put all arguments in the list")
+  end
   calls.check_method(name, args, "peer:notify")
-  local params = calls.params(args)
+  local params = calls.notification_params(args)
   if not self.user_timeout then
     expect_acknowledgements(self)
   end

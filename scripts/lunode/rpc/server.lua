@@ -4,6 +4,7 @@
 local collections = require "lunode.collections"
 local dispatch = require "lunode.rpc.dispatch"
 local handlers = require "lunode.rpc.handlers"
+local ignored = require "lunode.ignored"
 local options = require "lunode.rpc.options"
 local tcp_server = require "lunode.tcp_server"
 local wire = require "lunode.rpc.wire"
@@ -40,6 +41,7 @@ local MOST_RESPONSES = 64 << 20 -- bytes, of the requests that run when reading 
 ---@field private connections table<lunode.rpc.connection, boolean>
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.rpc.server" }
+metatable.__newindex = ignored.assignment("rpc.serve", OPTIONS)
 
 local function callbacks_of(self)
   local given, connections = self.settings.options, self.connections

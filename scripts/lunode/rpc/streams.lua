@@ -6,6 +6,7 @@
 
 local calls = require "lunode.rpc.calls"
 local errors = require "lunode.rpc.errors"
+local ignored = require "lunode.ignored"
 local list = require "lunode.task.list"
 local scheduler = require "lunode.task.scheduler"
 local sorted = require "lunode.sorted"
@@ -132,7 +133,10 @@ end
 ---@return boolean? ok
 ---@return lunode.rpc.error? err  "EPIPE": the stream has ended; "EMSGSIZE": the chunk exceeds the other side's window;
 ---  "EBUSY": another task is sending
-function methods:send(chunk)
+function methods:send(chunk, excess)
+  if excess ~= nil then
+    ignored.argument("stream:send", "concatenate the strings")
+  end
   if type(chunk) ~= "string" then
     error(("stream:send: a chunk must be a string, got a %s"):format(type(chunk)), 2)
   end
@@ -162,7 +166,10 @@ function methods:send(chunk)
 end
 
 ---Ends the sending side of the stream. Receiving continues.
-function methods:finish()
+function methods:finish(excess)
+  if excess ~= nil then
+    ignored.argument("stream:finish", "send the last chunk first")
+  end
   if not self.finished and not cannot_send(self) then
     tell(self, self.caller and "up_end" or "down_end")
   end

@@ -16,6 +16,7 @@ local errors = require "lunode.rpc.errors"
 local greeting = require "lunode.rpc.greeting"
 local handlers = require "lunode.rpc.handlers"
 local heartbeat = require "lunode.rpc.heartbeat"
+local ignored = require "lunode.ignored"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local nested = require "lunode.rpc.nested"
@@ -270,9 +271,12 @@ end
 
 ---Sends a notification, which has no reply.
 ---@return boolean? sent, lunode.rpc.error? err
-function methods:notify(name, args)
+function methods:notify(name, args, excess)
+  if excess ~= nil then
+    ignored.argument("connection:notify", "put all arguments in the list")
+  end
   calls.check_method(name, args, "connection:notify")
-  return self:submit_notification(name, calls.params(args))
+  return self:submit_notification(name, calls.notification_params(args))
 end
 
 ---@param can_wait? boolean  as for send_call

@@ -5,6 +5,7 @@
 -- nobody has read is bounded: past `read_limit` the connection is paused until somebody reads.
 
 local buffers = require "lunode.task.buffer"
+local ignored = require "lunode.ignored"
 local scheduler = require "lunode.task.scheduler"
 local suggest = require "lunode.options.suggest"
 
@@ -431,7 +432,10 @@ end
 ---@param data string|string[]
 ---@return boolean? ok
 ---@return string? err, lunode.code? code  "EBUSY": nothing was queued; "EPIPE": after shutdown; "ENOBUFS", …
-function methods:write(data)
+function methods:write(data, excess)
+  if excess ~= nil then
+    ignored.argument("stream:write", "pass the strings as a list")
+  end
   local task = scheduler.waiter "stream:write"
   if self.writer then
     return busy()
@@ -492,7 +496,10 @@ end
 ---@param message any
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
-function methods:send(message)
+function methods:send(message, excess)
+  if excess ~= nil then
+    ignored.argument("stream:send", "put the values in a table")
+  end
   local bytes = decoder_of(self, "stream:send"):encode(message)
   if not bytes then
     return true

@@ -3,6 +3,7 @@
 -- Each is fair: first come, first served. What need not wait (resolve, release, try_…, close) can be called from
 -- anywhere, callbacks included.
 
+local ignored = require "lunode.ignored"
 local list = require "lunode.task.list"
 local scheduler = require "lunode.task.scheduler"
 local suggest = require "lunode.options.suggest"
@@ -285,7 +286,10 @@ end
 ---@param value any  not nil
 ---@return boolean? ok
 ---@return string? err, lunode.code? code  "EPIPE": closed; "EAGAIN": full
-function channel_methods:try_send(value)
+function channel_methods:try_send(value, excess)
+  if excess ~= nil then
+    ignored.argument("channel:try_send", "put the values in a table")
+  end
   check_value(value, "channel:try_send")
   local result = offer(self, value)
   if result == CLOSED then

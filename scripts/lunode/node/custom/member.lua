@@ -204,7 +204,7 @@ function methods:register(what, name, given)
   if fault then
     error(("%s %s"):format(what, fault), 3)
   elseif what == "peers:listen" then
-    suggest.check(what, given, { "on_close", "on_connect", "on_members", "on_read", "on_writable" }, 3)
+    suggest.check(what, given, suggest.names(peers.CALLBACKS), 3)
   end
   if what:find "^peers:" then
     self.staged[key] = given

@@ -3,6 +3,7 @@
 
 local calls = require "lunode.rpc.calls"
 local errors = require "lunode.rpc.errors"
+local ignored = require "lunode.ignored"
 local link = require "lunode.node.custom.link"
 local rpc_options = require "lunode.rpc.options"
 local scheduler = require "lunode.task.scheduler"
@@ -13,12 +14,15 @@ local getmetatable, math_type, next, type = getmetatable, math.type, next, type
 
 local M = {}
 
+M.CALLBACKS = { on_close = true, on_connect = true, on_members = true, on_read = true, on_writable = true }
+
 ---The members of the cluster, this one included. Connections are authenticated, are opened again with backoff, and
 ---count as lost after two seconds of silence.
 ---@class lunode.node.peers
 ---@field package member lunode.node.custom.member
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.peers", __inspect = function() return {} end }
+metatable.__newindex = ignored.assignment("peers:listen", M.CALLBACKS)
 
 function metatable.__text(self)
   return require("lunode.node.custom.peer_status").describe(self.member.links)
@@ -280,7 +284,10 @@ end
 ---@return boolean? room  false if more than 1 MiB is queued; wait for `on_writable`
 ---@return string? err, string? code  "ENOTCONN", or "EMSGSIZE" above 16 MiB: nothing was sent; "ENOBUFS": 64 MiB are
 ---  queued, and the connection closes
-function methods:write(id, value)
+function methods:write(id, value, excess)
+  if excess ~= nil then
+    ignored.argument("peers:write", "put the values in a table")
+  end
   local member = member_of(self, "peers:write")
   check_id(member, id, "peers:write")
   local to = member.links.outgoing[id]

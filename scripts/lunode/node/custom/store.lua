@@ -2,6 +2,7 @@
 
 local collections = require "lunode.collections"
 local format = require "lunode.node.custom.store_format"
+local ignored = require "lunode.ignored"
 local msgpack = require "lunode.msgpack"
 local suggest = require "lunode.options.suggest"
 
@@ -41,7 +42,10 @@ end
 
 ---@param key string
 ---@param value any  a string, number, boolean or a table of such values
-function methods:put(key, value)
+function methods:put(key, value, excess)
+  if excess ~= nil then
+    ignored.argument("store:put", "remove it (this store has no expiry)")
+  end
   local row = row_of(self, key, "put")
   if value == nil then
     error("store:put: the value is nil; use store:delete to remove a key", 2)
@@ -50,7 +54,10 @@ function methods:put(key, value)
 end
 
 ---@param key string
-function methods:delete(key)
+function methods:delete(key, excess)
+  if excess ~= nil then
+    ignored.argument("store:delete", "make one call for each")
+  end
   local row = row_of(self, key, "delete")
   self[STORAGE]:write(row, false)
 end

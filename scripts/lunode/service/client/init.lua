@@ -7,6 +7,7 @@ local calls = require "lunode.rpc.calls"
 local codes = require "lunode.codes"
 local errors = require "lunode.rpc.errors"
 local handlers = require "lunode.rpc.handlers"
+local ignored = require "lunode.ignored"
 local keyed = require "lunode.service.state.keyed"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -21,6 +22,7 @@ local write_set = require "lunode.service.state.write_set"
 
 local M = {}
 
+local OPTIONS = { password = true, timeout = true, tls = true, user = true }
 local ATTEMPT = 5 -- seconds that one member has; a leader is found sooner
 local PAUSE = 0.05 -- between two attempts
 local MAX_IN_FLIGHT = 1 << 17 -- calls on one connection; those that wait stay for long
@@ -58,6 +60,7 @@ end
 local methods = {}
 M.METHODS = methods
 local metatable = { __name = "lunode.service.client" }
+metatable.__newindex = ignored.assignment("service.connect", OPTIONS)
 
 -- Where a client has all that is its own: any name may be an operation's.
 local OWN = {}
@@ -140,7 +143,7 @@ end
 ---@param options? lunode.service.client_options
 ---@return lunode.service.client
 function M.connect(addresses, options)
-  suggest.check("service.connect", options or {}, { "password", "timeout", "tls", "user" }, 2)
+  suggest.check("service.connect", options or {}, suggest.names(OPTIONS), 2)
   if type(addresses) ~= "table" or #addresses == 0 then
     error('service.connect: expected a list of addresses, such as { "10.0.0.1:7000", "10.0.0.2:7000" }', 2)
   end
@@ -259,6 +262,9 @@ end
 ---@return lunode.rpc.error? err  the handler's error, or the reason why no member could answer
 function methods:call(name, args, options)
   calls.check_method(name, args, "client:call")
+  if args and not args.n then
+    calls.count(args) -- for its warning
+  end
   if options then
     suggest.check("client:call", options, { "key", "stale", "timeout" }, 2)
   end

@@ -1,6 +1,9 @@
 -- What a handler gets first: its rows, the service's time, and ids. A ctx is valid until its operation returns.
 
+local arguments = require "lunode.service.tables.arguments"
+local calls = require "lunode.rpc.calls"
 local deferred = require "lunode.service.state.deferred"
+local ignored = require "lunode.ignored"
 local keyed = require "lunode.service.state.keyed"
 local loop = require "lunode.loop"
 local prefixes = require "lunode.service.path.prefixes"
@@ -94,7 +97,10 @@ end
 ---@param name string
 ---@param args? any[]  at most 1 MiB as MessagePack
 ---@return string id  for `cancel`
-function methods:after(seconds, name, args)
+function methods:after(seconds, name, args, excess)
+  if excess ~= nil then
+    ignored.argument("ctx:after", "put all arguments in the list")
+  end
   check(self, "ctx:after")
   check_writable "ctx:after"
   local id = self:id()
@@ -102,41 +108,62 @@ function methods:after(seconds, name, args)
   return fault and error("ctx:after: " .. fault, 2) or id
 end
 
+-- Lua cannot tell { id, nil } from { id }, so the outcome would take the place of a last argument that is nil.
+local function check_outcome_position(what, args, name)
+  local operation = name and not args.n and (op.definition or op.machine.code.definition).deferrable[name]
+  if type(operation) == "function" then
+    local count, expected = calls.count(args), debug.getinfo(arguments.unwrap(operation), "u").nparams - 2
+    if count < expected then
+      ignored.warn(what, "%s has %d parameters between ctx and its last one, but the list has %d, so the outcome "
+        .. "arrives in an earlier parameter; if an argument can be nil, use table.pack(…)", name, expected, count)
+    end
+  end
+end
+
+local function defer(self, add, what, name, args, options)
+  suggest.check(what, options, deferred.OPTIONS, 3)
+  local id = deferred.unique(self:id())
+  local fault = add(op, id, name, args, options)
+  if fault then
+    error(what .. ": " .. fault, 3)
+  end
+  check_outcome_position(what, args, options.done)
+  check_outcome_position(what, args, options.failed)
+  return id
+end
+
 ---Queues a call of a function in `effects`. After this operation has committed, the leader runs it as a task, at least
 ---once, and retries it if it fails.
 ---@param name string
----@param args? any[]  at most 1 MiB as MessagePack
+---@param args? any[]  at most 1 MiB as MessagePack; use table.pack if the last can be nil
 ---@param options? lunode.service.effect_options
 ---@return string id  the first argument of each attempt; also accepted by `cancel`
 function methods:effect(name, args, options)
   check(self, "ctx:effect")
   check_writable "ctx:effect"
-  suggest.check("ctx:effect", options or {}, deferred.OPTIONS, 2)
-  local id = deferred.unique(self:id())
-  local fault = deferred.effect(op, id, name, args or {}, options or {})
-  return fault and error("ctx:effect: " .. fault, 2) or id
+  return (defer(self, deferred.effect, "ctx:effect", name, args or {}, options or {}))
 end
 
 ---Calls a write operation of any key exactly once, after this operation has committed. If it raises an error table, or
 ---returns nil and an error, the send has failed. If it crashes, it is retried as an effect is.
 ---@param name string
----@param args? any[]  at most 1 MiB as MessagePack
+---@param args? any[]  at most 1 MiB as MessagePack; use table.pack if the last can be nil
 ---@param options? lunode.service.effect_options
 ---@return string id  as service.failures shows it
 function methods:send(name, args, options)
   check(self, "ctx:send")
   check_writable "ctx:send"
-  suggest.check("ctx:send", options or {}, deferred.OPTIONS, 2)
-  local id = deferred.unique(self:id())
-  local fault = deferred.send(op, id, name, args or {}, options or {})
-  return fault and error("ctx:send: " .. fault, 2) or id
+  return (defer(self, deferred.send, "ctx:send", name, args or {}, options or {}))
 end
 
 ---Cancels a scheduled call, or an effect's further attempts and its `done`. In a sharded service it finds those of
 ---this operation's key, and those without a key.
 ---@param id string  from `after` or `effect`
 ---@return boolean was_pending  false: it has completed, or was cancelled before
-function methods:cancel(id)
+function methods:cancel(id, excess)
+  if excess ~= nil then
+    ignored.argument("ctx:cancel", "make one call for each")
+  end
   check(self, "ctx:cancel")
   check_writable "ctx:cancel"
   if type(id) ~= "string" then

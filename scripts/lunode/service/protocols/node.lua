@@ -75,7 +75,7 @@ function methods:call(name, args, options)
   end
   -- The handler gets a copy, as it does on another member.
   local list = {}
-  for i = 1, args.n or #args do
+  for i = 1, calls.count(args) do
     list[i] = args[i] == nil and msgpack.null or args[i]
   end
   local ok, packed = pcall(msgpack.encode, msgpack.array(list))

@@ -13,6 +13,7 @@
 -- A mark may be stale: its record was cancelled, or has left with its slot. It is deleted when it is due. Deleting it
 -- earlier would leave tombstones ahead of the scheduler, which every search for the next mark would have to cross.
 
+local calls = require "lunode.rpc.calls"
 local keyed = require "lunode.service.state.keyed"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -260,7 +261,7 @@ local function current_key(op)
 end
 
 local function pack(args)
-  local count = type(args) == "table" and (args.n or #args) or -1
+  local count = type(args) == "table" and calls.count(args) or -1
   if math.type(count) ~= "integer" or count < 0 or count == 0 and not args.n and next(args) ~= nil then
     return nil, "the arguments must be a list, as in { id }"
   elseif count > MAX_ARGUMENTS then

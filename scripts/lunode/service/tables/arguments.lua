@@ -49,8 +49,17 @@ local function check(operation, field, value)
   return value and field.type == "integer" and value | 0 or value
 end
 
+local handlers = setmetatable({}, { __mode = "k" }) -- by their wrappers
+
+---The script's own function of an operation, which has the names of its parameters.
+---@param operation function
+---@return function
+function M.unwrap(operation)
+  return handlers[operation] or operation
+end
+
 local function checked(operation, fields, handler)
-  return function(ctx, ...)
+  local function wrapper(ctx, ...)
     local args, count = { ... }, select("#", ...)
     if count > #fields then
       error { code = "EINVAL", message = ("%s takes at most %d arguments, got %d"):format(operation, #fields, count) }
@@ -60,6 +69,8 @@ local function checked(operation, fields, handler)
     end
     return handler(ctx, table.unpack(args, 1, count))
   end
+  handlers[wrapper] = handler
+  return wrapper
 end
 
 ---Whether an operation's rules accept these arguments.

@@ -2,6 +2,7 @@
 -- entries together, after all of its checks. Layout: state/indexes.lua. Guide: docs/guide/tables.md.
 
 local cursors = require "lunode.service.tables.cursors"
+local ignored = require "lunode.ignored"
 local indexes = require "lunode.service.state.indexes"
 local key_prefix = require("lunode.index_key").prefix
 local keyed = require "lunode.service.state.keyed"
@@ -140,7 +141,10 @@ end
 ---Adds a record. Raises EEXIST if its id or a unique key is taken.
 ---@param record table  its `id` is a string of at most 256 bytes (default: `ctx:id()`, which sorts by creation)
 ---@return table record  a copy with its `id`
-function methods:insert(record)
+function methods:insert(record, excess)
+  if excess ~= nil then
+    ignored.argument("table:insert", "make one call for each")
+  end
   local op = operation(self, "insert", true)
   local new, id = schemas.validate(self, record), record.id
   if id == nil or id == msgpack.null then
@@ -169,7 +173,10 @@ end
 ---Adds a record, or replaces the one with the same id.
 ---@param record table  with an `id`
 ---@return table record  a copy
-function methods:put(record)
+function methods:put(record, excess)
+  if excess ~= nil then
+    ignored.argument("table:put", "make one call for each")
+  end
   local op = operation(self, "put", true)
   local new = schemas.validate(self, record, nil, replaced_by)
   local row, old = stored(self, op, record.id)
@@ -202,7 +209,10 @@ end
 ---Deletes a record.
 ---@param id string
 ---@return boolean existed
-function methods:delete(id)
+function methods:delete(id, excess)
+  if excess ~= nil then
+    ignored.argument("table:delete", "make one call for each")
+  end
   local op = operation(self, "delete", true)
   local row, old = stored(self, op, id)
   write(self, op, id, row, old, nil)
