@@ -2242,8 +2242,9 @@ local script = {}
 ---@param options lunode.script_options  all fields are required
 ---@param is_7_4? boolean  report Redis 7.4.0, and call `long` for redis.acl_check_cmd (default: report 7.0.11 and
 ---  permit everything)
+---@param has_server? boolean  the global `server` is another name of `redis`, as in Valkey
 ---@return lunode.script_state
-function script.new(options, is_7_4) end
+function script.new(options, is_7_4, has_server) end
 
 ---@param text any   a string or a view
 ---@return string digits  40 lower-case hexadecimal digits

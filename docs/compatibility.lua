@@ -131,6 +131,10 @@ local GENERAL = [[
 - **Version.** A node reports Redis 7.4.0 and has its commands and options, without modules. It follows 7.0 in details
   that later releases changed: error wording, floating-point formatting, `CONFIG` parameters, and the encodings of
   lists and sets. Scripts have no `os.clock`, and cannot call `WAIT` or `WAITAOF`.
+- **Redis 8 and Valkey 9.** Of their additions, a node has HSETEX, HGETEX, HGETDEL, MSETEX, DELEX and DELIFEQ. Where the
+  two differ, errors and events are those of Redis 8.8; HSETEX also takes Valkey's `NX` and `XX`. DELIFEQ and a DELEX
+  with a condition need permission to read the key. Scripts can write `server` for `redis`. ACL rules may name any
+  command of Redis 8.8 or Valkey 9.1. `alldbs` is accepted, and rules that restrict databases are refused.
 - **Databases.** There are 16, regardless of the `databases` setting. A sharded deployment has only database 0.
 - **Multi-key commands** may use keys of several slots, unlike in Redis Cluster, unless the deployment is
   [sharded](guide/clients.md#sharded-stores).

@@ -93,6 +93,13 @@ static void protect(lua_State *L, lua_CFunction missing) {
 
 static int missing_global(lua_State *L) {
     const char *name = lua_tostring(L, 2);
+    /* The alias is not in the table, so that a walk over _G finds what it finds in Redis. */
+    if (name && ln_script_of(L)->has_server && strcmp(name, "server") == 0) {
+        lua_pushliteral(L, "redis");
+        lua_rawget(L, 1);
+        if (!lua_isnil(L, -1))
+            return 1;
+    }
     return luaL_error(L, "Script attempted to access nonexistent global variable '%s'",
                       name ? name : "?");
 }

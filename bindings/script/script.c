@@ -269,7 +269,7 @@ static int script_new(lua_State *L) {
                                         "traceback", "log",   NULL};
     luaL_checktype(L, 1, LUA_TTABLE);
     ln_check_names(L, 1, names);
-    bool is_7_4 = lua_toboolean(L, 2);
+    bool is_7_4 = lua_toboolean(L, 2), has_server = lua_toboolean(L, 3);
     lua_settop(L, 1);
     struct box *b = lua_newuserdatauv(L, sizeof *b, VALUES);
     *b = (struct box){.tag = &box_tag};
@@ -284,7 +284,7 @@ static int script_new(lua_State *L) {
     }
     b->types = ln_resp_push_types(L);
     lua_pop(L, 1);
-    b->state = ln_script_new(&host, is_7_4);
+    b->state = ln_script_new(&host, is_7_4, has_server);
     if (!b->state)
         return luaL_error(L, "no memory for a state of Lua 5.1");
     return 1;

@@ -349,7 +349,7 @@ static int open_state(lua_State *L) {
     return 0;
 }
 
-struct ln_script *ln_script_new(const struct ln_script_host *host, bool is_7_4) {
+struct ln_script *ln_script_new(const struct ln_script_host *host, bool is_7_4, bool has_server) {
     struct ln_script *s = calloc(1, sizeof *s);
     if (!s)
         return NULL;
@@ -357,6 +357,7 @@ struct ln_script *ln_script_new(const struct ln_script_host *host, bool is_7_4) 
     ln_script_stdout = stdout;
     s->host = host;
     s->is_7_4 = is_7_4;
+    s->has_server = has_server;
     s->next = LN_SCRIPT_FIRST;
     ln_pool_open(&s->pool);
     s->L = lua_newstate(allocate, s);

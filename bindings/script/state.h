@@ -21,6 +21,7 @@ struct ln_script {
     size_t most_volume;     /* of them */
     enum ln_script_end end; /* why the run has to end */
     bool is_7_4;            /* see ln_script_new */
+    bool has_server;        /* the same */
     bool used;              /* others have run before */
     bool changed;           /* the settings of cjson */
     bool registers;         /* a library runs, and none of its functions yet */

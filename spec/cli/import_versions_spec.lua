@@ -172,7 +172,8 @@ describe("lunode import", function()
       { "XREADGROUP", "GROUP", group, a, "COUNT", 2, "STREAMS", stream, ">" }, { "XACK", stream, group, id },
       { "XDELEX", stream, policy, "IDS", 2, id, id + 1 }, { "XACKDEL", stream, group, policy, "IDS", 2, id, id + 1 },
       { "XNACK", stream, group, random:pick { "SILENT", "FAIL", "FATAL" }, "IDS", 1, id },
-      { "XTRIM", stream, "MINID", id - 10, policy },
+      { "XTRIM", stream, "MINID", id - 10, policy }, { "MSETEX", 2, a, 1, b, 2, "PXAT", time },
+      random:pick { { "DELEX", a }, { "DELEX", b, "IFEQ", 2 }, { "DELIFEQ", a, 1 } },
     }
   end
 

@@ -98,6 +98,12 @@ local function writes(name)
     GETDEL $:gone
     GETEX $:b PXAT 4102444800006
     MSETNX $:m1 1 $:m2 2
+    MSETEX 3 $:x1 1 $:x2 2 $:x3 3 NX PXAT 4102444800010
+    DELEX $:x1 IFDEQ 65cd25028f98f158
+    DELIFEQ $:x2 2
+    HSETEX $:xh PXAT 4102444800011 FIELDS 3 a 1 b 2 c 3
+    HGETEX $:xh PERSIST FIELDS 1 a
+    HGETDEL $:xh FIELDS 1 b
     INCR $:s
     INCRBY $:s 100
     DECR $:s

@@ -26,6 +26,10 @@ local WRITTEN = {
   { "OBJECT", "ENCODING", "audit:set" }, { "OBJECT", "ENCODING", "audit:hash" }, { "OBJECT", "ENCODING", "audit:zset" },
   { "OBJECT", "IDLETIME", "audit:set" }, { "OBJECT", "REFCOUNT", "audit:set" }, { "OBJECT", "FREQ", "audit:set" },
   { "PING" }, { "ECHO", "a" }, { "SELECT", "1" }, { "ONCE", "id", "INCR", "audit:count" },
+  { "HSETEX", "audit:fields", "EX", "1000", "FIELDS", "2", "a", "1", "b", "2" },
+  { "HGETEX", "audit:fields", "PERSIST", "FIELDS", "1", "a" }, { "HGETDEL", "audit:fields", "FIELDS", "1", "b" },
+  { "MSETEX", "2", "audit:a", "1", "audit:b", "2", "EX", "1000" }, { "DELEX", "audit:a" },
+  { "DELIFEQ", "audit:b", "2" },
 }
 for _, name in ipairs { "HEXPIREAT", "HPEXPIREAT", "HPEXPIRE", "HEXPIRE" } do
   WRITTEN[#WRITTEN + 1] = { name, "audit:hash", "4102444800" .. (name:find "^HP" and "000" or ""), "FIELDS", "1", "a" }

@@ -1,10 +1,11 @@
 -- The commands and options that came after Redis 7.0, on a standalone node; spec/sim/kv_recent_commands_spec.lua has
--- the other topologies. LUNODE_REDIS_SERVERS, a colon-separated list of binaries, adds comparisons with those servers.
+-- the other topologies. They are also compared with the servers of redis.other_programs.
 local differ = require "spec.support.differ"
 local lunode = require "spec.support.lunode"
 local prng = require "spec.support.prng"
 local recent = require "spec.support.commands_recent"
 local redis = require "spec.support.redis"
+local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
 local function check(transcript, server)
@@ -68,6 +69,44 @@ describe("a standalone node", function()
     assert.equal("N", field(admin:call("CLIENT", "LIST", "ID", id), "flags"))
   end)
 
+  it("loads and flushes scripts while writes are paused", function()
+    local replies = node:client():pipeline {
+      { "CLIENT", "PAUSE", 1000000, "WRITE" }, { "SCRIPT", "LOAD", "return 1" }, { "SCRIPT", "FLUSH" },
+      { "CLIENT", "UNPAUSE" },
+    }
+    assert.same({ 40, "OK" }, { #replies[2], replies[3].ok })
+  end)
+
+  it("starts with Valkey's users, and with a command renamed to a name that 0.4.0 left free", function()
+    local file = tmp.write(tmp.dir() .. "/valkey.conf",
+      "user default on nopass ~a* %W~w alldbs +@all -hgetdel -xdelex\nrename-command ECHO DELEX\n")
+    local client = lunode.kv({ "--config", file }):client()
+    assert.equal("a", client:call("DELEX", "a"))
+    assert.equal(1, client:call("MSETEX", 2, "a", "x", "w", "y"))
+    assert.matches("^NOPERM", client:call("MSETEX", 2, "a", "a", "b", "a").err)
+    assert.matches("^NOPERM", client:call("DELIFEQ", "w", "y").err)
+    assert.matches("^NOPERM", client:call("HGETDEL", "a", "FIELDS", 1, "f").err)
+  end)
+
+  it("notifies subscribers and watchers of the writes of Redis 8 and Valkey 9", function()
+    local own = lunode.kv()
+    local client, listener = own:client(), own:client()
+    client:call("CONFIG", "SET", "notify-keyspace-events", "KA")
+    listener:call("SUBSCRIBE", "__keyspace@0__:k")
+    for _, case in ipairs {
+      { "hset hexpire", "HSETEX", "k", "EX", 1000, "FIELDS", 1, "f", "v" },
+      { "hpersist", "HGETEX", "k", "PERSIST", "FIELDS", 1, "f" }, { "", "HGETEX", "k", "PERSIST", "FIELDS", 1, "f" },
+      { "hdel del", "HGETDEL", "k", "FIELDS", 1, "f" }, { "expire set", "MSETEX", 2, "j", 1, "k", 2, "EX", 1000 },
+      { "", "DELEX", "k", "IFNE", 2 }, { "del", "DELIFEQ", "k", 2 },
+    } do
+      local replies = client:pipeline { { "WATCH", "k" }, { table.unpack(case, 2) }, { "MULTI" }, { "EXEC" } }
+      assert.equal(case[1] == "" and "[]" or "nil", recent.render(replies[4]), case[2])
+      for event in case[1]:gmatch "%S+" do
+        assert.equal(event, listener:reply()[3])
+      end
+    end
+  end)
+
   it("lists subcommands in COMMAND LIST", function()
     assert.matches(" client|id ", table.concat(node:client():call("COMMAND", "LIST"), " "), 1, true)
   end)
@@ -91,8 +130,8 @@ describe("a standalone node", function()
 end)
 
 -- Commands on few hashes and fields, with deadlines that are long past or far ahead.
-local function generate(seed, kind, is_7_4)
-  local random = prng.new(seed)
+local function generate(seed, kind, version)
+  local random, is_7_4 = prng.new(seed), version:find "^7%.4%."
   local function key()
     return random:pick { "h", "h", "g", "s" }
   end
@@ -133,6 +172,24 @@ local function generate(seed, kind, is_7_4)
       }
     end,
   }
+  local function with_expiry(words, other)
+    local option = random:pick { {}, { other }, { "EXAT", tostring(4102444800 + random:int(0, 3)) } }
+    return table.move(option, 1, #option, #words + 1, words)
+  end
+  local function since_8()
+    local value = tostring(random:int(1, 2))
+    local hsetex = with_expiry({ "HSETEX", key(), random:pick { "FNX", "FXX", false } or nil }, "KEEPTTL")
+    return random:pick {
+      table.move({ "FIELDS", "2", field_name(), value, field_name(), "3" }, 1, 6, #hsetex + 1, hsetex), hsetex,
+      fields(with_expiry({ "HGETEX", key() }, "PERSIST")), fields { "HGETEX", key(), "PXAT", "1" },
+      fields { "HGETDEL", key() }, { "PEXPIRETIME", "s" },
+      with_expiry({ "MSETEX", "2", "s", value, "t", "1", random:pick { "NX", "XX", false } or nil }, "KEEPTTL"),
+      kind == "valkey" and { "DELIFEQ", key(), value } or { "DELEX", key(), random:pick { "IFEQ", "IFNE" }, value },
+    }
+  end
+  if version >= (kind == "valkey" and "9.1" or "8.4") then
+    table.move({ since_8, since_8 }, 1, 2, #makers + 1, makers)
+  end
   local steps = {}
   for i = 1, 150 do
     steps[i] = { random:pick(makers)() }
@@ -142,18 +199,18 @@ end
 
 for _, binary in ipairs(redis.other_programs()) do
   describe(binary, function()
-    local server, kind, is_7_4
+    local server, kind, version
 
     setup(function()
       server = redis.server({ "--appendonly", "yes", "--appendfsync", "always", "--hz", "500" }, binary)
       local info = server:client():call("INFO", "server")
       kind = field(info, "valkey_version") and "valkey" or field(info, "redis_version") >= "7.4" and "redis"
-      is_7_4 = field(info, "redis_version"):find "^7%.4%." ~= nil
+      version = field(info, "valkey_version") or field(info, "redis_version")
     end)
 
     it("agrees with the transcripts", function()
       for _, transcript in ipairs(recent.TRANSCRIPTS) do
-        if kind == (transcript.server or "redis") then
+        if kind == (transcript.server or "redis") and version >= (transcript.since or "") then
           check(transcript, server)
         end
       end
@@ -162,7 +219,7 @@ for _, binary in ipairs(redis.other_programs()) do
     it("answers generated commands on field expiry as the node does", function()
       local d, first = differ.new(server, lunode.kv()), tonumber(os.getenv "LUNODE_SEED") or 1
       for seed = first, kind and first + 39 or 0 do
-        local steps = generate(seed, kind, is_7_4)
+        local steps = generate(seed, kind, version)
         d.hello = { "HELLO", tostring(2 + seed % 2) }
         if d:run(steps) then
           error(("LUNODE_SEED=%d\n%s"):format(seed, d:describe(d:shrink(steps))), 0)

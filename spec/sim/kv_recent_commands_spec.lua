@@ -16,6 +16,28 @@ local function start(world, options)
   end
 end
 
+local function start_in_format(world, format, load)
+  return start(world, { prepare = function(state)
+    local driver = require "lunode.raft.driver"
+    local open = driver.open
+    function driver.open(options)
+      options.format = not state.is_upgraded and format or options.format
+      return open(options)
+    end
+    return load and load()
+  end })
+end
+
+local function upgrade(world, cluster)
+  for _, name in ipairs(cluster.names) do
+    cluster.states[name].is_upgraded = true
+    world:kill(name)
+    world:restart(name)
+  end
+  cluster:leader()
+  world:run(2)
+end
+
 local function follower(cluster)
   return cluster:leader() == "n1" and "n2" or "n1"
 end
@@ -86,14 +108,7 @@ describe("the commands of Redis 7.2 and 7.4", function()
 
   sim_it("stay out of the scripts in entries of format 3, and work after the upgrade", { seeds = 1 },
     function(world)
-      local cluster, ask = start(world, { prepare = function(state)
-        local driver = require "lunode.raft.driver"
-        local open = driver.open
-        function driver.open(options)
-          options.format = not state.is_upgraded and 3 or options.format
-          return open(options)
-        end
-      end })
+      local cluster, ask = start_in_format(world, 3)
       ask("n1", { "ZADD", "z", 1, "a" }, { "HSET", "h", "f", "v" }, { "XADD", "x", 1, "f", "v" })
       local function in_script(words)
         return ask("n1", { "EVAL", "return redis.pcall(unpack(ARGV))", 0, table.unpack(words) })[1]
@@ -122,13 +137,7 @@ describe("the commands of Redis 7.2 and 7.4", function()
       assert.same({ "7.0.11", { err = "ERR Function not found" } }, ask("n1", VERSION, { "FCALL", "name", 0 }))
       assert.same({ { 0, "1" } }, ask("n1", { "ZRANK", "z", "a", "WITHSCORE" })) -- a read is not in the log
 
-      for _, name in ipairs(cluster.names) do
-        cluster.states[name].is_upgraded = true
-        world:kill(name)
-        world:restart(name)
-      end
-      cluster:leader()
-      world:run(2)
+      upgrade(world, cluster)
       assert.same({ "7.4.0", 1 }, ask("n1", VERSION, { "FCALL", "name", 0 }))
       for _, case in ipairs(OLD_ERRORS) do
         assert.not_matches("^%-", recent.render(in_script { table.unpack(case, 2) }))
@@ -138,6 +147,76 @@ describe("the commands of Redis 7.2 and 7.4", function()
       end
       cluster:agree()
     end)
+end)
+
+describe("the commands of Redis 8 and Valkey 9", function()
+  local function add_commands()
+    local kv = require "lunode.kv"
+    kv.command("DELIFEQ", { arity = 2, flags = { "write" }, keys = { 1, 1, 1 }, run = function(ctx, key)
+      return ctx:call("INCR", key)
+    end })
+    kv.command("DROP", { arity = 2, flags = { "write" }, keys = { 1, 1, 1 }, run = function(ctx, key)
+      return ctx:call("DELEX", key)
+    end })
+  end
+
+  sim_it("stay out of entries of format 6, and yield to custom commands of their names", { seeds = 1 }, function(world)
+    local cluster, ask = start_in_format(world, 6, add_commands)
+    local CALL = "return redis.call(unpack(ARGV))"
+    local REFUSED = {
+      { "unknown command", { "DROP", "a" } },
+      { "needs all members", { "DELEX", "a" } },
+      { "needs all members", { "ONCE", "id", "DELEX", "a" } },
+      { "EXECABORT", { "MULTI" }, { "DELEX", "a" }, { "EXEC" } },
+      { "EXECABORT", { "MULTI" }, { "ONCE", "id", "DELEX", "a" }, { "EXEC" } },
+      { "Unknown Redis command", { "EVAL", CALL, 0, "DELEX", "a" } },
+      { "unknown command", { "EVAL", CALL, 0, "ONCE", "id", "DELEX", "a" } },
+      { "Invalid command", { "EVAL", "return redis.acl_check_cmd('DELEX', 'a')", 0 } },
+      { "nonexistent global", { "EVAL", "return server.call('DEL', 'a')", 0 } },
+      { "Unknown command", { "ACL", "SETUSER", "u", "+delex" } },
+      { "Unknown command", { "ACL", "SETUSER", "u", "+xdelex" } },
+    }
+    local function reply_to(case)
+      return recent.render(table.remove(ask("n1", table.unpack(case, 2))))
+    end
+    local CUSTOM = { { "DELIFEQ", "a" }, { "EVAL", CALL, 0, "DELIFEQ", "a" } }
+    assert.same({ 1, 2 }, ask("n1", table.unpack(CUSTOM)))
+    for _, case in ipairs(REFUSED) do
+      assert.matches(case[1], reply_to(case))
+    end
+    upgrade(world, cluster)
+    assert.same({ "2", { "default" }, 2 },
+      ask("n1", { "GET", "a" }, { "ACL", "USERS" }, { "EVAL_RO", "return server.LOG_NOTICE", 0 }))
+    for _, case in ipairs(REFUSED) do
+      assert.not_matches("%-E", reply_to(case))
+    end
+    assert.same({ 1, 2 }, ask("n1", table.unpack(CUSTOM)))
+    cluster:agree()
+  end)
+
+  for _, cross_slot in ipairs { false, true } do
+    sim_it(("MSETEX spans shards, with cross_slot = %s"):format(cross_slot), { seeds = 1 }, function(world)
+      local groups = groups_kit.groups(world, { g1 = 1, g2 = 1 }, { cross_slot = cross_slot })
+      groups_kit.wait(world, groups)
+      local a, b, c = groups_kit.key(1, 2), groups_kit.key(2, 2), groups_kit.key(2, 2, 1)
+      local function ask(...)
+        return recent.render(kv_kit.ask_at(world, groups.g1.places[1], ...))
+      end
+      assert.equal('[1 ["1" "2" "3"] 4102444800 4102444800]', ask({ "MSETEX", 3, b, 2, a, 1, c, 3, "EXAT", 4102444800 },
+        { "MGET", a, b, c }, { "EXPIRETIME", a }, { "EXPIRETIME", c }))
+      assert.matches("CROSSSLOT", ask { "MSETEX", 2, a, 4, b, 4, "XX" })
+      assert.matches("invalid expire time", ask { "MSETEX", 2, a, 4, b, 4, "EX", 0 })
+      local if_absent = { "MSETEX", 2, a, 5, b, 6, "NX" }
+      if not cross_slot then
+        return assert.matches("CROSSSLOT", ask(if_absent))
+      end
+      assert.equal('[1 0 [nil "2"] 1 1 ["5" "6"]]',
+        ask({ "DEL", a }, if_absent, { "MGET", a, b }, { "DEL", b }, if_absent, { "MGET", a, b }))
+      assert.equal('[OK QUEUED QUEUED [1 ["7" "8"]]]',
+        ask({ "MULTI" }, { "MSETEX", 2, a, 7, b, 8 }, { "MGET", a, b }, { "EXEC" }))
+      assert.matches("CROSSSLOT", ask({ "MULTI" }, if_absent))
+    end)
+  end
 end)
 
 describe("expired hash fields", function()

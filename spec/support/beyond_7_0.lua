@@ -9,7 +9,7 @@ M.FIELDS = { watch = true, ["lib-name"] = true, ["lib-ver"] = true, inactive = t
 
 M.HASH_COMMANDS = {
   hexpire = true, hexpireat = true, hexpiretime = true, hpersist = true, hpexpire = true, hpexpireat = true,
-  hpexpiretime = true, hpttl = true, httl = true,
+  hpexpiretime = true, hpttl = true, httl = true, hgetdel = true, hgetex = true, hsetex = true,
 }
 
 ---Added options, as redis-cli shows them in a command's usage.

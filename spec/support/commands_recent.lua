@@ -1,6 +1,6 @@
 -- Transcripts of commands that Redis 7.0 lacks, or that the node answers as later releases do. A line is a command as
 -- in spec.support.commands_fixed, and after "=>" its reply; "…" stands for any rest. All keys are in one slot. `server`
--- names the one that has the commands (default "redis", 7.4 or later).
+-- names the one that has the commands (default "redis"), and `since` its first version with them (default 7.4).
 local fixed = require "spec.support.commands_fixed"
 local resp = require "lunode.resp"
 
@@ -108,6 +108,60 @@ M.TRANSCRIPTS = {
     HTTL {r}h FIELDS 2 a => -ERR The `numfields` parameter must match the number of arguments
     SET {r}s v => OK
     HPERSIST {r}s FIELDS 1 a => -WRONGTYPE …
+  ]] },
+  { "HSETEX, HGETEX and HGETDEL", since = "8.4", [[
+    HSETEX {r}h FXX FIELDS 1 a 1 => 0
+    HSETEX {r}h FNX PXAT 4102444800001 FIELDS 3 a 1 b 2 c 3 => 1
+    HSETEX {r}h FNX FIELDS 2 d 4 a 5 => 0
+    HSETEX {r}h FIELDS 2 a 6 d 4 KEEPTTL => 1
+    HSETEX {r}h FIELDS 1 b 7 => 1
+    HGETEX {r}h PERSIST FIELDS 2 c x => ["3" nil]
+    HGETEX {r}h EXAT 4102444900 FIELDS 1 d => ["4"]
+    HPEXPIRETIME {r}h FIELDS 4 a b c d => [4102444800001 -1 -1 4102444900000]
+    HGETEX {r}h PX 0 FIELDS 2 b b => ["7" nil]
+    EVAL "return redis.call('HGETDEL', KEYS[1], 'FIELDS', 3, 'a', 'a', 'c')" 1 {r}h => ["6" nil "3"]
+    HSETEX {r}h EX 0 FIELDS 1 d 1 => 1
+    EXISTS {r}h => 0
+    HSETEX {r}h EX 1 KEEPTTL FIELDS 1 a 1 => -ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified
+    HSETEX {r}h FIELDS 2 a 1 => -ERR wrong number of arguments
+    HSETEX {r}h FIELDS 1 a 1 EX => -ERR missing expire time
+    HGETEX {r}h FIELDS 1 a FIELDS 1 b => -ERR FIELDS keyword specified multiple times
+    HGETEX {r}h FIELDS 0 a => -ERR invalid number of fields
+    HGETEX {r}h FIELDS 1 a b => -ERR unknown argument: b
+    HGETDEL {r}h FIELDS 2 a => -ERR The `numfields` parameter must match the number of arguments
+  ]] },
+  { "MSETEX and DELEX", since = "8.4", [[
+    MSETEX 2 {r}a 0 {r}b 2 NX PXAT 4102444800001 => 1
+    MSETEX 2 {r}a 3 {r}c 4 XX => 0
+    MSETEX 2 {r}a 1 {r}c 4 KEEPTTL => 1
+    PEXPIRETIME {r}a => 4102444800001
+    PEXPIRETIME {r}c => -1
+    MSETEX 2 {r}a 1 {r}b => -ERR wrong number of key-value pairs
+    MSETEX 0 {r}a 1 => -ERR invalid numkeys value
+    MSETEX 1 {r}a 1 EX 0 => -ERR invalid expire time in 'msetex' command
+    COMMAND GETKEYS MSETEX 2 a 1 b 2 NX => ["a" "b"]
+    DELEX {r}a IFNE 1 => 0
+    DELEX {r}a IFDNE 65cd25028f98f158 => 0
+    DELEX {r}a IFDEQ 65 => -ERR must be exactly 16 hexadecimal characters
+    DELEX {r}a IFDEQ 65CD25028F98F158 => 1
+    DELEX {r}b IFEQ => -ERR wrong number of arguments for 'delex' command
+    DELEX {r}b IF 2 => -ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE
+    DELEX {r}b IFEQ 2 => 1
+    SADD {r}b m => 1
+    DELEX {r}b IFEQ 2 => -ERR Key should be of string type if conditions are specified
+    DELEX {r}b => 1
+  ]] },
+  { "DELIFEQ, HSETEX NX, `server` and `alldbs`", server = "valkey", since = "9.1", [[
+    EVAL "return server.call('SET', KEYS[1], 1)" 1 {r}a => OK
+    EVAL "local server = 5 return server" 0 => 5
+    DELIFEQ {r}a 2 => 0
+    DELIFEQ {r}a 1 => 1
+    HSETEX {r}a XX FIELDS 1 f v => 0
+    HSETEX {r}a NX FIELDS 1 f v => 1
+    DELIFEQ {r}a 1 => -WRONGTYPE …
+    FUNCTION LOAD REPLACE "#!lua name=v\nserver.register_function('v', function() return server.LOG_NOTICE end)" => "v"
+    FCALL v 1 {r}a => 2
+    ACL SETUSER v ALLDBS -hgetdel -commandlog -script|show (alldbs +get) "(+set alldbs)" => OK
   ]] },
   { "COMMAND", [[
     COMMAND GETKEYS EVAL "return 1" 0 => []

@@ -25,7 +25,7 @@ local function parse_line(line, known, vocabulary)
   elseif known[name] then
     return nil, (" WARNING: Duplicate user '%s'. "):format(name)
   end
-  local user, ops = rules.new(name), rules.merge(table.move(words, 3, #words, 1, {}))
+  local user, ops = rules.new(name), rules.merge(rules.without_alldbs(table.move(words, 3, #words, 1, {})))
   if not ops then
     return nil, ": Unmatched parenthesis in selector definition. "
   end

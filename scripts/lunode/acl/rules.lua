@@ -384,6 +384,25 @@ function M.change(name, text, given, words)
   return user
 end
 
+---Drops Valkey's rule `alldbs`, because every user has all databases. That is done on input, so that the log has only
+---rules that earlier releases know.
+---@param given string[]
+---@return string[]
+function M.without_alldbs(given)
+  local ops = {}
+  for _, op in ipairs(M.merge(given) or given) do
+    local selector = op:match "^%((.*)%)$"
+    if selector then
+      ops[#ops + 1] = "(" .. selector:gsub("%S+", function(word)
+        return word:lower() == "alldbs" and "" or word
+      end) .. ")"
+    elseif op:lower() ~= "alldbs" then
+      ops[#ops + 1] = op
+    end
+  end
+  return ops
+end
+
 ---The same rules as the log may have them: clear passwords have become hashes.
 ---@param given string[]
 ---@return string[]
@@ -392,7 +411,7 @@ function M.for_log(given)
   for i, op in ipairs(given) do
     ops[i] = without_password(op)
   end
-  return ops
+  return M.without_alldbs(ops)
 end
 
 ---@param users table<string, lunode.acl.user>

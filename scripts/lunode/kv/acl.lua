@@ -368,7 +368,7 @@ M.CHANGE.admin, M.CHANGE.skip_slowlog = true, true
 ---@return lunode.resp.raw?
 function methods:refusal_of_set(name, given)
   local user = self:find(name)
-  local _, fault = self.users:changed(name, user and rules.describe(user), given)
+  local _, fault = self.users:changed(name, user and rules.describe(user), rules.without_alldbs(given))
   return fault and errors.quoting("ERR %s", fault)
 end
 

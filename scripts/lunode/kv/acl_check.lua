@@ -40,9 +40,9 @@ function M.is_command(name)
   local container, sub = name:match "^(.-)|(.+)$"
   local entry = command.find_logged(container or name)
   if entry then
-    return not container or command.subcommand(entry, sub) ~= nil
+    return not container or command.subcommand(entry, sub) ~= nil or command.is_foreign(name)
   end
-  return command.FOREIGN[container or name] or false
+  return command.is_foreign(container or name)
 end
 
 ---@param name string

@@ -67,7 +67,7 @@ local M = {}
 ---@field refused? fun(refusal: any): table  returns the command definition to run if a call is refused
 ---@field may_replicate? boolean  a write pause delays the command
 ---@field touches? boolean  false if the command reports the keys that it changes itself (kv.path.changes)
----@field gated? boolean          release 0.1.0 lacks it, so the scripts in its log entries cannot call it
+---@field gated? boolean|7  older log entries cannot call it: those before keys format 7 or, if true, before format 4
 
 local FIELDS = {
   arity = "number", run = "function", variadic = "boolean", flags = "table", keys = "table", access = "any",
@@ -76,7 +76,7 @@ local FIELDS = {
   keyword = "table", behind = "table",
   more_keys = "table", getkeys = "function", arrive = "function", immediate = "boolean", may_replicate = "boolean",
   effect = "string", views = "any", short = "function", list = "function", member = "number", refused = "function",
-  touches = "boolean", long = "boolean", listed = "boolean", gated = "boolean", grammar = "any",
+  touches = "boolean", long = "boolean", listed = "boolean", gated = "any", grammar = "any",
 }
 
 local FLAGS = {
@@ -230,11 +230,59 @@ function M.command(name, options)
   end)
 end
 
----Commands of Redis 7.0 that are not here. ACL rules and rename-command may name them.
-M.FOREIGN = entries.to_set {
+local applying = nil ---@type lunode.kv.db?
+local APPLIED = setmetatable({}, { __close = function()
+  applying = nil
+end })
+
+---Makes `find_logged` and `is_foreign` follow the format of a log entry, until the result is closed. An entry before
+---format 7 must have the outcome that it has in release 0.4.0, for which the later names are unknown or custom.
+---@param db lunode.kv.db  to which the entry is applied
+---@return table guard
+function M.follow_format(db)
+  applying = db
+  return APPLIED
+end
+
+---Whether a keys format has a command.
+---@param db lunode.kv.db
+---@param entry lunode.kv.entry
+---@return boolean
+function M.is_in_format(db, entry)
+  local gated = entry.options.gated
+  return not gated or db.format_7 or gated ~= 7 and db.format_4
+end
+
+local function unless_too_new(entry)
+  return not (applying and not applying.format_7 and entry and entry.options.gated == 7) and entry or nil
+end
+
+local FOREIGN = entries.to_set {
   "asking", "bgrewriteaof", "debug", "failover", "migrate", "module", "pfdebug", "pfselftest", "psync", "replconf",
   "replicaof", "restore-asking", "slaveof", "sync",
 }
+
+-- The rest of Redis 8.8 and Valkey 9.1.
+local FOREIGN_SINCE_7 = {}
+for name in ([[
+  arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop arring
+  arscan arseek arset client|capa client|import-source cluster|addslots cluster|addslotsrange cluster|bumpepoch
+  cluster|cancelslotmigrations cluster|count-failure-reports cluster|delslots cluster|delslotsrange cluster|failover
+  cluster|flushslot cluster|flushslots cluster|forget cluster|getslotmigrations cluster|meet cluster|migrateslots
+  cluster|migration cluster|replicate cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot
+  cluster|slot-stats cluster|syncslots clusterscan commandlog digest hotkeys increx script|debug script|show trimslots
+  vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim xackdel xcfgset xdelex
+  xidmprecord xnack
+]]):gmatch "%S+" do
+  FOREIGN_SINCE_7[name] = true
+end
+
+---Whether Redis or Valkey has a command that is not built in here. ACL rules and rename-command may name it.
+---@param name string  in lower case
+---@return boolean
+function M.is_foreign(name)
+  return FOREIGN[name] or (not applying or applying.format_7) and FOREIGN_SINCE_7[name] or false
+end
 
 -- Those that have another name now, or none, by the names that they had: the log goes on to call them so.
 local renamed = {}
@@ -244,12 +292,16 @@ local function rename(name, new)
   local entry = by_name[name:upper()]
   if not entry then
     -- A command of Redis that a node lacks is disabled already.
-    local is_foreign = not renamed[name:upper()] and (M.FOREIGN[name:lower():match "^[^|]*"] or M.resolve(name))
+    local is_foreign = not renamed[name:upper()] and (M.is_foreign(name:lower():match "^[^|]*") or M.resolve(name))
     return not is_foreign and "there is no command " .. name or nil
   elseif new:find "[%c|]" or #new > LONGEST_NEW_NAME then
     return ("%q cannot be a command's name"):format(new)
-  elseif by_name[new:upper()] then
+  end
+  local other = by_name[new:upper()]
+  if other and (other == entry or other.options.gated ~= 7 or other.called ~= other.name) then
     return "there is a command " .. new .. " already"
+  elseif other then -- the name was free in release 0.4.0
+    rename(new, "")
   end
   by_name[name:upper()], by_name[name:lower()] = nil, nil
   M.names:unbind(name)
@@ -341,14 +393,14 @@ end
 function M.find_logged(name)
   local entry = by_name[name]
   if entry and entry.name == name and not entry.custom and (not pinned or hides[pinned] == false) then
-    return entry
+    return unless_too_new(entry)
   elseif pinned then
-    entry = pinned[name] or pinned[name:upper()] or M.built_in(M.find_registered(name))
+    entry = pinned[name] or pinned[name:upper()] or unless_too_new(M.built_in(M.find_registered(name)))
     if entry or pinned ~= M.UNDECLARED then
       return entry
     end
   end
-  return M.find_registered(name)
+  return unless_too_new(M.find_registered(name))
 end
 
 ---The command inside a logged ONCE, and its arguments; nil if ONCE refuses it.

@@ -14,12 +14,12 @@ end
 
 -- The keys whose number an argument tells.
 local function add_counted(list, args, numkeys)
-  local at, access = numkeys[1], numkeys[2]
+  local at, access, step = numkeys[1], numkeys[2], numkeys.step or 1
   local count = args[at] and numbers.parse(args[at])
-  if not count or count < 1 or count > #args - at then
+  if not count or count < 1 or count > (#args - at + step - 1) // step then
     return nil
   end
-  for i = at + 1, at + count do
+  for i = at + 1, at + count * step, step do
     list[#list + 1] = { at = i, access = access }
   end
   return list

@@ -43,7 +43,7 @@ local FREEING = {}
 for name in ([[
   del unlink flushall flushdb getdel expire expireat pexpire pexpireat hdel srem spop zrem zpopmin zpopmax
   zremrangebyrank zremrangebyscore zremrangebylex lpop rpop lrem ltrim xdel xtrim expire_row evict unwatch
-  forget_watches
+  forget_watches delex delifeq hgetdel
 ]]):gmatch "%S+" do
   FREEING[name] = true
 end

@@ -14,6 +14,7 @@ local TEMPLATES = {
     "SET $k $v", "SET $k $v PX $t", "APPEND $k $v", "SETRANGE $k 40000 $v", "GETRANGE $k $n 9000", "SETBIT $k $t 1",
     "BITCOUNT $k", "BITOP XOR $k $k $k", "GETEX $k PX $t", "INCR $k", "MSET $k $v $k $v", "PFADD $k [ $m ]",
     "PFCOUNT $k", "PFMERGE $k $k", "SETBIT $k $n 0", "SETBIT $k 320001 1", "GETBIT $k $n",
+    "MSETEX 2 $k $v $k $v PX $t", "MSETEX 2 $k $v $k $v NX KEEPTTL", "DELEX $k IFNE $v", "DELIFEQ $k $v",
   },
   list = {
     "RPUSH $k [ $v ]", "LPUSH $k $v", "LPOP $k", "RPOP $k $n", "LSET $k $n $v", "LINSERT $k BEFORE $v $v",
@@ -33,6 +34,8 @@ local TEMPLATES = {
   hash = {
     "HSET $k [ $m $v ]", "HDEL $k [ $m ]", "HINCRBY $k $m $n", "HGET $k $m", "HLEN $k", "HRANDFIELD $k $n",
     "HPEXPIRE $k $t FIELDS 3 $m $m $m", "HPERSIST $k FIELDS 1 $m", "HPTTL $k FIELDS 1 $m", "HSCAN $k 0",
+    "HSETEX $k PX $t FIELDS 2 $m $v $m $v", "HSETEX $k FXX KEEPTTL FIELDS 1 $m $v", "HGETEX $k PX $n FIELDS 2 $m $m",
+    "HGETEX $k PERSIST FIELDS 1 $m", "HGETDEL $k FIELDS 2 $m $m",
   },
   stream = {
     "XADD $k 0-* f $v", "XADD $k 0-* f $v", "XADD $k 0-* f $v", "XADD $k MAXLEN $n 0-* f $v", "XDEL $k $i $i",

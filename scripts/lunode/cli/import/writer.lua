@@ -166,6 +166,11 @@ function RULES.DEL(writer, database, command)
 end
 RULES.UNLINK = RULES.DEL
 
+function RULES.DELEX(writer, database, command)
+  return RULES.DEL(writer, database, { "DEL", command[2] })
+end
+RULES.DELIFEQ = RULES.DELEX
+
 function RULES.PERSIST(writer, database, command)
   writer.expiries:set(database, command[2], nil)
   return command

@@ -4,7 +4,7 @@
 --
 -- Each member tells each other one its commands (raft/links/facts). The last report is stored, so it still counts after
 -- a restart while that member is down. A member that has never reported counts as knowing all commands: the
--- previous release has the built-in ones, and the log carries the recordings of custom ones.
+-- entries' format tells which built-in ones it has, and the log carries the recordings of custom ones.
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
 local facts = require "lunode.raft.links.facts"
@@ -17,6 +17,7 @@ local M = {}
 
 local MOST_NAMES = 10000 -- that a member may tell
 local UNKNOWN = "ERR the member %s does not know '%s' yet: it runs another version, or lacks a script"
+local NOT_UPGRADED = "ERR '%s' needs all members of the cluster at a version after 0.4.0: upgrade or start the others"
 
 ---@class lunode.kv.vocabulary
 ---@field facts lunode.raft.facts
@@ -96,12 +97,20 @@ function methods:link_changed(id, up)
   self.facts:link_changed(id, up)
 end
 
+---Whether new entries have format 7, and so may use its commands.
+---@return boolean
+function methods:has_format_7()
+  return self.member:format() >= 7
+end
+
 ---Why a command cannot be written to the log; nil: it can.
 ---@param entry table
 ---@return lunode.resp.raw?
 function methods:refusal(entry)
   if self.known[entry] then
     return nil
+  elseif entry.options.gated == 7 then -- an older member that reports the name has a custom command
+    return not self:has_format_7() and resp.error(NOT_UPGRADED:format(entry.name)) or nil
   end
   local name = name_of(entry)
   for _, id in ipairs(self.member:config().ids) do

@@ -1,10 +1,11 @@
--- Commands on the expiry of hash fields: HEXPIRE, HTTL, HPERSIST and their variants.
+-- Commands on the expiry of hash fields: HEXPIRE, HTTL, HPERSIST and their variants; HSETEX, HGETEX and HGETDEL.
 local builder = require("lunode.dispatching").builder
 local command = require "lunode.kv.command"
 local deadline = require "lunode.kv.data.deadline"
 local deadlines = require "lunode.kv.data.field_deadlines"
 local errors = require "lunode.kv.errors"
 local grammar = require "lunode.kv.grammar"
+local hashes = require "lunode.kv.commands.hashes"
 local keys = require "lunode.kv.keys"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
@@ -16,6 +17,7 @@ local NO_FIELDS = resp.error("ERR Mandatory argument FIELDS is missing or not at
 local BAD_EXPIRE_COUNT = resp.error("ERR Parameter `numFields` should be greater than 0")
 local BAD_COUNT = resp.error("ERR Number of fields must be a positive integer")
 local WRONG_COUNT = resp.error("ERR The `numfields` parameter must match the number of arguments")
+local INVALID_COUNT = resp.error("ERR invalid number of fields")
 local NEGATIVE_TIME = resp.error("ERR invalid expire time, must be >= 0")
 
 -- The replies for one field.
@@ -43,11 +45,16 @@ local function report_field(db, c, field, kind)
   return (at - (kind.relative and db.now or 0) + kind.scale - 1) // kind.scale -- rounded up, unlike TTL
 end
 
--- Replies with the result of `act` for each field that a parser has found, and returns the greatest of these too.
-local function each_field(db, c, act, a, b, count, args, first)
+local function check_count(count, args, first)
   if not args or count ~= #args + 1 - first then
     error(count and WRONG_COUNT or NO_FIELDS, 0)
-  elseif c and act ~= report_field then
+  end
+end
+
+-- Replies with the result of `act` for each field that a parser has found, and returns the greatest of these too.
+local function each_field(db, c, act, a, b, count, args, first)
+  check_count(count, args, first)
+  if c and act ~= report_field then
     deadlines.reclaim_named(db, c, args, first, 1)
   end
   local greatest = NO_FIELD
@@ -156,3 +163,131 @@ for name, unit in pairs {
     return (each_field(ctx.db, c, report_field, deadline.UNITS[unit], nil, parse_fields(args, 2)))
   end)
 end
+
+-- ---- together with values
+
+local function refuse(format, ...)
+  error(errors.quoting("ERR " .. format, ...), 0)
+end
+
+-- Makes the parser of HSETEX or HGETEX, whose options may also follow the fields. `groups` has the options that exclude
+-- each other, as their error lists them. The parser returns the chosen option of each group, and the deadline as `at`;
+-- and a list of the key and the fields, each of which takes `width` arguments.
+local function options_parser(name, width, groups)
+  local group_of = {}
+  for group, text in pairs(groups) do -- in any order
+    for option in text:gmatch "%u+" do
+      group_of[option] = group
+    end
+  end
+  return function(args, now)
+    local options, list, i = {}, nil, 2
+    while args[i] do
+      local word, operand = args[i]:upper(), args[i + 1]
+      local group = group_of[word]
+      if word == "FIELDS" then
+        if list then
+          refuse "FIELDS keyword specified multiple times"
+        elseif not operand then
+          refuse("wrong number of arguments for '%s' command", name)
+        end
+        local count = numbers.at_least(operand, 1, INVALID_COUNT)
+        if count > (#args - i - 1) // width then
+          refuse "wrong number of arguments"
+        end
+        list = table.move(args, i + 2, i + 1 + count * width, 2, { args[1] })
+        i = i + #list
+      elseif not group then
+        refuse("unknown argument: %s", args[i])
+      elseif options[group] then
+        refuse("Only one of %s arguments can be specified", groups[group])
+      else
+        options[group] = word
+        if deadline.UNITS[word] then
+          options.at, i = parse_deadline(name, word, operand or refuse "missing expire time", now), i + 1
+        end
+      end
+      i = i + 1
+    end
+    return options, list or error(NO_FIELDS, 0)
+  end
+end
+
+-- Gives the fields of a list a deadline, or none. REQUIRES: hashes.old_value has reclaimed those that have expired.
+local function change_deadlines(ctx, list, width, at)
+  local db, has_changed = ctx.db, false
+  local c = db.collections:open(list[1], HASH)
+  for i = 2, c and #list or 0, width do
+    has_changed = (at and expire_field or persist_field)(db, c, list[i], at) > UNCHANGED or has_changed
+  end
+  if c and has_changed then
+    small.removed(ctx, c, "h", not at and "hpersist" or at > db.now and "hexpire" or "hdel")
+  end
+end
+
+-- If the command deletes the fields, one that is named again has no value any more.
+local function values_of(db, list, deletes)
+  local values, is_gone = {}, {}
+  for i = 2, #list do
+    local field = list[i]
+    values[i - 1] = not is_gone[field] and hashes.old_value(db, list[1], field) or resp.null
+    is_gone[field] = deletes
+  end
+  return values
+end
+
+local parse_hsetex = options_parser("hsetex", 2, {
+  expiry = "EX, PX, EXAT, PXAT or KEEPTTL", fields = "FXX or FNX", key = "XX or NX",
+})
+
+command.command("HSETEX", {
+  arity = -6, variadic = true, gated = 7, flags = { "write", "denyoom", "fast" }, keys = { 1, 1, 1 },
+  access = "RW update", group = "hash", since = "8.0.0",
+  syntax = ("key [NX|XX] [FNX|FXX] [%s|KEEPTTL] FIELDS numfields (field value)..."):format(deadline.SYNTAX),
+  run = function(ctx, args)
+    local db, key, options, list = ctx.db, args[1], parse_hsetex(args, ctx.db.now)
+    for i = 2, next(options) and #list or 0, 2 do
+      if options.fields == (hashes.old_value(db, key, list[i]) and "FNX" or "FXX") then
+        return 0
+      end
+    end
+    if options.key and options.key == (db:expiry(key) and "NX" or "XX") then
+      return 0
+    end
+    hashes.set_fields(ctx, key, list[2], list[3], list, nil, options.expiry and "hset") -- an event keeps deadlines
+    if options.at then
+      change_deadlines(ctx, list, 2, options.at)
+    end
+    return 1
+  end,
+})
+
+local parse_hgetex = options_parser("hgetex", 1, { expiry = "EX, PX, EXAT, PXAT or PERSIST" })
+
+command.command("HGETEX", {
+  arity = -5, variadic = true, gated = 7, flags = { "write", "fast" }, keys = { 1, 1, 1 },
+  access = "RW access update", notes = "Its options change the expiry", group = "hash", since = "8.0.0",
+  syntax = ("key [%s|PERSIST] FIELDS numfields field..."):format(deadline.SYNTAX),
+  run = function(ctx, args)
+    local db = ctx.db
+    hashes.old_value(db, args[1], args[#args]) -- WRONGTYPE precedes the errors of the arguments
+    local options, list = parse_hgetex(args, db.now)
+    local values = values_of(db, list, options.at and options.at <= db.now)
+    if options.expiry then
+      change_deadlines(ctx, list, 1, options.at)
+    end
+    return values
+  end,
+})
+
+command.command("HGETDEL", {
+  arity = -5, variadic = true, gated = 7, flags = { "write", "fast" }, keys = { 1, 1, 1 },
+  access = "RW access delete", group = "hash", since = "8.0.0", syntax = "key FIELDS numfields field...",
+  run = function(ctx, args)
+    local list = table.move(args, 4, #args, 2, { args[1] })
+    local values = values_of(ctx.db, list, true) -- WRONGTYPE precedes the errors of the arguments
+    check_count(parse_fields(args, 2))
+    hashes.delete_fields(ctx, list[1], list[2], list)
+    return values
+  end,
+})

@@ -151,21 +151,22 @@ command.command("HLEN", {
   end,
 })
 
+local delete_fields = small.remover(HASH, "h", "hdel", function(db, c, args)
+  if c.more ~= 0 then
+    clear_deadlines(db, c, args, 1)
+  end
+  local deleted = 0
+  for i = 2, #args do
+    deleted = deleted + (db.members:delete(c.prefix, args[i]) and 1 or 0)
+  end
+  c.count = c.count - deleted
+  return deleted
+end)
+
 command.command("HDEL", {
   arity = -3, flags = { "write", "fast" }, keys = KEY, access = "RW delete", group = "hash",
   since = "2.0.0",
-  grammar = "string view ...",
-  run = small.remover(HASH, "h", "hdel", function(db, c, args)
-    if c.more ~= 0 then
-      clear_deadlines(db, c, args, 1)
-    end
-    local deleted = 0
-    for i = 2, #args do
-      deleted = deleted + (db.members:delete(c.prefix, args[i]) and 1 or 0)
-    end
-    c.count = c.count - deleted
-    return deleted
-  end),
+  grammar = "string view ...", run = delete_fields,
 })
 
 -- ---- all of them
@@ -322,3 +323,5 @@ command.command("HINCRBYFLOAT", {
     return text
   end,
 })
+
+return { set_fields = set_fields, delete_fields = delete_fields, old_value = old_value }

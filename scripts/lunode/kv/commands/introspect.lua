@@ -80,7 +80,7 @@ local function key_specs(options)
   end
   if options.numkeys then
     list[#list + 1] = key_spec(options.numkeys[2], options.numkeys[3], at_index(options.numkeys[1]), {
-      "type", "keynum", "spec", resp.map { "keynumidx", 0, "firstkey", 1, "keystep", 1 },
+      "type", "keynum", "spec", resp.map { "keynumidx", 0, "firstkey", 1, "keystep", options.numkeys.step or 1 },
     })
   end
   if options.keyword then

@@ -23,6 +23,7 @@ local MOST_COMPILED = buggify.value("kv compiled scripts", 2000, 1) -- scripts; 
 ---@class lunode.kv.script_cache
 ---@field state lunode.script_state
 ---@field is_7_4 boolean  keys format 4 was in force when it was made
+---@field has_server boolean  scripts have the global `server`
 ---@field known table<string, lunode.kv.script>      those that are in the rows, by SHA1
 ---@field functions table<string, lunode.kv.script>  the same for functions, by name
 ---@field ids table<string, integer>                 of those of them that may write
@@ -33,10 +34,11 @@ local metatable = { __name = "lunode.kv.script_cache", __index = methods }
 
 ---@param db lunode.kv.db
 ---@param calls lunode.kv.script_calls
+---@param has_server boolean
 ---@return lunode.kv.script_cache
-function M.new(db, calls)
+function M.new(db, calls, has_server)
   local self = setmetatable({
-    db = db, calls = calls, state = nil, is_7_4 = db.format_4,
+    db = db, calls = calls, state = nil, is_7_4 = db.format_4, has_server = has_server,
     compiled = nil, -- sha → lunode.kv.script; "library " .. sha → id
     compiled_count = 0, known = nil, functions = nil, ids = nil, function_ids = nil,
   }, metatable)
@@ -59,7 +61,7 @@ function methods:renew()
     log = function(level, text)
       logger[LEVELS[level]]("script: %s", text)
     end,
-  }, self.is_7_4)
+  }, self.is_7_4, self.has_server)
   self.calls.state = self.state
 end
 

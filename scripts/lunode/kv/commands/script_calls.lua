@@ -150,7 +150,7 @@ function M.new(node)
     local reply = self.replies and self.replies[self.state:calls()]
     if reply then
       return reply
-    elseif entry.options.gated and not ctx:is_7_4() then
+    elseif db.writing and not command.is_in_format(db, entry) then
       return UNKNOWN
     elseif entry.name == "time" and not entry.custom then
       show(entry, name, a)
@@ -238,7 +238,7 @@ function M.new(node)
     end
     if protocol == CHECK then
       return check(ctx, entry, args)
-    elseif not entry or not entry.run or entry.options.gated and not ctx:is_7_4() then
+    elseif not entry or not entry.run or db.writing and not command.is_in_format(db, entry) then
       return UNKNOWN
     elseif #args < entry.min or #args > entry.max then
       return WRONG_ARITY

@@ -101,7 +101,7 @@ end
 
 for names, cost in pairs { -- in any order
   ["append bitcount bitfield bitfield_ro bitpos getbit getrange setbit setrange strlen substr"] = measured,
-  ["linsert lpos lrem object|encoding pfadd zrangestore"] = measured,
+  ["delex delifeq linsert lpos lrem object|encoding pfadd zrangestore"] = measured,
   ["bitop copy"] = sum_of_sources(COPIED_A_STEP),
   ["dump lcs pfcount pfmerge sort sort_ro sunion sunionstore zunion zunionstore"] = sum_of_sources(BYTES_A_STEP),
   ["sinter sintercard sinterstore zinter zintercard zinterstore"] = intersection,

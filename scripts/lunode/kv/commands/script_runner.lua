@@ -42,11 +42,18 @@ local ENDED = {
 ---@class lunode.kv.script_runner
 ---@field cache lunode.kv.script_cache
 ---@field calls lunode.kv.script_calls
+---@field format_7 boolean  keys format 7 was in force when it was made
 ---@field lasted table  of the script that has just raised LASTS: see kv.path.lasting
 local methods = {}
 local metatable = { __name = "lunode.kv.script_runner", __index = methods }
 
 local quick_form
+
+-- The global `server` came with keys format 7. A read need not wait for the first entry of that format.
+local function has_server(node)
+  local db, vocabulary = node.db, node.writes.vocabulary
+  return db.format_7 or not db.writing and (not vocabulary or vocabulary:has_format_7())
+end
 
 ---@param node lunode.kv.node
 ---@return lunode.kv.script_runner
@@ -54,14 +61,14 @@ function M.new(node)
   local calls = script_calls.new(node)
   local self = setmetatable({
     node = node, ctx = node.ctx, db = node.db, executor = node.executor, calls = calls,
-    cache = script_caches.new(node.db, calls),
+    cache = script_caches.new(node.db, calls, has_server(node)), format_7 = node.db.format_7,
     renamed = command.has_renamed(),
     seed = loop.random(0, math.maxinteger >> 1), -- of the last script that has only read
     lasted = nil,
     database = 0, -- in which it began
   }, metatable)
-  -- Before keys format 4 each script has to pass `of`, which notices the switch.
-  self.ctx.run_known = not self.renamed and self.cache.is_7_4 and quick_form(self)
+  -- Before keys format 7 each script has to pass `of`, which notices a switch.
+  self.ctx.run_known = not self.renamed and self.format_7 and quick_form(self)
   return self
 end
 
@@ -295,7 +302,8 @@ end
 function M.of(ctx)
   local node = ctx.node
   local runner = node.scripts
-  if not runner or runner.ctx ~= ctx or runner.cache.is_7_4 ~= ctx.db.format_4 then
+  if not runner or runner.ctx ~= ctx or runner.cache.is_7_4 ~= ctx.db.format_4
+    or runner.format_7 ~= ctx.db.format_7 or runner.cache.has_server ~= has_server(node) then
     runner = M.new(node)
     node.scripts = runner
   end

@@ -157,6 +157,13 @@ command.command("SCRIPT|FLUSH", {
   end,
 })
 
+-- They are logged but change no key, so CLIENT PAUSE WRITE lets them pass, as in Redis.
+for _, name in ipairs { "script|load", "script|flush" } do
+  command.resolve(name).may_write = function()
+    return false
+  end
+end
+
 command.command("SCRIPT|KILL", {
   arity = 2, flags = { "noscript", "allow_busy" }, group = "scripting", acl = { "scripting" }, since = "2.6.0",
   tips = { "request_policy:all_shards", "response_policy:one_succeeded" },

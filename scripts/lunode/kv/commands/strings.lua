@@ -36,7 +36,7 @@ command.command("GET", {
   end,
 })
 
-local TIMES = "EX string|PX string|EXAT string|PXAT string"
+local TIMES = deadline.GRAMMAR
 
 local function set(ctx, key, text, condition, expected, get, unit, time)
   local db, expiry, previous = ctx.db, nil, nil

@@ -130,8 +130,8 @@ end
 -- ctx:call for a short command. Most calls are neither timed nor checked, and need no step of the executor.
 local function run_short(entry, a, b, c)
   local db, left, handler = ctx.db, entry.left, b and entry.unparsed or entry.short
-  if not db.format_4 and entry.options.gated then
-    ctx:require_7_4(errors.quoting("ERR unknown command '%s'", entry.name))
+  if not db.format_7 then
+    context.check_format(ctx, entry, entry.name)
   end
   if entry.write then
     may_have_written = may_have_written or not entry.reads

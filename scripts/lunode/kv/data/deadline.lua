@@ -17,8 +17,12 @@ M.UNITS = {
   PXAT = { scale = 1, relative = false },
 }
 
+---These options in a command's grammar, and in its usage.
+M.GRAMMAR = "EX string|PX string|EXAT string|PXAT string"
+M.SYNTAX = "EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds"
+
 local invalid = {} -- command name → its error
-for _, name in ipairs { "set", "setex", "psetex", "getex", "expire", "pexpire", "expireat", "pexpireat" } do
+for _, name in ipairs { "set", "setex", "psetex", "msetex", "getex", "expire", "pexpire", "expireat", "pexpireat" } do
   invalid[name] = resp.error(("ERR invalid expire time in '%s' command"):format(name))
 end
 

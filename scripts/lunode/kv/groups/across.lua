@@ -3,6 +3,7 @@
 -- one, is what Redis tells its clients in COMMAND's tips. Each group does its part as a whole, all of them do not.
 local all_keys = require "lunode.kv.groups.all_keys"
 local command = require "lunode.kv.command"
+local conditional = require "lunode.kv.commands.conditional"
 local errands = require "lunode.kv.groups.errands"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
@@ -91,12 +92,14 @@ end
 ---@field combine fun(replies: string[], parts: table[]): string
 ---@field step integer  words for each key
 ---@field is_by_keys boolean?  its parts have keys each
+---@field needs_absence boolean?  it writes only if none of its keys exists
 ---@field is_by_group boolean?  each group runs all of it
 ---@field of_all_keys boolean?  … and each slot has to count once: kv.groups.all_keys
 ---@field of_all_clients boolean?  also of those that know the groups
 ---@field is_here fun(self, groups: lunode.kv.groups, args: string[]): boolean  this node's group does all of it
 ---@field group fun(self, groups: lunode.kv.groups, args: string[]): string?  the one that does all of it; "": nobody
----@field split fun(self, groups: lunode.kv.groups, args: string[]): table[]  parts: {group, entry, args, places}
+---@field split fun(self, groups: lunode.kv.groups, args: string[]): table[]  parts: {group, entry, args, places,
+---  slots}
 
 local by_keys = { is_by_keys = true }
 by_keys.__index = by_keys
@@ -124,14 +127,15 @@ end
 function by_keys:split(groups, args)
   local parts, by_name, step = {}, {}, self.step
   for i = 1, #args, step do
-    local name = groups:route(slot.of(args[i])) or ""
+    local at = slot.of(args[i])
+    local name = groups:route(at) or ""
     local part = by_name[name]
     if not part then
-      part = { group = nil, args = {}, places = {} } -- where its keys are is looked up again if it is refused
+      part = { group = nil, args = {}, places = {}, slots = {} } -- its group is looked up again after a refusal
       by_name[name], parts[#parts + 1] = part, part
     end
     table.move(args, i, i + step - 1, #part.args + 1, part.args)
-    part.places[#part.places + 1] = (i - 1) // step + 1
+    part.places[#part.places + 1], part.slots[#part.slots + 1] = (i - 1) // step + 1, at
   end
   return parts
 end
@@ -199,8 +203,33 @@ local function new_way(entry)
   return false
 end
 
----MSETNX, where all groups do it, or none.
-M.MSETNX = setmetatable({ step = 2, combine = combine.all_succeeded }, by_keys)
+local MSETNX = setmetatable({ step = 2, combine = combine.all_succeeded, needs_absence = true }, by_keys)
+
+-- MSETEX has its pairs between their number and the options, which each part needs too.
+local MSETEX = { is_by_keys = true, step = 1, combine = combine.all_succeeded }
+local MSETEX_NX = setmetatable({ needs_absence = true }, { __index = MSETEX })
+
+local function pairs_of(args)
+  return table.move(args, 2, 1 + 2 * math.tointeger(args[1]), 1, {})
+end
+
+function MSETEX.is_here(_, groups, args)
+  return MSETNX:is_here(groups, pairs_of(args))
+end
+
+function MSETEX.group(_, groups, args)
+  return MSETNX:group(groups, pairs_of(args))
+end
+
+function MSETEX.split(_, groups, args)
+  local all = pairs_of(args)
+  local parts = MSETNX:split(groups, all)
+  for _, part in ipairs(parts) do
+    table.insert(part.args, 1, tostring(#part.places))
+    table.move(args, #all + 2, #args, #part.args + 1, part.args)
+  end
+  return parts
+end
 
 ---The keys of WATCH, without what is before them.
 M.WATCH = setmetatable({ step = 1, combine = combine.all_succeeded }, by_keys)
@@ -209,8 +238,16 @@ local ways = setmetatable({}, { __mode = "k" })
 
 ---How a command is spread over several groups; false: it is not.
 ---@param entry lunode.kv.entry
+---@param args string[]
+---@param is_atomic? boolean  all groups do their parts or none does, so a condition can span them
 ---@return lunode.kv.way|false
-function M.way_of(entry)
+function M.way_of(entry, args, is_atomic)
+  if entry.name == "msetnx" and is_atomic then
+    return MSETNX
+  elseif entry.name == "msetex" and not entry.custom then
+    local ok, _, condition = pcall(conditional.parse_msetex, args)
+    return ok and (not condition and MSETEX or condition == "NX" and is_atomic and MSETEX_NX) or false
+  end
   local way = ways[entry]
   if way == nil then
     way = new_way(entry)

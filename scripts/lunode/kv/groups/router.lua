@@ -142,8 +142,8 @@ function methods:refusal(session, entry, args)
   return refusal_of(self, session, entry, args, key_slots.of(entry, args))
 end
 
-local function way_of(self, entry)
-  return self.crossing and self.crossing:way_of(entry) or across.way_of(entry)
+local function way_of(self, entry, args)
+  return self.crossing and self.crossing:way_of(entry, args) or across.way_of(entry, args)
 end
 
 -- A member that does not lead hears of a lock too late to keep a client's commands in order: one may meet it in the
@@ -230,7 +230,7 @@ function methods:route(request)
   elseif not request.order or is_served_here(self, request) then
     return base.route(self, request)
   end
-  local way = way_of(self, entry)
+  local way = way_of(self, entry, args)
   local is_sent, err = (way and (not session.redirects or way.of_all_clients) and plan_parts or plan_whole)(self,
     request, way)
   if not is_sent then
@@ -369,7 +369,7 @@ end
 
 local function deliver(self, call)
   local groups, entry = self.groups, call.entry
-  local way = not call.group and way_of(self, entry)
+  local way = not call.group and way_of(self, entry, call.args)
   local name = call.group or way and way:group(groups, call.args) or not way and group_of(groups, call)
   local is_here = name == groups.name and (call.group or not is_for_leader(self, call.session, entry))
     and (not FOR_LEADER[entry.name] or groups:leads())
@@ -621,7 +621,7 @@ function methods:refusal_in_transaction(session, entry, args)
   if session.redirects then
     return self:refusal(session, entry, args)
   end
-  local way = across.way_of(entry)
+  local way = across.way_of(entry, args)
   if way and not way.is_by_keys and entry.name ~= "publish" then
     return not_in_transaction("CROSSSLOT", entry, "all groups")
   end

@@ -115,6 +115,18 @@ function M.callable(name, args, find)
   return entry
 end
 
+---Raises if ctx:call names a command that the format of the running log entry lacks.
+---@param ctx lunode.kv.ctx
+---@param entry lunode.kv.entry
+---@param name string
+function M.check_format(ctx, entry, name)
+  if ctx.db.writing and not command.is_in_format(ctx.db, entry) then
+    local unknown = errors.quoting("ERR unknown command '%s'", name)
+    ctx:require_7_4(unknown)
+    error(unknown, 0)
+  end
+end
+
 ---Runs another command as part of this one; their writes are committed or rolled back together. It accepts commands
 ---that read or write keys, by their original Redis names, but no blocking commands except XREAD, which returns at once.
 ---PUBLISH delivers immediately, on each member to its own subscribers. The reply does not depend on the client, because
@@ -127,9 +139,7 @@ function methods:call(name, ...)
   local args
   name, args = command.words(tostring, name, ...) -- entries of release 0.1.0 must replay with their rounded floats
   local entry = M.callable(name, args, command.find_logged)
-  if entry.options.gated then
-    self:require_7_4(errors.quoting("ERR unknown command '%s'", name))
-  end
+  M.check_format(self, entry, name)
   local session = self.session
   self.session = nil
   local ok, result = xpcall(run_and_decode, errors.with_traceback, self, entry, args)

@@ -10,6 +10,7 @@
 local acl = require "lunode.kv.acl"
 local batch = require "lunode.batch"
 local buggify = require "lunode.buggify"
+local command = require "lunode.kv.command"
 local custom = require "lunode.kv.custom"
 local errors = require "lunode.kv.errors"
 local lasting = require "lunode.kv.path.lasting"
@@ -200,6 +201,7 @@ function M.apply(node, entry, requests)
   local ctx, db, executor = node.ctx, node.db, node.executor
   local bytes, position = entry.bytes or entry.payload, entry.at or 1
   local records = db.records
+  local _ <close> = not db.format_7 and command.follow_format(db)
   requests = requests or {}
   ctx.now, db.now, executor.seed = entry.time, entry.time, entry.seed
   executor:set_records(false)

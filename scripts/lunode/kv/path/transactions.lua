@@ -187,20 +187,20 @@ local function run(ctx, args)
 end
 
 -- Raises if a transaction has a command that this node does not know.
----@param visit? fun(entry: lunode.kv.entry)  is called for each command that has no short form
+---@param visit? fun(entry: lunode.kv.entry, name: string, args: string[])  is called for each command
 local function verify(args, visit)
   local _, short = log_commands.short_commands()
   local at = 1
   while at <= #args do
     local count, name = math.tointeger(args[at]), args[at + 1]
-    if not short:find(name, count - 1) then
-      local entry = find(name, { args[at + 2] }) or error(("a transaction holds the command %q, which this node does "
-        .. "not know; start it with the scripts that add it"):format(name), 0)
-      if visit then
-        visit(entry)
-      end
+    if not (short:find(name, count - 1) or find(name, { args[at + 2] })) then
+      error(("a transaction holds the command %q, which this node does not know; start it with the scripts that add it")
+        :format(name), 0)
     end
     at = at + count + 1
+  end
+  if visit then
+    M.each(args, visit)
   end
 end
 

@@ -10,8 +10,10 @@
 -- No lock is waited for while others are held, so there is no deadlock. Each lock and each decision is sent once,
 -- because a late copy could be taken for another transaction.
 local errands = require "lunode.kv.groups.errands"
+local getkeys = require "lunode.kv.getkeys"
 local msgpack = require "lunode.msgpack"
 local resp = require "lunode.resp"
+local transactions = require "lunode.kv.path.transactions"
 
 local M = {}
 
@@ -27,7 +29,7 @@ local NO_REPLIES = resp.encode(resp.error
 ---@field plan lunode.kv.transaction_plan
 ---@field protocol 2|3
 ---@field watch string  an id, or ""
----@field absent boolean  it is MSETNX: none of its keys may exist
+---@field absent boolean  none of its keys may exist
 ---@field since integer?  if an earlier attempt has failed: when the transaction began, in milliseconds
 ---@field on_known fun()  all groups know that it is committed
 ---@field on_done fun(replies: string[]?, failure: string?)  the replies of the parts; or why there are none. Unless
@@ -68,13 +70,10 @@ local function ask(tx, indexes, name, args_of, fn)
   end
 end
 
--- Of MSETNX, which is alone.
+-- The keys of MSETNX or MSETEX NX, which is the only command of its transaction.
 local function keys_of(words)
-  local list = {}
-  for i = 3, #words, 2 do
-    list[#list + 1] = words[i]
-  end
-  return list
+  local entry, args = transactions.command_at(words, 1)
+  return getkeys.written(entry, args)
 end
 
 local function args_with(tx, second)

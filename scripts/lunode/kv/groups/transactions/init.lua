@@ -307,7 +307,7 @@ function methods:begin(way, call)
   end
   start(self, {
     call = call, words = words, watch = is_watching and args[1] or "", watched = args.watched or {},
-    absent = entry.name == "msetnx", is_single = is_single, tries = 0, conflicts = 0, pivot = nil,
+    absent = way.needs_absence or false, is_single = is_single, tries = 0, conflicts = 0, pivot = nil,
     may_lock = true, is_queued = false, commands = 0, plan = nil, slots = nil, bytes = 0, kind = nil,
     since = math.floor(loop.time() * 1000),
   })

@@ -41,9 +41,10 @@ local metatable = { __index = methods, __name = "lunode.kv.transaction_plan" }
 
 ---How the keys of a command may be in several slots; nil: they have to be in one.
 ---@param entry lunode.kv.entry
+---@param args string[]
 ---@return lunode.kv.way?
-function M.way_of(entry)
-  local way = entry.name == "msetnx" and across.MSETNX or across.way_of(entry)
+function M.way_of(entry, args)
+  local way = across.way_of(entry, args, true)
   return way and way.is_by_keys and way or nil
 end
 
@@ -75,7 +76,7 @@ local function add_piece(step, part, name, args)
 end
 
 local function find_parts(self, view, step)
-  local way = M.way_of(step.entry)
+  local way = M.way_of(step.entry, step.args)
   if way and #step.args % way.step ~= 0 then
     -- A key lacks its value. If it were split, only one group would refuse its part, and the others would write.
     local key = step.args[1]
@@ -87,9 +88,8 @@ local function find_parts(self, view, step)
   end
   step.way, step.splits = way, way:split(view, step.args)
   for _, split in ipairs(step.splits) do
-    split.part = part_at(self, view, slot.of(split.args[1]))
-    for i = 1 + way.step, #split.args, way.step do
-      add_slot(self, split.part, slot.of(split.args[i]))
+    for _, at in ipairs(split.slots) do
+      split.part = part_at(self, view, at)
     end
   end
 end

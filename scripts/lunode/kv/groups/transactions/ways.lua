@@ -109,13 +109,14 @@ function watch:split(groups, args)
   return parts
 end
 
-local WAYS = { exec = exec, watched_exec = watched_exec, watch = watch, msetnx = across.MSETNX }
+local WAYS = { exec = exec, watched_exec = watched_exec, watch = watch }
 
 ---How a command is spread over several groups; false: it is not.
 ---@param entry lunode.kv.entry
+---@param args string[]
 ---@return lunode.kv.way|false
-function M.of(_, entry)
-  return WAYS[entry.name] or across.way_of(entry)
+function M.of(_, entry, args)
+  return WAYS[entry.name] or across.way_of(entry, args, true)
 end
 
 ---Why a command cannot be a part of a transaction: its keys have to be in one slot, wherever slots are for now. nil: it
@@ -124,7 +125,8 @@ end
 ---@param args string[]
 ---@return lunode.resp.raw?
 function M.refusal(_, entry, args)
-  local is_split = entry.name ~= "msetnx" and plans.way_of(entry)
+  local way = plans.way_of(entry, args)
+  local is_split = way and not way.needs_absence
   return not is_split and key_slots.of(entry, args) == false and NOT_SPLIT or nil
 end
 
