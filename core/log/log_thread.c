@@ -12,7 +12,7 @@ void ln_log_thread_init(struct ln_log_thread *t, int dir_fd, struct ln_async *as
     *t = (struct ln_log_thread){
         .dir_fd = dir_fd, .async = async, .made_fd = -1, .made_status = LN_OK};
     pthread_mutex_init(&t->lock, NULL);
-    pthread_cond_init(&t->wake, NULL);
+    sem_init(&t->wake, 0, 0);
     pthread_cond_init(&t->made, NULL);
 }
 
@@ -122,6 +122,13 @@ static void post(struct ln_log_thread *t) {
     pthread_mutex_lock(&t->lock);
 }
 
+/* May return without any. */
+static void await_work(struct ln_log_thread *t) {
+    pthread_mutex_unlock(&t->lock);
+    (void)sem_wait(&t->wake);
+    pthread_mutex_lock(&t->lock);
+}
+
 static void *thread_main(void *arg) {
     struct ln_log_thread *t = arg;
     pthread_mutex_lock(&t->lock);
@@ -129,7 +136,7 @@ static void *thread_main(void *arg) {
         if (t->has_news)
             post(t);
         else if (!work(t))
-            pthread_cond_wait(&t->wake, &t->lock);
+            await_work(t);
     pthread_mutex_unlock(&t->lock);
     return NULL;
 }
@@ -139,7 +146,7 @@ static void *thread_main(void *arg) {
 /* REQUIRES: the lock is held. */
 static void wake(struct ln_log_thread *t) {
     if (!is_simulated(t)) {
-        pthread_cond_signal(&t->wake);
+        sem_post(&t->wake);
     } else if (!t->stepping) {
         t->before = t->done;
         (void)ln_simulated->step(t->dir_fd, LN_STEP_BEGIN);
@@ -188,7 +195,7 @@ void ln_log_thread_sync(struct ln_log_thread *t, int fd, uint64_t to) {
     if (is_simulated(t))
         wake(t);
     pthread_mutex_unlock(&t->lock);
-    pthread_cond_signal(&t->wake); /* now the thread finds the lock free */
+    sem_post(&t->wake); /* now the thread finds the lock free */
 }
 
 /* REQUIRES: the lock is held. */
@@ -265,7 +272,7 @@ int ln_log_thread_stop(struct ln_log_thread *t) {
     if (t->started && !is_simulated(t)) {
         pthread_mutex_lock(&t->lock);
         t->stop = true;
-        pthread_cond_signal(&t->wake);
+        sem_post(&t->wake);
         pthread_mutex_unlock(&t->lock);
         pthread_join(t->id, NULL);
     }
@@ -280,7 +287,7 @@ int ln_log_thread_stop(struct ln_log_thread *t) {
         (void)ln_log_segment_remove(t->dir_fd, t->number);
     }
     pthread_cond_destroy(&t->made);
-    pthread_cond_destroy(&t->wake);
+    sem_destroy(&t->wake);
     pthread_mutex_destroy(&t->lock);
     return rc;
 }

@@ -9,6 +9,7 @@
 #include "loop.h"
 
 #include <pthread.h>
+#include <semaphore.h>
 
 enum { LN_LOG_MOST_FULL = 4 };
 
@@ -23,7 +24,8 @@ struct ln_log_done {
 
 struct ln_log_thread { /* all fields private */
     pthread_mutex_t lock;
-    pthread_cond_t wake, made;
+    sem_t wake; /* a condition variable would cost each sync one more system call, to unlock */
+    pthread_cond_t made;
     pthread_t id;
     struct ln_async *async; /* is posted when a sync has ended */
     bool started, stop;
