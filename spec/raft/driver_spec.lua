@@ -36,6 +36,27 @@ describe("a cluster", function()
     assert.equal(1, log:stats().syncs - before)
   end)
 
+  sim_it("announces a commit at once, unless the next entries leave in the same iteration", SEEDS, function(world)
+    local cluster = kit.cluster(world, 2)
+    local leader = cluster:leader()
+    world:run(2)
+    local follower, notices, left = cluster.state[cluster:others(leader)[1]].node, {}, 10
+    local step = follower.step
+    function follower:step(event)
+      notices[#notices + 1] = event and event.message and event.message.notice and event.message.commit or nil
+      step(self, event)
+    end
+    local function write(_, err)
+      assert.is_nil(err)
+      left = left - 1
+      return left >= 0 and cluster.state[leader].propose({ "write", "k", "v" .. left }, write)
+    end
+    write()
+    assert(world:run_until(function() return left < 0 end, 10))
+    cluster:agree(cluster.names)
+    assert.same({ follower.applied }, notices)
+  end)
+
   sim_it("refuses what is proposed to a follower, definitely, and says who leads", { seeds = 3 }, function(world)
     local cluster = kit.cluster(world, 3)
     local leader = cluster:leader()

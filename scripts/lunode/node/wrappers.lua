@@ -148,7 +148,7 @@ function M.bind_methods(set, positions, object, ...)
         return method(self, ...)
       end
       local args = table.pack(...)
-      args[at] = bind_callbacks(owner, ownership.bind(owner, args[at]))
+      args[at] = type(args[at]) == "function" and ownership.bind(owner, args[at]) or bind_callbacks(owner, args[at])
       return method(self, table.unpack(args, 1, args.n))
     end)
   end

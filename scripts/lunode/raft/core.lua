@@ -296,12 +296,8 @@ function methods:confirm_read(id, index)
 end
 
 -- What there is to persist leaves under the next sequence number.
-local function hand_out_writes(self, update)
+local function hand_out_writes(self, update, state)
   local view = self.log
-  local state = self.term ~= self.handed_term or self.vote ~= self.handed_vote
-  if not (state or view.appended or view.truncated_from) then
-    return
-  end
   self.sequence = self.sequence + 1
   if state then
     assert(self.term > self.handed_term or self.term == self.handed_term and not self.handed_vote,
@@ -316,18 +312,13 @@ end
 
 -- Committed entries are applied only when they are durable here, too: else, after a crash, the state machine could be
 -- ahead of the log. No more is handed out than fits a message, and what is being applied already.
-local function hand_out_committed(self, update)
-  local to = math.min(self.commit, self.log.persisted)
-  if to <= self.handed or self.applying_bytes >= self.options.max_message_bytes or self.installing then
+local function hand_out_committed(self, update, to)
+  if self.applying_bytes >= self.options.max_message_bytes or self.installing then
     return
   end
-  local entries = self.log:entries(self.handed + 1, self.options.max_message_bytes, to)
+  local entries, bytes = self.log:entries(self.handed + 1, self.options.max_message_bytes, to)
   if not entries then
     error(("raft: the log lost the committed entry %d before it was applied"):format(self.handed + 1))
-  end
-  local bytes = 0
-  for i = 1, #entries do
-    bytes = bytes + log.size(entries[i])
   end
   self.applying_bytes = self.applying_bytes + bytes
   self.uncommitted_bytes = math.max(0, self.uncommitted_bytes - bytes)
@@ -358,9 +349,16 @@ local function broken_invariant(self)
 end
 
 local function finish(self, update)
-  hand_out_writes(self, update)
-  hand_out_committed(self, update)
-  self.log:release(self.handed)
+  local view = self.log
+  local state = self.term ~= self.handed_term or self.vote ~= self.handed_vote
+  if state or view.appended or view.truncated_from then
+    hand_out_writes(self, update, state)
+  end
+  local to = math.min(self.commit, self.log.persisted)
+  if to > self.handed then
+    hand_out_committed(self, update, to)
+  end
+  view:release(self.handed)
   local broken = broken_invariant(self)
   if broken then
     assert(false, broken)
@@ -435,7 +433,7 @@ local steps = {
 
 function events:message(event)
   local m = event.message
-  local fault = message.fault(m, self.id)
+  local fault = message.fault(m, self.id, self.config.members)
   if fault then
     self:drop(m, fault)
   elseif not settle_term(self, m) then
@@ -464,13 +462,22 @@ function events:applied(event)
   local index = event.index
   if math.type(index) ~= "integer" or index > self.handed then
     return self:drop(event, "these entries were not handed out")
-  elseif index > self.applied then
+  end
+  self:note_applied(index)
+end
+
+---The effect of the event `applied`, without the cost of a step.
+---@param index integer
+---@return boolean has_more  committed entries wait for the next step
+function methods:note_applied(index)
+  if index > self.applied and index <= self.handed then
     self.applied = index
     if index == self.handed then
       self.applying_bytes = 0
     end
     self:forget_configs(index)
   end
+  return self.commit > self.handed
 end
 
 function events:campaign()
@@ -517,16 +524,17 @@ end
 
 ---Takes an event, changes the state, and says what is to be done.
 ---@param event table
+---@param now? number  instead of the field of the event
 ---@return table update
-function methods:step(event)
+function methods:step(event, now)
   local handler = events[event.type]
   if not handler then
     error(("raft: there is no event %s"):format(tostring(event.type)), 2)
   end
-  local update = {}
-  self.update = update
-  if event.now and event.now > self.now then -- a clock that goes back stands still
-    self.now = event.now
+  local update = { messages = nil, entries = nil, persisted = nil } -- so that it need not grow
+  self.update, now = update, now or event.now
+  if now and now > self.now then -- a clock that goes back stands still
+    self.now = now
   end
   handler(self, event)
   finish(self, update)

@@ -206,6 +206,18 @@ local function tick(self)
   end
 end
 
+-- Returns whether callbacks have asked for more meanwhile.
+local function submit(self)
+  local asked, is_held = self.requests, self.clock:is_checking()
+  if asked.payloads[1] then
+    asked:submit(is_held)
+  end
+  if self.reads.fresh[1] and not (is_held or self.closed) then
+    self.reads:submit()
+  end
+  return not is_held and (asked.payloads[1] or self.reads.fresh[1])
+end
+
 -- The end of a turn: all that has gathered goes out as one.
 local function end_turn(self)
   if self.closed then
@@ -218,19 +230,16 @@ local function end_turn(self)
   local applier, asked = self.applier, self.requests
   if applier.told_applied < self.applied then
     applier.told_applied = self.applied
-    self:step { type = "applied", index = self.applied }
+    if self.core:note_applied(self.applied) or applier.applies_on then
+      self:step { type = "applied", index = self.applied }
+    end
   end
-  local is_held = not self.closed and (asked.payloads[1] or self.reads.fresh[1]) and self.clock:is_checking()
-  if asked.payloads[1] and not self.closed then
-    asked:submit(is_held)
-  end
-  if self.reads.fresh[1] and not (is_held or self.closed) then
-    self.reads:submit()
-  end
+  local is_asked = (asked.payloads[1] or self.reads.fresh[1]) and not self.closed and submit(self)
   if not self.closed then
+    self.peers:send_notices()
     self.journal:begin_sync()
   end
-  if applier.told_applied < self.applied or not is_held and (asked.payloads[1] or self.reads.fresh[1]) then
+  if is_asked or applier.told_applied < self.applied then
     loop.defer(function() end) -- there is more to do before the loop may sleep
   end
 end

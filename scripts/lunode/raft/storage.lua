@@ -453,11 +453,11 @@ function methods:persist(update)
     local entry = entries[i]
     ok, err, code = handle:append(entry.type, entry.payload, entry.term)
     if not ok then
+      update.written = i - 1
       break
     elseif ok ~= entry.index then
       return nil, ("entry %d was appended at log index %d"):format(entry.index, ok)
     end
-    update.written = i
   end
   return ok and true, err, code
 end

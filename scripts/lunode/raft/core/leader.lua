@@ -38,22 +38,21 @@ end
 ---@param own number  this server's
 ---@return number
 function M:quorum_value(field, own)
-  local values, n = self.matches, 0
-  for i = 1, #self.peer_list do
-    local p = self.peer_list[i]
-    if p.voter then
-      n = n + 1
-      values[n] = p[field]
-    end
-  end
+  local values, list, n = self.matches, self.peer_list, 0
   if self.config:is_voter(self.id) then
     n = n + 1
     values[n] = own
   end
-  for i = n + 1, #values do
-    values[i] = nil
+  for i = 1, #list do
+    local p = list[i]
+    if p.voter then
+      local value, at = p[field], n
+      while at > 0 and values[at] > value do -- an insertion sort, because there are few
+        values[at + 1], at = values[at], at - 1
+      end
+      values[at + 1], n = value, n + 1
+    end
   end
-  table.sort(values)
   return values[n - self.config.quorum + 1]
 end
 
@@ -76,17 +75,14 @@ local function send_append(self, p, without_entries)
   assert(p.match < p.next and p.match <= self.log.last, "invariant: a peer matches only entries that were sent")
   local prev_index = p.next - 1
   local prev_term = self.log:term(prev_index)
-  local entries = NONE
+  local entries, bytes = NONE, 0
   if prev_term and prev_index < self.log.last and not without_entries then
-    entries = self.log:entries(p.next, self.options.max_message_bytes)
+    entries, bytes = self.log:entries(p.next, self.options.max_message_bytes)
   end
   if not (prev_term and entries) then
     return send_snapshot(self, p) -- chapter 5: what it lacks was cut off here
   end
-  local bytes, count = 0, #entries
-  for i = 1, count do
-    bytes = bytes + log.size(entries[i])
-  end
+  local count = #entries
   p.commit_sent = self.commit
   self:send("append", p.id, {
     session = p.session, prev_index = prev_index, prev_term = prev_term, entries = entries, commit = self.commit,

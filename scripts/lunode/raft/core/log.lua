@@ -36,19 +36,18 @@ local M = {}
 ---@field private slice lunode.raft.entry[]?  what `entries` gave last: peers that keep up are sent the same list
 ---@field private slice_from integer
 ---@field private slice_last integer
+---@field private slice_bytes integer
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.log" }
 
 -- What an entry costs beside its payload, about.
-local OVERHEAD = 64
+local OVERHEAD <const> = 64
 
 ---@param entry lunode.raft.entry
 ---@return integer
 function M.size(entry)
   return #entry.payload + OVERHEAD
 end
-
-local size = M.size
 
 ---@param storage lunode.raft.log_access
 ---@param cache_bytes integer
@@ -73,6 +72,7 @@ function M.new(storage, cache_bytes)
     slice = nil,
     slice_from = 0,
     slice_last = 0,
+    slice_bytes = 0,
   }, metatable)
 end
 
@@ -95,38 +95,38 @@ end
 ---@param max_bytes integer
 ---@param to? integer  (default: the last one)
 ---@return lunode.raft.entry[]?  nil where the log does not reach back to `from` any more
+---@return integer bytes  their size
 function methods:entries(from, max_bytes, to)
   to = to or self.last
   if from < self.first then
-    return nil
+    return nil, 0
   elseif self.slice and self.slice_from == from and self.slice_last == to then
-    return self.slice
+    return self.slice, self.slice_bytes
   end
   local list
   if from < self.tail_first then
     list = self.storage:entries(from, math.min(to, self.tail_first - 1), max_bytes)
     if not list or not list[1] or list[1].index ~= from then
-      return nil
+      return nil, 0
     end
   else
-    list = {}
+    list = { nil }
   end
-  local bytes = 0
-  for i = 1, #list do
-    bytes = bytes + size(list[i])
+  local tail, bytes, n = self.tail, 0, #list
+  for i = 1, n do
+    bytes = bytes + #list[i].payload + OVERHEAD
   end
-  local n = #list
-  for index = math.max(from + n, self.tail_first), from + n >= self.tail_first and to or 0 do
-    local entry = self.tail[index]
-    bytes = bytes + size(entry)
-    if bytes > max_bytes and n > 0 then
+  for index = from + n, from + n >= self.tail_first and to or 0 do
+    local entry = tail[index]
+    local total = bytes + #entry.payload + OVERHEAD
+    if total > max_bytes and n > 0 then
       break
     end
-    n = n + 1
+    n, bytes = n + 1, total
     list[n] = entry
   end
-  self.slice, self.slice_from, self.slice_last = list, from, to
-  return list
+  self.slice, self.slice_from, self.slice_last, self.slice_bytes = list, from, to, bytes
+  return list, bytes
 end
 
 ---@param entry lunode.raft.entry  index last + 1
@@ -134,7 +134,7 @@ function methods:append(entry)
   local index = entry.index
   assert(index == self.last + 1, "invariant: the log has no gaps")
   self.tail[index] = entry
-  self.tail_bytes = self.tail_bytes + size(entry)
+  self.tail_bytes = self.tail_bytes + #entry.payload + OVERHEAD
   self.last, self.last_term = index, entry.term
   local appended = self.appended
   if appended then
@@ -150,7 +150,7 @@ end
 function methods:truncate(from)
   self.last_term = assert(self:term(from - 1))
   for index = math.max(from, self.tail_first), self.last do
-    self.tail_bytes = self.tail_bytes - size(self.tail[index])
+    self.tail_bytes = self.tail_bytes - #self.tail[index].payload - OVERHEAD
     self.tail[index] = nil
   end
   self.last = from - 1
@@ -185,7 +185,7 @@ end
 function methods:release(applying)
   local tail, index = self.tail, self.tail_first
   while index <= self.persisted and (index <= applying or self.tail_bytes > self.cache_bytes) do
-    self.tail_bytes = self.tail_bytes - size(tail[index])
+    self.tail_bytes = self.tail_bytes - #tail[index].payload - OVERHEAD
     tail[index] = nil
     index = index + 1
   end

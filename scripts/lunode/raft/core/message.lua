@@ -30,9 +30,9 @@ local config = require "lunode.raft.core.config"
 local M = {}
 
 -- Integers of a peer stay where adding to them cannot wrap.
-local MAX = 1 << 53
+local MAX <const> = 1 << 53
 
-local number_type = math.type
+local number_type, type = math.type, type
 
 local function index(value)
   return number_type(value) == "integer" and value >= 0 and value < MAX
@@ -89,7 +89,7 @@ local function entries_fault(message)
   end
   for i = 1, #entries do
     local entry = entries[i]
-    if type(entry) ~= "table" or entry.index ~= message.prev_index + i or not index(entry.term) then
+    if type(entry) ~= "table" or entry.index ~= message.prev_index + i or number_type(entry.term) ~= "integer" then
       return ("its entry %d has the wrong index"):format(i)
     elseif entry.term < term or entry.term > message.term then
       return ("the term of its entry %d is out of order"):format(i)
@@ -104,48 +104,56 @@ local function entries_fault(message)
   end
 end
 
--- The names of each type's fields as a list: every message is checked, and a list is faster to walk than a map.
-local names_of = {}
+-- Every message is checked, so each type's fields are also kept as lists: the required indexes, and the others.
+local indexes_of, others_of = {}, {}
 for kind, fields in pairs(M.fields) do
-  local names = {}
-  for name in pairs(fields) do
-    names[#names + 1] = name
+  indexes_of[kind], others_of[kind] = {}, {}
+  for name, check in pairs(fields) do
+    table.insert(check == index and indexes_of[kind] or others_of[kind], name)
   end
-  table.sort(names)
-  names_of[kind] = names
+  table.sort(indexes_of[kind])
+  table.sort(others_of[kind])
 end
 
-local of_an_entry = { prev_term = true, log_term = true, last_term = true }
-local is_optional = { [optional_time] = true, [optional_index] = true, [flag] = true }
+local ENTRY_TERM = {
+  append = "prev_term", snapshot = "log_term", vote_request = "last_term", pre_vote_request = "last_term",
+}
+local REQUIRED = { sent = true, config = true } -- of the others
 
 ---@param message any  as a peer sent it
 ---@param to string  the id of this server
+---@param members? table<string, any>  ids that are known to be valid
 ---@return string?  what is wrong with it
-function M.fault(message, to)
+function M.fault(message, to, members)
   if type(message) ~= "table" then
     return "it is not a message"
   end
-  local fields = M.fields[message.type]
-  if not fields then
+  local kind, from, term = message.type, message.from, message.term
+  local indexes, others, entry_term = indexes_of[kind], others_of[kind], ENTRY_TERM[kind]
+  if not indexes then
     return "its type is unknown"
-  elseif not config.is_id(message.from) or message.from == to then
+  elseif not (members and members[from] or config.is_id(from)) or from == to then
     return "its sender is invalid"
   elseif message.to ~= to then
     return "it is for another server"
-  elseif not index(message.term) or message.term == 0 then
+  elseif not index(term) or term == 0 then
     return "its term is out of range"
   end
-  local names = names_of[message.type]
-  for i = 1, #names do
-    local name = names[i]
-    local check, value = fields[name], message[name]
-    if not (value == nil and is_optional[check] or check(value)) then
-      return ("its %s is not valid"):format(name)
-    elseif of_an_entry[name] and value > message.term then
-      return "it refers to an entry of a future term"
+  for i = 1, #indexes do
+    local value = message[indexes[i]]
+    if number_type(value) ~= "integer" or value < 0 or value >= MAX then
+      return ("its %s is not valid"):format(indexes[i])
     end
   end
-  if message.type == "append" then
+  for i = 1, #others do
+    local name = others[i]
+    if (message[name] ~= nil or REQUIRED[name]) and not M.fields[kind][name](message[name]) then
+      return ("its %s is not valid"):format(name)
+    end
+  end
+  if entry_term and message[entry_term] > term then
+    return "it refers to an entry of a future term"
+  elseif kind == "append" then
     return entries_fault(message)
   end
 end

@@ -7,6 +7,8 @@ local core = require "lunode.raft.core"
 local M = {}
 
 local HEAD, HEAD_BYTES = core.HEAD, core.HEAD:packsize()
+local COMMAND, CONFIG = core.COMMAND, core.CONFIG
+local setmetatable, sub, traceback, unpack, xpcall = setmetatable, string.sub, debug.traceback, string.unpack, xpcall
 
 ---What `apply` returns where it has more to do. It is asked again with the same entry, at the latest when others are
 ---committed, or by `go_on`; nothing behind it is applied before.
@@ -65,7 +67,7 @@ end
 ---@param ... any
 ---@return any
 function methods:call(fn, ...)
-  local ok, result = xpcall(fn, debug.traceback, ...)
+  local ok, result = xpcall(fn, traceback, ...)
   if ok then
     return result
   end
@@ -91,51 +93,62 @@ function methods:stand_at(meta)
   self.applied, self.applies_on, self.version = meta.index, false, meta.version or 1
 end
 
----Stands behind an entry: all that is known of the state but the state itself.
----@param entry lunode.raft.entry
-function methods:note_applied(entry)
-  local driver = self.driver
-  if entry.type == core.COMMAND then
-    local clock, _, format = HEAD:unpack(entry.payload)
-    driver.time, self.format = math.max(driver.time, clock), math.max(self.format, format)
-    self.version = math.max(self.version, format)
-  elseif entry.type == core.CONFIG then
+local function advance(self, entry, clock, format)
+  local driver, index = self.driver, entry.index
+  if clock then
+    driver.time = clock > driver.time and clock or driver.time
+    self.format = format > self.format and format or self.format
+    self.version = format > self.version and format or self.version
+  elseif entry.type == CONFIG then
     self.config = entry.payload
   end
-  driver.applied, self.applied, self.term = entry.index, entry.index, entry.term
+  driver.applied, self.applied, self.term = index, index, entry.term
+end
+
+---Advances over an entry whose effect the state already has.
+---@param entry lunode.raft.entry
+function methods:note_applied(entry)
+  local clock, _, format
+  if entry.type == COMMAND then
+    clock, _, format = unpack(HEAD, entry.payload)
+  end
+  advance(self, entry, clock, format)
 end
 
 -- The payload is cut out when it is asked for: who reads it where it lies saves a copy of what may be megabytes.
 local applied_entry = {
   __index = function(entry, key)
     if key == "payload" then
-      entry.payload = entry.bytes:sub(entry.at)
-      return entry.payload
+      local payload = sub(entry.bytes, entry.at)
+      entry.payload = payload
+      return payload
     end
   end,
 }
 
 local function apply(self, entry)
-  local driver, result = self.driver, nil
-  if entry.type == core.COMMAND then
-    local clock, seed, format = HEAD:unpack(entry.payload)
+  local driver, kind, store = self.driver, entry.type, self.store
+  local result, clock, seed, format
+  if kind == COMMAND then
+    clock, seed, format = unpack(HEAD, entry.payload)
     if format > self.options.format then -- to go on without it, or with half of it, would be another state than others'
       return driver:fail(("entry %d has format %d, but this version supports up to %d: this member or others were "
         .. "upgraded; start it with the newer version, and nothing is lost"):format(entry.index, format,
         self.options.format))
     end
-    if driver.store and not self.applies_on then
-      self.failures_before = driver.store:failures()
+    if store and not self.applies_on then
+      self.failures_before = store:failures()
     end
+    local time, version = driver.time, self.version
     local ok
     self.is_in_apply = true
-    ok, result = xpcall(self.machine.apply, debug.traceback, setmetatable({
-      index = entry.index, term = entry.term, time = math.max(driver.time, clock), clock = clock, seed = seed,
+    ok, result = xpcall(self.machine.apply, traceback, setmetatable({
+      index = entry.index, term = entry.term, time = clock > time and clock or time, clock = clock, seed = seed,
       format = format, bytes = entry.payload, at = HEAD_BYTES + 1, context = self.requests:context_of(entry),
-      version = math.max(self.version, format),
+      version = format > version and format or version,
     }, applied_entry))
     self.is_in_apply = false
-    if driver:halt_if_failed(self.failures_before) then
+    if store and driver:halt_if_failed(self.failures_before) then
       return M.LATER
     elseif not ok then
       return driver:fail(result)
@@ -144,8 +157,8 @@ local function apply(self, entry)
   if driver.closed or result == M.LATER then
     return result
   end
-  self:note_applied(entry)
-  if entry.type == core.CONFIG then
+  advance(self, entry, clock, format)
+  if kind == CONFIG then
     self.on_config()
   end
   self.state:was_applied(entry)
@@ -162,8 +175,8 @@ end
 function methods:run(commit, committed)
   local driver, entries, count = self.driver, self.to_apply, 0
   self.commit_at_apply = commit
-  if committed then
-    table.move(committed, 1, #committed, #entries + 1, entries)
+  if committed then -- the core shares its list, so that is never changed
+    entries = entries[1] and table.move(committed, 1, #committed, #entries + 1, entries) or committed
   end
   while entries[count + 1] and not self.health.is_halted -- half an entry cannot be flushed
     and (self.applies_on or not self.snapshots.is_rebuilding and self.state:has_room()) do
@@ -186,7 +199,9 @@ function methods:run(commit, committed)
       fn()
     end
   end
-  self.to_apply = table.move(entries, count + 1, #entries, 1, {})
+  if entries[count + 1] or entries ~= committed then
+    self.to_apply = table.move(entries, count + 1, #entries, 1, {})
+  end
 end
 
 return M

@@ -14,7 +14,7 @@ local M = {}
 
 local HEAD_BYTES = core.HEAD:packsize()
 local LOOK_AHEAD = buggify.value("raft look-ahead", 1 << 20, 1, 300) -- bytes of the log
-local traceback = debug.traceback
+local traceback, xpcall = debug.traceback, xpcall
 
 -- ---------------------------------------------------------------- the state machine
 
@@ -84,7 +84,7 @@ function M:go_on()
     if not ok then
       return self:fail(err)
     end
-    self:step_queued()
+    self:step()
   end
 end
 
@@ -174,7 +174,8 @@ local function tell_dropped(self, dropped)
   end
 end
 
-local function carry_out(self, update)
+local function carry_out(self, event)
+  local update = self.core:step(event, loop.now())
   if update.persisted then
     self.journal:persist(update)
     if self.closed then
@@ -202,12 +203,15 @@ local function carry_out(self, update)
   if update.reads then
     self.reads:were_confirmed(update.reads)
   end
-  for i = 1, update.refused and #update.refused or 0 do
-    local refusal = update.refused[i]
-    self[refusal.event == "read" and "reads" or "requests"]:was_refused(refusal)
+  if update.refused then
+    for _, refusal in ipairs(update.refused) do
+      self[refusal.event == "read" and "reads" or "requests"]:was_refused(refusal)
+    end
   end
-  for i = 1, update.dropped and #update.dropped or 0 do
-    tell_dropped(self, update.dropped[i])
+  if update.dropped then
+    for _, dropped in ipairs(update.dropped) do
+      tell_dropped(self, dropped)
+    end
   end
   if update.committed and not self.closed then
     apply_all(self, update.committed)
@@ -219,35 +223,24 @@ local function carry_out(self, update)
   end
 end
 
-local function step_one(self, event)
-  event.now = loop.now()
-  carry_out(self, self.core:step(event))
-end
-
 ---Steps core, and carries out what it says. Events that come up meanwhile wait until that is done.
----@param event table
+---@param event? table  nil: only those that are waiting
 function M:step(event)
-  self.queue[#self.queue + 1] = event
-  self:step_queued()
-end
-
----Steps core with what waits for it.
-function M:step_queued()
   local queue = self.queue
   if self.stepping or not self.core then
+    queue[#queue + 1] = event
     return
+  elseif queue[1] then
+    queue[#queue + 1] = event
+    event = table.remove(queue, 1)
   end
   self.stepping = true
-  local at = 1
-  while queue[at] and not self.closed do
-    local ok, err = xpcall(step_one, traceback, self, queue[at])
+  while event and not self.closed do
+    local ok, err = xpcall(carry_out, traceback, self, event)
     if not ok then
       self:fail(err)
     end
-    at = at + 1
-  end
-  for i = #queue, 1, -1 do
-    queue[i] = nil
+    event = queue[1] and table.remove(queue, 1)
   end
   self.stepping = false
 end

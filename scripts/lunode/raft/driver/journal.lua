@@ -13,9 +13,10 @@ local AGAIN = 0.1 -- seconds until a full disk is tried again
 ---@field driver lunode.raft.driver
 ---@field storage lunode.raft.storage
 ---@field send fun(messages: table[])
----@field backlog { update: table, after: table[] }[]  not written yet
+---@field backlog { update: table, after: table[]? }[]  not written yet
 ---@field writing table?  the batch of this iteration: `persisted` and `after`
 ---@field syncing table[]  earlier batches, oldest first, with the time at which their sync `began`
+---@field on_synced fun(err: string?)
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.journal" }
 
@@ -24,16 +25,28 @@ local metatable = { __index = methods, __name = "lunode.raft.journal" }
 ---@param send fun(messages: table[])
 ---@return lunode.raft.journal
 function M.new(driver, disk, send)
-  return setmetatable({ driver = driver, storage = disk, send = send, backlog = {}, syncing = {} }, metatable)
+  local self = setmetatable({ driver = driver, storage = disk, send = send, backlog = {}, syncing = {} }, metatable)
+  self.on_synced = disk:when_durable(function() -- the log completes syncs in order
+    local batch = table.remove(self.syncing, 1)
+    if batch.after then
+      send(batch.after)
+    end
+    driver:step(batch.persisted)
+  end)
+  return self
+end
+
+local function hold(batch, messages)
+  batch.after = batch.after and table.move(messages, 1, #messages, #batch.after + 1, batch.after) or messages
 end
 
 -- What is written waits for the sync that covers it: one a turn, at its end. What comes after it does, too.
 local function await_sync(self, persisted, after)
-  local batch = self.writing or { persisted = nil, after = {} }
+  local batch = self.writing or { persisted = nil, after = nil, began = nil }
   self.writing = batch
   batch.persisted = persisted
   if after then
-    table.move(after, 1, #after, #batch.after + 1, batch.after)
+    hold(batch, after)
   end
 end
 
@@ -74,14 +87,14 @@ function methods:persist(update)
       write_backlog(self)
     end)
   end
-  backlog[#backlog + 1] = { update = update, after = {} }
+  backlog[#backlog + 1] = { update = update }
 end
 
 ---@param after table[]  messages to send once everything that was written is durable
 function methods:post_after(after)
   local last = self.backlog[#self.backlog] or self.writing or self.syncing[#self.syncing]
   if last then
-    table.move(after, 1, #after, #last.after + 1, last.after)
+    hold(last, after)
   else
     self.send(after)
   end
@@ -95,11 +108,7 @@ function methods:begin_sync()
   end
   self.writing = nil
   self.syncing[#self.syncing + 1], batch.began = batch, loop.clock()
-  local ok, err = self.storage.log:sync(self.storage:when_durable(function()
-    assert(table.remove(self.syncing, 1) == batch, "invariant: syncs complete in order")
-    self.send(batch.after)
-    self.driver:step(batch.persisted)
-  end))
+  local ok, err = self.storage.log:sync(self.on_synced)
   if not ok then
     self.driver:fail(assert(err))
   end

@@ -1,6 +1,7 @@
 -- What goes to the other members of a cluster and comes from them, and who is believed to be one. Owns the transport.
 
 local barrier = require "lunode.barrier"
+local collections = require "lunode.collections"
 local configs = require "lunode.raft.core.config"
 local events = require "lunode.raft.links.events"
 local founding = require "lunode.raft.admin.founding"
@@ -33,6 +34,7 @@ local ELECTION = {
 ---@field founding lunode.raft.founding
 ---@field joiner lunode.raft.joiner
 ---@field core lunode.raft?  once Raft has started
+---@field notices table[]  of commits, at most one for each peer
 ---@field lacks integer  an index that the leader has reported as committed; above `applied` while the member catches up
 ---@field behind_at number  when the leader's entries last found no room, or a long snapshot was on its way
 local methods = {}
@@ -44,10 +46,15 @@ local function is_busy(self, id)
   return progress and (progress.state ~= "replicate" or progress.inflight_bytes > MUCH) or false
 end
 
----@param message table
+---@param message table  becomes a part of the frame
 ---@param name? string  of the snapshot that was sent before it
 function methods:send_message(message, name)
-  local to, type = message.to, message.type
+  local to, type, entries = message.to, message.type, message.entries
+  local frame = events.frame(message, name)
+  if entries then
+    self.transport:send(to, frame, #entries == 1 and #entries[1].payload or 0)
+    return
+  end
   local handicap = self.health.handicap > 0 and self.health.handicap or nil
   if type == "heartbeat_response" then
     message.full, message.handicap, message.free = self.space:is_full() or nil, handicap, self.space:scarce_bytes()
@@ -62,28 +69,46 @@ function methods:send_message(message, name)
   -- Heartbeats depend on no write of `self.store`. But a stalled leader must fall silent: it cannot hand over.
   local passes = (type == "heartbeat_response" or type == "heartbeat" and not self.health.causes["own stalled"])
     and barrier.is_holding()
-  if message.ahead and self.transport:send_ahead(to, events.frame(message), passes) then -- the answer to one that was
+  if message.ahead and self.transport:send_ahead(to, frame, passes) then -- the answer to one that was
     return
   end
-  local entries = message.entries
-  self.transport:send(to, events.frame(message, name), entries and #entries == 1 and #entries[1].payload or 0)
+  self.transport:send(to, frame)
   if ELECTION[type] then
-    self.transport:send_ahead(to, events.frame(message))
-  elseif passes or type == "heartbeat" and is_busy(self, to) then
-    message.ahead = true
-    self.transport:send_ahead(to, events.frame(message), passes)
+    self.transport:send_ahead(to, frame)
+  elseif passes or type == "heartbeat" and is_busy(self, to) then -- a copy, because the first frame may still be queued
+    self.transport:send_ahead(to, events.frame(collections.merge({ ahead = true }, message)), passes)
   end
 end
 
+---A commit notice waits for the end of the loop iteration, because a later append or heartbeat makes it redundant.
 ---@param messages table[]
 function methods:send_all(messages)
+  local notices = self.notices
   for i = 1, #messages do
     local message = messages[i]
-    if message.type == "snapshot" then
+    for at = 1, #notices do
+      if notices[at].to == message.to then
+        local notice = table.remove(notices, at)
+        if not message.commit then
+          self:send_message(notice)
+        end
+        break
+      end
+    end
+    if message.notice then
+      notices[#notices + 1] = message
+      self.transport:will_send(message.to) -- a follower that gets a result before its commit has to ask for that
+    elseif message.type == "snapshot" then
       self.snapshots:send(message)
     else
       self:send_message(message)
     end
+  end
+end
+
+function methods:send_notices()
+  while self.notices[1] do
+    self:send_message(table.remove(self.notices, 1))
   end
 end
 
@@ -108,7 +133,7 @@ end
 -- The leader has told what is committed. What is not here yet is remembered until it is.
 local function note_lag(self, message)
   local applied = self.core.applied
-  if message.type == "heartbeat" and applied >= self.lacks and (message.committed or 0) > applied then
+  if applied >= self.lacks and (message.committed or 0) > applied then
     self.lacks, self.lacks_since = message.committed, loop.now()
   end
 end
@@ -117,7 +142,9 @@ local function deliver(self, message)
   if self.health.causes.forked then -- the leader's entries or snapshot would replace the only copy of its own
     return
   elseif self.health.floor or not self.health.causes.outdated then -- else it does not know yet what it has promised
-    note_lag(self, message)
+    if message.type == "heartbeat" then
+      note_lag(self, message)
+    end
     self.driver:step { type = "message", message = message }
   end
 end
@@ -157,7 +184,7 @@ local function on_frame(self, from, frame, reply, disk)
   local message = kind == "message" and events.decode(frame, from, self.driver.id)
   if not message or message.type == "snapshot" and not self.snapshots:is_complete(message, frame[4]) then
     return
-  elseif self.space:takes(message) then
+  elseif not message.entries or self.space:takes(message.entries) then
     deliver(self, message)
   else
     self.behind_at = loop.now()
@@ -302,6 +329,7 @@ function M.open(parts)
     return nil, err, code, reason
   end
   self.transport, self.lacks, self.lacks_since, self.behind_at = links, 0, -math.huge, -math.huge
+  self.notices = {}
   self.mail = mail.new(links, "told", self.options)
   self.admin_mail = self.options.node and self.mail or mail.new(links, "admin", {})
   self.founding = founding.new(self.driver, self.storage, links)
@@ -310,6 +338,7 @@ function M.open(parts)
 end
 
 function methods:close()
+  self:send_notices()
   self.joiner:close()
   self.founding:close()
   self.transport:close()

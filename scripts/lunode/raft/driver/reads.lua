@@ -49,7 +49,9 @@ local function fail(list, err, time, fails_single)
       list[kept + 1], list[kept + 2], kept = fn, deadline, kept + 2
     end
   end
-  requests.call_all(due, nil, err)
+  for i = 1, #due do
+    call(due[i], nil, err)
+  end
 end
 
 local function fail_all(self, ...)

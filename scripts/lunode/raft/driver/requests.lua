@@ -12,9 +12,18 @@ local M = {}
 
 local CHANGE_HANDS = 2 -- election timeouts in which a transfer must come to an end
 local BACK = 1000 -- milliseconds that a clock may be behind an earlier entry's without a word
+local HEAD, MIN_SEED, MAX_SEED = core.HEAD, math.mininteger, math.maxinteger
+local pack = string.pack
 
 M.ENTRY = 64 -- bytes that an entry takes in the log beside what is proposed, at most
 M.MAX_PAYLOAD = 16 << 20
+
+---@class lunode.raft.request
+---@field fn fun(result: any, err: lunode.rpc.error?)
+---@field term integer?  of its entry, once that is in the log
+---@field bytes integer?  only a proposal has this and the following fields
+---@field prefix string?
+---@field context any
 
 ---@class lunode.raft.requests
 ---@field driver lunode.raft.driver
@@ -31,14 +40,12 @@ function M.new(driver, space, clock)
     driver = driver, space = space, clock = clock,
     payloads = {}, -- of this turn's proposals
     is_awaited = nil, -- the state machine waits for one of them
-    prefixes = {}, -- theirs
-    callbacks = {}, -- theirs
-    contexts = {}, -- theirs, by number
+    proposals = {}, -- their requests
     announced = false, -- this turn's were, in the turn before
     clock_told = false, -- that the clock was set back
-    batches = {}, -- id → { callbacks }: what core has been asked and has not answered yet
+    batches = {}, -- id → requests: what core has been asked and has not answered yet
     last_id = 0,
-    placed = {}, -- index → { term, fn, change, context }: in the log, and not applied yet
+    placed = {}, -- index → request: in the log, and not applied yet
     transfer = nil, -- { to, fn, timer }
   }, metatable)
 end
@@ -60,9 +67,16 @@ end
 
 local call = M.call
 
-local function call_all(list, ...)
+local function finish(self, request, result, err)
+  if request.bytes then
+    self.space:release(request.bytes)
+  end
+  call(request.fn, result, err)
+end
+
+local function fail_all(self, list, err)
   for i = 1, #list do
-    call(list[i], ...)
+    finish(self, list[i], nil, err)
   end
 end
 
@@ -91,7 +105,7 @@ local function later(fn, err)
   end)
 end
 
-M.call_all, M.refusal, M.later = call_all, no_leader, later
+M.refusal, M.later = no_leader, later
 
 ---@param payload string
 ---@param fn fun(result: any, err: lunode.rpc.error?)
@@ -111,17 +125,16 @@ function methods:propose(payload, fn, context, prefix)
   end
   local at, bytes = #self.payloads + 1, #prefix + #payload
   space.in_flight = space.in_flight + bytes
-  self.payloads[at], self.prefixes[at], self.contexts[at] = payload, prefix, context
-  self.callbacks[at] = function(result, err)
-    space:release(bytes)
-    fn(result, err)
+  self.payloads[at] = payload
+  self.proposals[at] = { fn = fn, term = nil, bytes = bytes, prefix = prefix, context = context }
+  if at == 1 then
+    driver:wake()
   end
-  driver:wake()
 end
 
-local function new_batch(self, kind, callbacks, contexts)
+local function new_batch(self, list)
   self.last_id = self.last_id + 1
-  self.batches[self.last_id] = { kind = kind, callbacks = callbacks, contexts = contexts or {} }
+  self.batches[self.last_id] = list
   return self.last_id
 end
 
@@ -138,7 +151,7 @@ function methods:other(event, fn)
     if self.driver.closed then
       return fn(nil, M.not_running(self.driver))
     end
-    event.id = new_batch(self, event.type, { fn })
+    event.id = new_batch(self, { { fn = fn } })
     self.driver:step(event)
     if event.type == "transfer" and self.batches[event.id] and not self.driver.closed then
       self:await_transfer(event, fn)
@@ -148,8 +161,7 @@ end
 
 -- ---------------------------------------------------------------- submitted, once a turn
 
--- The clock and the seed of an entry, the only time and chance that applying it has; and which format it is of.
-local function stamp(self, prefix, payload)
+local function read_clock(self)
   local now = self.clock:now()
   local behind = self.driver.time - now
   if behind > BACK ~= self.clock_told then
@@ -159,29 +171,27 @@ local function stamp(self, prefix, payload)
         behind // 1000)
     end
   end
-  return core.HEAD:pack(now, loop.random(math.mininteger, math.maxinteger), self.driver:format()) .. prefix .. payload
+  return now
 end
 
 local function submit_proposals(self)
-  local payloads, callbacks, contexts, driver = self.payloads, self.callbacks, self.contexts, self.driver
-  local prefixes, is_awaited = self.prefixes, self.is_awaited
-  self.payloads, self.prefixes, self.callbacks, self.contexts, self.is_awaited = {}, {}, {}, {}, nil
+  local payloads, proposals, is_awaited, driver = self.payloads, self.proposals, self.is_awaited, self.driver
+  self.payloads, self.proposals, self.is_awaited = { nil }, { nil }, nil
   if not driver:is_leader() then
-    return call_all(callbacks, nil, no_leader("ENOTLEADER", "not the leader", driver:leader()))
+    return fail_all(self, proposals, no_leader("ENOTLEADER", "not the leader", driver:leader()))
   end
-  local bytes = 0
-  for i = 1, #payloads do
-    payloads[i] = stamp(self, prefixes[i], payloads[i])
+  local bytes, now, format = 0, read_clock(self), driver:format()
+  for i = 1, #payloads do -- an entry's clock and seed are the only time and randomness that applying it has
+    payloads[i] = pack(HEAD, now, loop.random(MIN_SEED, MAX_SEED), format) .. proposals[i].prefix .. payloads[i]
     bytes = bytes + #payloads[i] + M.ENTRY
   end
   local ok, err, code = self.space:disk_room(bytes)
   if not ok then
     local refusal = errors.definite(code or "ENOSPC", err or "the disk is full")
     refusal.passing = self.space:hand_over() or nil -- the next leader can take them
-    return call_all(callbacks, nil, refusal)
+    return fail_all(self, proposals, refusal)
   end
-  local id = new_batch(self, "propose", callbacks, contexts)
-  driver:step { type = "propose", entries = payloads, id = id, is_awaited = is_awaited }
+  driver:step { type = "propose", entries = payloads, id = new_batch(self, proposals), is_awaited = is_awaited }
 end
 
 -- What keeps the leader busy for long is announced a turn before, as nothing leaves until it is done.
@@ -212,12 +222,11 @@ function methods:were_proposed(proposed)
   local batch = self.batches[proposed.id]
   if batch then
     self.batches[proposed.id] = nil
-    assert(#batch.callbacks == proposed.last - proposed.first + 1, "invariant: each proposal is one entry")
+    assert(#batch == proposed.last - proposed.first + 1, "invariant: each proposal is one entry")
     assert(not self.placed[proposed.first], "invariant: the proposals of an earlier leadership have ended")
-    for i, fn in ipairs(batch.callbacks) do
-      self.placed[proposed.first + i - 1] = {
-        term = proposed.term, fn = fn, change = batch.kind == "change", context = batch.contexts[i],
-      }
+    local placed, before, term = self.placed, proposed.first - 1, proposed.term
+    for i = 1, #batch do
+      placed[before + i], batch[i].term = batch[i], term
     end
   end
 end
@@ -230,7 +239,7 @@ function methods:was_refused(refusal)
     local err = no_leader(refusal.leader ~= self.driver.id and "ENOTLEADER" or "EREFUSED", refusal.reason,
       refusal.leader)
     err.passing = refusal.passing
-    call_all(batch.callbacks, nil, err)
+    fail_all(self, batch, err)
   end
 end
 
@@ -251,11 +260,11 @@ function methods:was_applied(entry, result)
   end
   self.placed[entry.index] = nil
   if placed.term ~= entry.term then
-    call(placed.fn, nil, no_leader("ELOST", "another leader's entry replaced it"))
-  elseif placed.change then
-    call(placed.fn, true)
+    finish(self, placed, nil, no_leader("ELOST", "another leader's entry replaced it"))
+  elseif placed.bytes then
+    finish(self, placed, result)
   else
-    call(placed.fn, result)
+    call(placed.fn, true)
   end
 end
 
@@ -265,7 +274,7 @@ local function end_placed(self, last, err)
     local placed = self.placed[index]
     if index <= last then
       self.placed[index] = nil
-      call(placed.fn, nil, err)
+      finish(self, placed, nil, err)
     end
   end
 end
@@ -317,13 +326,12 @@ function methods:close(reason)
     end_transfer(self, nil, unknown(reason))
   end
   end_placed(self, math.maxinteger, unknown(reason))
-  local err = errors.definite("ECANCELED", reason)
-  call_all(self.callbacks, nil, err)
-  self.payloads, self.prefixes, self.callbacks, self.contexts = {}, {}, {}, {}
+  fail_all(self, self.proposals, errors.definite("ECANCELED", reason))
+  self.payloads, self.proposals = {}, {}
   for _, id in ipairs(sorted.keys(self.batches)) do
     local batch = self.batches[id]
     self.batches[id] = nil
-    call_all(batch.callbacks, nil, unknown(reason))
+    fail_all(self, batch, unknown(reason))
   end
 end
 

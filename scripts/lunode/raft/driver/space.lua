@@ -72,11 +72,10 @@ end
 
 ---What a full disk cannot take counts as lost on the way: its sender tries again. The log's reserve is for what was
 ---proposed before the leader knew, for a new leader's first entry, and for what frees space.
----@param message table
+---@param entries table[]  as a peer has sent them
 ---@return boolean?
-function methods:takes(message)
-  local entries = message.type == "append" and message.entries
-  if type(entries) ~= "table" or #entries == 0 then
+function methods:takes(entries)
+  if #entries == 0 then
     return true
   elseif self.journal.backlog[1] or self.health.causes.deleted then
     return false

@@ -9,44 +9,42 @@ local msgpack = require "lunode.msgpack"
 
 local M = {}
 
+local NULL = msgpack.null
+
 -- Peers that keep up are sent the same list: its flat form is made once.
 local flat_of = setmetatable({}, { __mode = "k" })
 
 local function flatten(entries)
   local flat = flat_of[entries]
   if not flat then
-    flat = {}
+    flat = { nil, nil, nil }
     for i = 1, #entries do
       local entry = entries[i]
-      flat[#flat + 1] = entry.term
-      flat[#flat + 1] = entry.type
-      flat[#flat + 1] = entry.payload
+      flat[3 * i - 2] = entry.term
+      flat[3 * i - 1] = entry.type
+      flat[3 * i] = entry.payload
     end
     flat_of[entries] = flat
   end
   return flat
 end
 
----@param message table
+---@param message table  becomes the fields of the frame
 ---@param name? string
 ---@return table frame
 function M.frame(message, name)
-  local fields = { type = nil, term = nil, session = nil, commit = nil, round = nil } -- so that it need not grow
-  for key, value in pairs(message) do -- msgpack sorts them
-    if key ~= "entries" and key ~= "from" and key ~= "to" then
-      fields[key] = value
-    end
-  end
-  return msgpack.array { n = 4, "message", fields, message.entries and flatten(message.entries) or nil, name }
+  local entries = message.entries
+  message.entries, message.from, message.to = nil, nil, nil
+  return { "message", message, entries and flatten(entries) or NULL, name or NULL }
 end
 
 local function entries_of(flat, prev_index)
   if type(flat) ~= "table" or math.type(prev_index) ~= "integer" then
     return nil
   end
-  local entries = {}
+  local entries = { nil }
   for i = 1, #flat, 3 do
-    local at = #entries + 1
+    local at = i // 3 + 1
     entries[at] = { index = prev_index + at, term = flat[i], type = flat[i + 1], payload = flat[i + 2] }
   end
   return entries

@@ -366,6 +366,15 @@ function methods:send(id, frame, bytes)
   return msgpack.write(peer.conn, frame) ~= nil -- past the cap, it closes
 end
 
+---Makes this iteration's frames for a member leave before the output of connections that are written to later.
+---@param id string
+function methods:will_send(id)
+  local peer = self.peers[id]
+  if peer and peer.ready then
+    peer.conn:write "" -- connections are flushed in the order of their first writes
+  end
+end
+
 ---Sends it past all that was sent before: on the peer's connection, where nothing large goes this way.
 ---@param id string
 ---@param frame any[]
@@ -506,9 +515,7 @@ local function on_message(conn, frame, count)
     self.options.on_message(conn, frame, count)
   else
     local hear = state.asks and self.options.on_question or self.options.on_frame
-    hear(state.id, frame, function(reply)
-      answer(conn, reply)
-    end, state.disk)
+    hear(state.id, frame, state.reply, state.disk)
   end
 end
 
@@ -558,6 +565,7 @@ function adopt(self, conn)
   conn.data = {
     transport = self, id = nil, known = false, handshake = auth.accept(self:credentials()), since = loop.now(),
     number = self.accepted, answers = {}, answer_bytes = 0, is_full = false,
+    reply = function(frame) answer(conn, frame) end,
   }
   conn:set { read_timeout = self.options.patience, write_timeout = self.options.patience }
   self.connections[conn] = true
