@@ -3,6 +3,7 @@
 --
 -- A function that would lose data in a further argument declares the parameter `excess`, which the reference omits.
 
+local collections = require "lunode.collections"
 local logger = require "lunode.logger"
 local suggest = require "lunode.options.suggest"
 
@@ -57,15 +58,14 @@ function M.argument(name, remedy, level)
   end
 end
 
----Warns of an unknown key in a table that released versions did not check. New functions use `suggest.check`.
+---Warns of an unused key in a table that released versions did not check. New functions use `suggest.check`.
 ---@param name string  of the function
 ---@param given any
----@param known table<string, any>  a set
+---@param known string[]
 function M.keys(name, given, known)
-  if type(given) == "table" then
-    local key, hint = suggest.unknown_key(given, known)
-    if key then
-      M.warn(name, "the unknown key '%s' is ignored%s", key, hint)
+  for _, key in ipairs(type(given) == "table" and suggest.names(given) or {}) do
+    if given[key] and not collections.index_of(known, key) then
+      return M.warn(name, "the key '%s' is ignored%s", key, suggest.hint(tostring(key), known))
     end
   end
 end

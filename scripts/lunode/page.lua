@@ -7,6 +7,7 @@ local authorization = require "lunode.http.authorization"
 local collections = require "lunode.collections"
 local file = require "lunode.file"
 local histories = require "lunode.page.history"
+local ignored = require "lunode.ignored"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local secrets = require "lunode.secrets"
@@ -131,6 +132,8 @@ end
 ---@return table<string, lunode.http.handler> routes
 ---@return lunode.page.history history
 function M.routes(view, ready)
+  ignored.keys("page.routes", view,
+    { "about", "admits", "cluster", "code", "has_password", "is_private", "keys", "shards", "tables" })
   local history = histories.new()
   local function api(answer)
     return function(request)

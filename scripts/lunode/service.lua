@@ -5,6 +5,7 @@ local calendar = require "lunode.service.jobs.calendar"
 local client = require "lunode.service.client"
 local codes = require "lunode.service.code"
 local collections = require "lunode.collections"
+local ignored = require "lunode.ignored"
 local keyed = require "lunode.service.state.keyed"
 local member = require "lunode.service.member"
 local settings = require "lunode.node.settings"
@@ -99,6 +100,14 @@ M.settings = settings.view(function() end)
 ---@field operations string[]   names, sorted
 local metatable = codes.DEFINITION
 
+local START_OPTIONS = {
+  "aclfile", "cache", "cluster", "dir", "engine", "http_listen", "http_max_body", "http_origins", "id",
+  "idempotency_window", "limits", "listen", "redis_listen", "requirepass", "settings", "source", "tls",
+}
+local CLUSTER_OPTIONS = {
+  "address", "election_timeout", "groups", "heartbeat", "init", "join", "listen", "log_keep", "secret", "self_repair",
+  "tls",
+}
 local FIELDS = {
   "arguments", "check", "effects", "figures", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels",
   "private", "read", "serve", "settings", "sharded", "spread", "stop", "tables", "tags", "timers", "version", "watch",
@@ -309,6 +318,8 @@ function M.start(file, options)
   if type(file) ~= "string" then
     error("service.start: expected the path of a script that returns a service", 2)
   end
+  ignored.keys("service.start", options, START_OPTIONS)
+  ignored.keys("service.start: cluster", options and options.cluster, CLUSTER_OPTIONS)
   return member.start(require("lunode.service.code").reader(file), options)
 end
 

@@ -129,7 +129,7 @@ function M.read(settings, name)
   cluster.groups = { name = group, cross_slot = settings.cross_slot, topology = {
     endpoints = topology.endpoints, name = topology.name or store or name or DEFAULT_NAME,
     username = topology.username, password = topology.password, literal_password = topology.literal_password,
-    tls = (settings.tls_ca_cert_file or tls_options.for_etcd(settings) and settings.tls_cert_file) and {
+    tls = tls_options.for_etcd(settings) and (settings.tls_ca_cert_file or settings.tls_cert_file) and {
       ca = settings.tls_ca_cert_file, cert = settings.tls_cert_file, key = settings.tls_key_file,
     } or nil,
   } }

@@ -2,6 +2,7 @@
 -- and integers of 64 bits are strings. Does not send anything.
 
 local base64 = require "lunode.base64"
+local ignored = require "lunode.ignored"
 local json = require "lunode.json"
 
 local M = {}
@@ -107,6 +108,8 @@ end
 
 -- ---------------------------------------------------------------- transactions
 
+local TESTS = { CREATE = "absent", VALUE = "value", LEASE = "lease", MOD = "mod_revision" }
+
 local function compare(condition, level)
   local what = "client:txn: compare"
   local wanted = { key = base64.encode(M.check_key(condition.key, what, level + 1)), result = "EQUAL" }
@@ -122,11 +125,14 @@ local function compare(condition, level)
     error(("%s: %s needs mod_revision = N, value = V, lease = L or absent = true"):format(what, condition.key),
       level + 1)
   end
+  ignored.keys(what, condition, { "key", TESTS[wanted.target] }) -- a condition makes one test
   return wanted
 end
 
 local function operation(wanted, level)
   local what = "client:txn"
+  ignored.keys(what, wanted,
+    wanted.put and { "lease", "put", "value" } or { wanted.delete and "delete" or wanted.get and "get" or "list" })
   if wanted.put then
     return { request_put = M.put(wanted.put, wanted.value, wanted.lease, what, level + 1) }
   elseif wanted.delete then

@@ -75,6 +75,9 @@ metatable.__newindex = ignored.assignment("http.client", OPTIONS)
 function M.new(url, given)
   local server = M.parse_url(url, "http.client")
   local checked = options.check(given, OPTIONS, "http.client")
+  if checked.tls and not server.encrypted then
+    ignored.warn("tls", "the option is ignored, and nothing is encrypted; use a URL with https or wss")
+  end
   checked.tls = server.encrypted and (checked.tls or true) or nil
   return setmetatable({
     address = server.address, host = server.host, options = checked, idle = {},

@@ -2,6 +2,7 @@
 -- groups another one, for clients that know Redis Cluster. Admits connections, whose
 -- messages go to kv.path.dispatch.
 local command = require "lunode.kv.command"
+local ignored = require "lunode.ignored"
 local limits = require "lunode.kv.node.limits"
 local node_tls = require "lunode.node.tls"
 local parameters = require "lunode.kv.node.parameters"
@@ -186,6 +187,7 @@ end
 ---@return string? err, lunode.code? code
 ---@return string? reason  "listen", "tls_listen", "redirect_listen", or "tls": its files
 function M.open(node, tls, redirecting)
+  ignored.keys("kv.start: tls", tls, { "ca", "cert", "host", "key", "plain", "port", "verify" })
   local beside = tls and tls.port
   local first, err, code, reason = listen(node, node.host, node.port, not beside and tls or false)
   if not first then
