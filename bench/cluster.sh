@@ -35,7 +35,20 @@ start_cluster() {
 
 start_lunode_cluster() { # NAME
   draw_ports "$1"
-  founders=n1=$(cat "$work/${1}1/peer"),n2=$(cat "$work/${1}2/peer"),n3=$(cat "$work/${1}3/peer")
+  founders='' relays=''
+  for i in 1 2 3; do
+    peer=$(cat "$work/$1$i/peer")
+    if [ -n "${link_delay:-}" ]; then # seconds in each direction
+      free_port
+      relays="$relays 127.0.0.1:$port=$peer" peer=127.0.0.1:$port
+    fi
+    founders="$founders${founders:+,}n$i=$peer"
+  done
+  if [ -n "$relays" ]; then
+    mkdir "$work/$1-relay"
+    # shellcheck disable=SC2086 # words
+    launch "$1-relay" "$lunode" run bench/delay.lua "$link_delay" $relays
+  fi
   for i in 1 2 3; do
     launch "$1$i" "$lunode" kv --id "n$i" --data "$work/$1$i/data" --log-level warn \
       --listen "$(address_of "$1$i")" --cluster-listen "$(cat "$work/$1$i/peer")" \

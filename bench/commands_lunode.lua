@@ -1,7 +1,14 @@
--- The custom commands of `bench/run commands`. bench/kv_load.lua has the same logic as scripts.
+-- The custom commands of `bench/run commands`, `counter` and `mixed`. bench/kv_load.lua has the same logic as scripts.
 local kv = require "lunode.kv"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
+
+kv.command("COUNT", {
+  arity = 2, flags = { "write" }, keys = { 1, 1, 1 },
+  run = function(ctx, key)
+    return ctx:call("INCR", key)
+  end,
+})
 
 -- A rate limiter.
 kv.command("LIMIT", {

@@ -37,13 +37,13 @@ local function connect()
   end, stream
 end
 
--- Runs `fn(call)` on `count` connections at once.
+-- Runs `fn(call, number)` on `count` connections at once.
 local function clients(count, fn)
   local tasks = {}
   for i = 1, count do
     tasks[i] = task.spawn(function()
       local call, stream = connect()
-      fn(call)
+      fn(call, i)
       stream:close()
       return true
     end)
@@ -96,6 +96,7 @@ workloads.sets = transactions(10, function(user)
 end)
 
 local SCRIPTS = {
+  COUNT = 'return redis.call("INCR", KEYS[1])',
   LIMIT = [[
     local left = tonumber(ARGV[1]) - redis.call("INCR", KEYS[1])
     if left < 0 then
@@ -126,6 +127,42 @@ local function calls(name, arguments, refusal)
         call(table.concat(parts), 50, refusal)
       end
     end)()
+  end
+end
+
+workloads.count = calls("COUNT", function()
+  return "count:" .. random(USERS)
+end)
+
+-- Each returns the commands for one call of a counter, and their number.
+local MIXTURES = {
+  publish = function(count)
+    return count .. command("PUBLISH", "news", "counted"), 2
+  end,
+  watch = function(count, key)
+    return command("WATCH", key) .. command "MULTI" .. count .. command "EXEC", 4
+  end,
+  databases = function(count)
+    return count, 1
+  end,
+}
+
+for name, mix in pairs(MIXTURES) do
+  for _, depth in ipairs { 1, 50 } do
+    workloads[name .. "_" .. depth] = function()
+      clients(CLIENTS, function(call, number)
+        local sha = argument == "script" and call(command("SCRIPT", "LOAD", SCRIPTS.COUNT), 1)
+        call(command("SELECT", name == "databases" and number % 2 or 0), 1)
+        for _ = 1, operations // (CLIENTS * depth) do
+          local parts, size = {}, 0
+          for i = 1, depth do
+            local key = "count:" .. random(USERS)
+            parts[i], size = mix(sha and command("EVALSHA", sha, 1, key) or command("COUNT", key), key)
+          end
+          call(table.concat(parts), depth * size)
+        end
+      end)()
+    end
   end
 end
 

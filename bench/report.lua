@@ -58,6 +58,21 @@ local benchmarks = {
       three = "all three, custom", ["three-script"] = "all three, EVALSHA",
     },
   },
+  counter = {
+    title = "10 clients, pipeline 50, 10,000 counters",
+    names = {
+      lunode = "custom command", ["lunode-script"] = "EVALSHA", ["redis-aof"] = "Redis, AOF",
+      ["redis-aof-script"] = "Redis, AOF, EVALSHA",
+    },
+  },
+  mixed = {
+    title = "three members with a round trip of 2 ms, 10 clients, calls in each pipeline; CPU is the sum of all three",
+    names = { lunode = "custom command", ["lunode-script"] = "EVALSHA" },
+  },
+  unused = {
+    title = "three members, 10 clients, pipeline 50; CPU is the sum of all three",
+    names = { lunode = "30 unused commands", three = "none" },
+  },
   brpop = {
     title = "a producer, and 10 workers in BRPOP on five queues; every write synced; CPU is the sum of all nodes",
     names = { lunode = "three shards", one = "one shard", alone = "unsharded", ["redis-always"] = "Redis, AOF" },

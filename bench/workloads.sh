@@ -1,5 +1,6 @@
 # shellcheck shell=sh disable=SC2034,SC2154 # it is a part of bench/run
-# The kv benchmarks whose client is bench/kv_load.lua: multi, commands, brpop, keys and cold. Sourced.
+# The kv benchmarks whose client is bench/kv_load.lua: multi, commands, counter, mixed, unused, brpop, keys and cold.
+# Sourced.
 
 server_cpu() { # NAME -> CPU nanoseconds of the server, or of all its shards
   if [ -e "$work/$1/pid" ]; then "$build/bench/cpu_time" "$(pid_of "$1")"; else cpu_of_groups "$1"; fi
@@ -40,27 +41,32 @@ bench_multi() {
 
 # ---- commands: the same logic as a custom command and as a script
 
-start_commands() { # NAME
-  if [ "$1" = three ]; then
-    start_lunode_cluster three
-    cp "$work/three/leader_address" "$work/three/address"
-  else
-    start_empty "$1"
-  fi
+start_members() { # NAME
+  start_lunode_cluster "$1"
+  cp "$work/$1/leader_address" "$work/$1/address"
   name=$1
+}
+
+start_commands() { # NAME
+  if [ "$1" = three ]; then start_members three; else start_empty "$1"; fi
+}
+
+measure_calls() { # NAME WORKLOAD ARGUMENT: sets fields, and the CPU nanoseconds all and leading
+  cpu_of "$1"
+  all_before=$all leading_before=$leading
+  fields=$(load_workload "$1" "$2" "$count" "$3") || lost "$1"
+  sleep 0.1 # the followers' last entries
+  cpu_of "$1"
+  all=$((all - all_before)) leading=$((leading - leading_before))
 }
 
 compare_commands() { # TITLE WORKLOAD
   for name in $running; do
     for form in '' script; do
       [ "$name$form" != redis-aof ] || continue
-      cpu_of "$name"
-      all_before=$all leading_before=$leading
-      fields=$(load_workload "$name" "$2" "$count" "$form") || lost "$name"
-      sleep 0.1 # the followers' last entries
-      cpu_of "$name"
-      [ "$name" != three ] || record "$1" "leader${form:+-}$form" "$count" "$((leading - leading_before))	$fields"
-      record "$1" "$name${form:+-}$form" "$count" "$((all - all_before))	$fields"
+      measure_calls "$name" "$2" "$form"
+      [ "$name" != three ] || record "$1" "leader${form:+-}$form" "$count" "$leading	$fields"
+      record "$1" "$name${form:+-}$form" "$count" "$all	$fields"
     done
   done
 }
@@ -73,6 +79,48 @@ bench_commands() {
     compare_commands "rate limiter" allow
     compare_commands "the same, refusing" refuse
     compare_commands "Bloom filter's add" bloom
+  done
+}
+
+bench_counter() {
+  contenders="lunode redis-aof" commands_file=bench/commands_lunode.lua
+  start_all start_empty
+  count=$((500 * ((requests + 499) / 500)))
+  for rep in $(seq "$reps"); do
+    compare_commands counter count
+  done
+}
+
+bench_mixed() {
+  contenders=lunode commands_file=bench/commands_lunode.lua link_delay=0.001
+  start_all start_members
+  for rep in $(seq "$reps"); do
+    for depth in 1 50; do
+      count=$((10 * depth * (requests / (4000 + 200 * depth) + 1)))
+      for mixture in publish watch databases; do
+        compare_commands "$mixture, $depth" "${mixture}_$depth"
+      done
+    done
+  done
+}
+
+start_unused() { # NAME
+  commands_file=
+  [ "$1" != lunode ] || commands_file=bench/commands_unused.lua
+  start_members "$1"
+}
+
+bench_unused() {
+  contenders="lunode three"
+  start_all start_unused
+  count=$((500 * ((requests + 4999) / 5000)))
+  for rep in $(seq "$reps"); do
+    for name in $running; do
+      measure_calls "$name" counter 50
+      record MULTI "$name" "$count" "$all	$fields"
+      measure_calls "$name" count script
+      record EVALSHA "$name" "$count" "$all	$fields"
+    done
   done
 }
 
