@@ -7,6 +7,9 @@
 --
 -- A group tells of all keys that change there, whoever has read them: that is a few bytes for each write, and nobody
 -- has to remember there who reads what.
+--
+-- Replies travel on other connections. So that a client never reads its cache after its own write, that reply waits for
+-- a PING on the feed: a group sends its invalidations in the same loop iteration as the reply, and so before the PONG.
 local links = require "lunode.kv.groups.links"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -17,6 +20,8 @@ local sorted = require "lunode.sorted"
 local M = {}
 
 local LOOK_AGAIN = 1 -- seconds, where nothing is known to have changed
+local MAX_PING = 1 -- seconds that a reply waits for invalidations; then all keys are invalidated
+local PING = resp.command "ping"
 
 -- What can be asked for.
 local KEYS, EVENTS = "keys", "events"
@@ -30,12 +35,14 @@ local END = { [KEYS] = resp.command("client", "tracking", "off"), [EVENTS] = res
 ---@field link lunode.kv.link
 ---@field asked table<string, boolean>  for what
 ---@field there table<string, boolean>  what of it has been agreed to
+---@field pings fun(ok: true)[]  the callback of each PING in flight
 
 ---@class lunode.kv.feeds
 ---@field private feeds table<string, lunode.kv.feed>  by address
 ---@field private waiting {call: lunode.kv.group_call, wants: string[], runs: boolean}[]  clients that are to listen
 ---@field private seen string   what was there when it was compared last
 ---@field private at number     when that was
+---@field private timers table<lunode.timer, true>  of the replies that wait for invalidations
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.feeds" }
 
@@ -44,6 +51,7 @@ local metatable = { __index = methods, __name = "lunode.kv.feeds" }
 function M.new(router)
   return setmetatable({
     router = router, node = router.node, groups = router.groups, feeds = {}, waiting = {}, seen = "", at = 0,
+    timers = {},
   }, metatable)
 end
 
@@ -166,6 +174,8 @@ local function was_told(self, feed, bytes)
     logger.warn("groups: the node at %s does not forward the events that local clients subscribe to: %s",
       feed.link.address, what.err)
     feed.link:abort()
+  elseif type(what) == "table" and what.ok == "PONG" then
+    return table.remove(feed.pings, 1)(true)
   elseif type(what) == "table" and what.ok then -- CLIENT TRACKING: what was read before may have changed
     if feed.asked[KEYS] then
       feed.there[KEYS] = true
@@ -183,7 +193,7 @@ end
 -- ---------------------------------------------------------------- they are asked for it
 
 local function open(self, address)
-  local feed = { link = nil, asked = {}, there = {} }
+  local feed = { link = nil, asked = {}, there = {}, pings = {} }
   feed.link = links.new(self.node, address, 3, function() end, function() end, function(bytes)
     was_told(self, feed, bytes)
   end)
@@ -293,7 +303,52 @@ function methods:listen(call, wants)
   self:update()
 end
 
+---Calls `fn` once this node has the invalidations of a client's write, which other nodes have answered.
+---@param call lunode.kv.group_call
+---@param address string?  of the node that has run it; nil: any groups may have
+---@param fn fun()
+function methods:await_invalidations(call, address, fn)
+  local session, groups, tracking = call.session, self.groups, self.node.tracking
+  if not (session.tracking and call.entry.write and is_plain(session)) or self.router.closed then
+    return fn()
+  end
+  local left = 1
+  local timer ---@type lunode.timer
+  local function on_done(ok)
+    left = left - 1
+    if self.timers[timer] and (left == 0 or not ok) then
+      self.timers[timer] = nil
+      timer:close()
+      if not ok then
+        tracking:touch_all_elsewhere()
+      end
+      tracking:before_reply(session)
+      fn()
+    end
+  end
+  timer = loop.timer(MAX_PING, function()
+    on_done(false)
+  end)
+  self.timers[timer] = true
+  for _, own in ipairs(address and { address } or sorted.keys(self.feeds)) do
+    local feed = self.feeds[own]
+    if feed and feed.there[KEYS] then
+      left, feed.pings[#feed.pings + 1] = left + 1, on_done
+      feed.link:say(PING)
+    end
+  end
+  if not groups:leads() and (not address or address == groups:address_of(groups.name)) then
+    groups:driver():read(on_done) -- its leader has answered, and this member invalidates when it applies the write
+  else
+    on_done(left > 1 or not address)
+  end
+end
+
 function methods:close()
+  for timer in pairs(self.timers) do -- in any order
+    timer:close()
+  end
+  self.timers = {}
   for _, address in ipairs(sorted.keys(self.feeds)) do
     self.feeds[address].link:abort()
   end

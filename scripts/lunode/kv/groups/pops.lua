@@ -146,10 +146,13 @@ local function take(self, pop, queue)
     end
     if bytes == resp.encode(resp.null_array, protocol) or pop.has_slept and bytes:find "^%-WRONGTYPE" then
       return look(self, pop, {})
-    elseif is_gone(pop) and bytes:byte() == STAR then
-      put_back(self, pop, bytes)
     end
-    finish(self, pop, bytes)
+    self.router.feeds:await_invalidations(pop.call, nil, function()
+      if is_gone(pop) and bytes:byte() == STAR then
+        put_back(self, pop, bytes)
+      end
+      finish(self, pop, bytes)
+    end)
   end)
   for _, other in ipairs(pop.queues) do
     wake_first(self, other)

@@ -427,9 +427,7 @@ end
 
 -- ---------------------------------------------------------------- their replies come
 
----@param call lunode.kv.group_call
----@param bytes string
-function methods:finish(call, bytes)
+local function finish(self, call, bytes)
   end_round(call)
   if call.whole then
     call.whole:add(call.place, bytes)
@@ -437,6 +435,17 @@ function methods:finish(call, bytes)
     call.order:complete(call.number, bytes, 1)
   end
   retry_soon(self, call.order)
+end
+
+---@param call lunode.kv.group_call
+---@param bytes string
+function methods:finish(call, bytes)
+  if call.is_in_rounds and call.session.tracking then
+    return self.feeds:await_invalidations(call, nil, function()
+      finish(self, call, bytes)
+    end)
+  end
+  finish(self, call, bytes)
 end
 
 -- Returns the delay after which a refused command is retried, or nil if the refusal is its reply.
@@ -524,6 +533,12 @@ function methods:was_answered(call, message, link)
     return call.on_done and call.on_done(message) -- no client waits for it
   end
   local bytes, refusal, rest = wire.decode_reply(message)
+  if call.session.tracking and not (refusal or call.denial) then
+    return self.feeds:await_invalidations(call, link.address, function()
+      call.order:land(1)
+      conclude(self, call, bytes)
+    end)
+  end
   call.order:land(1)
   if call.denial and bytes:find "^%-UNBLOCKED" then
     return self:finish(call, resp.encode(call.denial))

@@ -265,11 +265,29 @@ local function tell_prefixes(self, changed)
   end
 end
 
+-- The reply to a client's own write does not wait for the rest of its pipeline, so the invalidation must not either.
+-- The client gets it now, and again after the replies that may be older.
+local function tell_early(self, session)
+  local owed = not session.closed and self.owing[session] or {}
+  for i = #owed, 1, -1 do
+    if owed[i].is_sent then
+      break
+    end
+    owed[i].is_sent = true
+    send(self, session, owed[i].keys)
+  end
+end
+
 local function tell_changes(self)
   local changed, flushed = self.changed, self.flushed
   self.changed, self.flushed = nil, nil
   tell_readers(self, changed)
   tell_prefixes(self, changed)
+  for _, one in ipairs(next(self.owing) and changed or {}) do
+    if one.by then
+      tell_early(self, one.by)
+    end
+  end
   if flushed then
     self.readers, self.keys = {}, 0
     for _, session in ipairs(ordered_sessions(self.sessions)) do
@@ -277,6 +295,17 @@ local function tell_changes(self)
         tell(self, session, resp.null)
       end
     end
+  end
+end
+
+---A write that another node has run is about to be answered, and its invalidations have arrived.
+---@param session lunode.kv.session
+function methods:before_reply(session)
+  if session.order.waiting > 1 then -- otherwise they leave with the reply, at the end of this iteration
+    if self.changed then
+      tell_changes(self)
+    end
+    tell_early(self, session)
   end
 end
 
