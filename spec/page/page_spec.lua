@@ -192,3 +192,19 @@ it("a browser shows the numbers of a service's panel with all their digits", fun
     assert.matches(">" .. text .. "</td>", dom, 1, true)
   end
 end)
+
+it("the page fits a phone, also with a wide table of members", function()
+  local address, peer, id = "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free(), ("member"):rep(5)
+  local node = lunode.kv {
+    "--http", address, "--id", id, "--cluster-listen", peer, "--cluster-init", id .. "=" .. peer,
+  }
+  assert.equal(390, browser.on_phone(function(request) -- a proxy, because the page refuses to be in a frame
+    local response = assert(require("lunode.http").get("http://" .. address .. request.path))
+    return response.body, response.status, { ["Content-Type"] = response.headers["content-type"] }
+  end, [[
+    const page = await visit("/");
+    await until(() => page.querySelector("#members td"));
+    return page.documentElement.scrollWidth;
+  ]]))
+  assert.equal(0, node:stop())
+end)
