@@ -4,10 +4,10 @@
 local TARGET = assert(arg[1], "usage: site.lua DIR [DOCS]")
 local DOCS = arg[2] or arg[0]:match "^(.*)/[^/]*$" or "."
 
-local TUTORIAL = "guide/tutorial-node.md"
+local TUTORIALS = { "guide/tutorial-node.md", "guide/tutorial.md" }
 local CONCEPTS = {
   "guarantees.md", "architecture.md", "performance.md", "internals/modules.md", "internals/deploys.md",
-  "internals/development.md",
+  "internals/raft.md", "internals/development.md",
 }
 
 ---@param text string
@@ -88,12 +88,20 @@ anchors["../README.md"] = anchors_of(sources["../README.md"])
 
 local broken = {}
 
+---In a table, GitHub needs a backslash before a `|` in code, but MkDocs would show that backslash.
+---@param row string
+---@return string
+local function unescape_pipes(row)
+  return (row:gsub("%b``", function(code) return (code:gsub("\\|", "|")) end))
+end
+
 ---Writes a page with its links checked and pointed at the site's pages. Links to source files become plain text.
 ---@param name string  in the site
 ---@param origin string  relative to DOCS
 ---@param text string
 local function publish(name, origin, text)
   write("pages/" .. name, map_prose(text, function(prose)
+    prose = prose:gsub("\n|[^\n]*", unescape_pipes)
     return (prose:gsub("(%b[])%(([^():# ]*)#?([^(): ]*)%)", function(label, path, anchor)
       local page = resolve(origin, path):gsub("^%.%./docs/", "")
       local exists = sources[page] or os.execute("test -e " .. quote(DOCS .. "/" .. page))
@@ -111,23 +119,26 @@ local function publish(name, origin, text)
   end))
 end
 
-local sections = { ["How-to guides"] = {}, Concepts = CONCEPTS, Reference = {} }
+local sections = {
+  Tutorials = TUTORIALS, ["How-to guides"] = {}, Concepts = CONCEPTS, ["Limits and details"] = {}, Reference = {},
+}
 sections["Lua API"] = { "reference/README.md" }
 for name in (sources["reference/README.md"] or ""):gmatch "%((lunode[%w_.]*%.md)%)" do
   table.insert(sections["Lua API"], "reference/" .. name)
 end
 table.insert(sections["Lua API"], "reference/internals.md")
 publish("index.md", "../README.md", sources["../README.md"])
+local listed = table.concat(TUTORIALS, " ") .. table.concat(CONCEPTS, " ")
 for _, name in ipairs(names) do
   publish(name, name, sources[name])
-  if name:find "^guide/" and name ~= TUTORIAL or name == "testing.md" then
-    table.insert(sections["How-to guides"], name)
-  elseif not (name == TUTORIAL or name:find "^reference/" or table.concat(CONCEPTS, " "):find(name, 1, true)) then
-    table.insert(sections.Reference, name)
+  if not (name:find "^reference/" or listed:find(name, 1, true)) then
+    local title = (name:find "^guide/" or name == "testing.md") and "How-to guides"
+      or name:find "^details/" and "Limits and details" or "Reference"
+    table.insert(sections[title], name)
   end
 end
 
--- The guides follow the order of their index page, which comes first.
+-- The guides and their details follow the order of the index page, which comes first.
 local index = "(README.md)" .. (sources["guide/README.md"] or "")
 
 ---@param name string
@@ -135,16 +146,18 @@ local index = "(README.md)" .. (sources["guide/README.md"] or "")
 local function position(name)
   return index:find("[(/]" .. name:match "([^/]+)%.md$" .. "%.md%)") or #index
 end
-table.sort(sections["How-to guides"], function(a, b)
-  return position(a) < position(b) or position(a) == position(b) and a < b
-end)
+for _, title in ipairs { "How-to guides", "Limits and details" } do
+  table.sort(sections[title], function(a, b)
+    return position(a) < position(b) or position(a) == position(b) and a < b
+  end)
+end
 
 local config = {
   "site_name: lunode", "docs_dir: pages", "use_directory_urls: false",
-  "theme: { name: readthedocs, highlightjs: false }", -- it would be loaded from another host
-  "nav:", "  - Overview: index.md", "  - Tutorial: " .. TUTORIAL,
+  "theme: { name: null, custom_dir: theme, locale: en, include_search_page: true }",
+  "nav:", "  - Overview: index.md",
 }
-for _, title in ipairs { "How-to guides", "Concepts", "Lua API", "Reference" } do
+for _, title in ipairs { "Tutorials", "How-to guides", "Concepts", "Lua API", "Limits and details", "Reference" } do
   config[#config + 1] = ("  - %s: [%s]"):format(title, table.concat(sections[title], ", "))
 end
 write("mkdocs.yml", table.concat(config, "\n") .. "\n")
@@ -153,3 +166,4 @@ if broken[1] then
   io.stderr:write(table.concat(broken, "\n"), "\n")
   os.exit(1)
 end
+assert(os.execute(("cp -R %s %s"):format(quote(DOCS .. "/theme"), quote(TARGET))))
