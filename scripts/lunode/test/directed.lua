@@ -72,6 +72,21 @@ local function source_of(steps, digits)
   return table.concat(lines, "\n")
 end
 
+-- Replaces the simultaneous resets between a node and several others with one reset of all its connections.
+local function merge_resets(steps)
+  local merged = {}
+  for _, step in ipairs(steps) do
+    local last, options = merged[#merged], step.options
+    if last and last.at == step.at and options.kind == "reset" and last.options.kind == "reset"
+      and last.options.nodes[1] == options.nodes[1] then
+      merged[#merged] = { at = last.at, cause = last.cause, options = { kind = "reset", nodes = { options.nodes[1] } } }
+    else
+      merged[#merged + 1] = step
+    end
+  end
+  return merged
+end
+
 ---Returns the text of a test that has been seen to fail in the same way, if a few steps do that.
 ---@param failure lunode.test.attempt
 ---@param options lunode.test.sim_options  of the test
@@ -101,12 +116,18 @@ function M.spec(failure, options, fails)
       table.remove(steps, i)
     end
   end
+  local merged, verdicts = merge_resets(steps), {}
   for _, digits in ipairs { 5, 17 } do
     local function suffice(list)
-      return fails(keep, assert(load("local world = ...\n" .. source_of(list, digits), "=the directed test")))
+      local source = source_of(list, digits)
+      if verdicts[source] == nil then
+        verdicts[source] = fails(keep, assert(load("local world = ...\n" .. source, "=the directed test")))
+      end
+      return verdicts[source]
     end
-    if suffice(steps) then
-      steps = shrink.list(steps, suffice)
+    local failing = suffice(merged) and merged or suffice(steps) and steps
+    if failing then
+      steps = shrink.list(failing, suffice)
       return #steps <= MAX_STEPS and ('sim_it("survives", { seeds = { %d }, world = { keep = %s } }, function(world)\n'
         .. "%s\n  -- the body of the test%s\nend)"):format(failure.seed, literal(keep), source_of(steps, digits),
         (options.world or options.strict) and "; keep its other options too" or "") or nil

@@ -29,7 +29,7 @@ local tallies = require "lunode.test.tally"
 local M = {}
 
 local DEFAULT_SEEDS = 10
-local SHRINK_SECONDS, DIRECT_SECONDS = 20, 10 -- of CPU time
+local SHRINK_SECONDS, DIRECT_SECONDS = 20, 20 -- of CPU time
 local PROMPT_RECORDS = 20000 -- of a run with --repl, whatever the test's own option says
 local MAX_RECORDS = 1000000 -- of a run with --trace, and of the run that shows an early violation
 
