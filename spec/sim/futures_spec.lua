@@ -151,6 +151,35 @@ describe("a future", function()
     assert.is_true(count > 0)
   end)
 
+  it("follows a calm seed only if a known branch handles a new kind of message, and begins there", function()
+    local script = tmp.write(tmp.dir() .. "/a.lua", [[
+      local loop = require "lunode.loop"
+      local socket = assert(require("lunode.udp").bind("0.0.0.0", 1, { on_message = function() return end }))
+      loop.timer(0.1, function() socket:send(loop.now() > 2 and arg[1] or "beat", "127.1.0.1", 1) end, 0.1)]])
+    local function run_with(kind, keep)
+      local world = sim.new { seed = 8, keep = keep }
+      futures.record(world)
+      world:node("a", script, { kind })
+      world:node("b", script, { kind })
+      world:explore { duration = 4, kinds = { "latency" } }
+      world:run(4)
+      return world
+    end
+    local choose = futures.chooser()
+    assert.equal(1, #choose(run_with("beat", {})))
+    for _ = 1, 5 do
+      assert.same({}, choose(run_with("beat", {})))
+    end
+    local keep = choose(run_with("vote", {}))[1]
+    local first = futures.base_of(keep) + 1
+    for _, record in ipairs(run_with("vote", { first }):records()) do
+      if record.fault == first then
+        return assert.near(2.1, record.t, 0.5)
+      end
+    end
+    error "the future has no fault"
+  end)
+
   it("starts from a run that its marks have not changed", function()
     for seed = 1, 3 do
       assert.equal(run(path, { seed = seed }):trace_hash(), run(path, { seed = seed }, true):trace_hash())

@@ -65,6 +65,7 @@ local STOPS = fields.set "crash kill"
 local TAKES_DOWN = fields.set("crash kill pause terminate host_lost disk_lost disk_rollback file_cut file_lost "
   .. "disk_eio disk_enospc read_error")
 local STORMY_SEEDS = 7 -- the first ones: most tests run only a few seeds, and storms find simple bugs sooner
+local CHASE, CHASE_LATER = 0.45, 0.15 -- of the stormy seeds; after the first ones, tactics and futures depose leaders
 local CALM_SHARES = { latencies = 0, late_timers = 0, split_writes = 0 } -- of the conditions
 local AT_ONCE = fields.set "reset half_open bit_rot reload idle_reload host_lost"
 -- Each needs time for recovery.
@@ -446,11 +447,12 @@ function M.plan(world, options)
   local can_delay = #plan.nodes > 1 and (plan.allowed.latency or plan.allowed.split)
   plan.is_calm = can_delay and world.seed > STORMY_SEEDS
     and (world.seed - 4) % 11 < world.calm_seeds -- a prime, so that each job gets both sorts
-  local is_chase = can_delay and not plan.is_calm and rng:chance(0.45)
+  local is_chase = can_delay and not plan.is_calm and rng:chance(world.seed > STORMY_SEEDS and CHASE_LATER or CHASE)
   local member_kind, member_rng = draw_member_kind(plan, options)
   if plan.is_calm or ALONE[member_kind or false] then
     is_chase, kinds = false, {}
   end
+  world.strategy = is_chase and "chase" or "storm" -- a calm seed chooses its tactic later
   plan.victim, world.calm_at = rng:pick(plan.nodes), math.max(world.calm_at or 0, plan.to)
   local shares = plan.is_calm and CALM_SHARES or is_chase and chase.SHARES or {}
   for _, condition in ipairs(conditions.list) do
@@ -478,7 +480,7 @@ function M.plan(world, options)
       end
     end)
   end
-  if not plan.is_calm and member_kind ~= "idle_reload" then -- see ALONE
+  if member_kind ~= "idle_reload" then -- see ALONE
     futures.add(plan)
   end
   supervise(plan)

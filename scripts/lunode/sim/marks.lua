@@ -15,6 +15,7 @@ local M = {}
 ---@class lunode.sim.marks
 ---@field reached {number: integer, at: number, left: number, count: integer}[]  `left` is the share of the faults'
 ---  period that follows the first time
+---@field are_pairs? boolean  in a calm seed, a number stands for a mark and the kind of message that has led to it
 ---@field listener? fun(mark: lunode.sim.mark)
 
 ---@param identity string

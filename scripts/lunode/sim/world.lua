@@ -50,6 +50,7 @@ local M = {}
 ---@field warnings table<string, string>  by subject: the runner prints the first of each from a seed that passes
 ---@field exercised table<string, boolean>  by the warning that the runner prints if no seed makes it true
 ---@field member_ids string[]?  of `world:cluster`
+---@field strategy string?  what `explore` has chosen: "storm", "chase" or a tactic
 ---@field calm_seeds integer  how many of every eleven seeds `explore` makes calm
 ---@field traffic lunode.sim.traffic  how the clients of a workload behave
 ---@field marks lunode.sim.marks?  in a search and in a future

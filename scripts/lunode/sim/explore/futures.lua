@@ -1,14 +1,21 @@
 -- A future of a seed repeats its run up to a rare mark (lunode.sim.marks), and has other faults from there
 -- (explore/strikes.lua). Left alone, a rare state mostly heals before a fault comes.
 --
+-- Each stormy seed has some. A calm seed earns one if it reaches a new pair of message kind and mark, so the search
+-- spends more time where the nodes do something new.
+--
 -- A future is a value of the world's option `keep`, so it is replayed and shrunk like any run. The ids of its faults
 -- have seven digits: four for the mark, one for the variant, and two for the position.
 
+local decoded = require "lunode.sim.decoded"
+local hash = require "lunode.hash"
 local strikes = require "lunode.sim.explore.strikes"
 
 local M = {}
 
 local FIRST_ID = 1000000
+local CALM_INTERVAL = 4 -- calm seeds for each future of one, at least; at first, nearly every seed has a new pair
+local HANDLING = 0.005 -- seconds after a message in which a mark counts as its effect
 M.WITHOUT_FAULTS = { FIRST_ID + 99 } -- no fault has this position
 
 ---@param keep integer[]?
@@ -21,6 +28,14 @@ function M.base_of(keep)
   end
 end
 
+-- Returns a number like a mark's, if the node is handling a message.
+local function pair_of(mark, message, now)
+  if message and now <= message.at + HANDLING then
+    message.kind = message.kind or hash.of(0, decoded.kind(message.data) or "") % 9000
+    return 1000 + (mark.number + message.kind) % 9000
+  end
+end
+
 ---Records the marks that the plan's nodes reach, and adds the faults of the future that `keep` names.
 ---@param plan lunode.sim.plan
 function M.add(plan)
@@ -28,11 +43,15 @@ function M.add(plan)
   if not marks or marks.listener or not strikes.kinds(plan)[1] then
     return
   end
-  local base, activity, by_number = M.base_of(world.options.keep), world.activity, {}
+  local base, activity, received = M.base_of(world.options.keep), world.activity, {}
   local future, latest = base and strikes.new(plan, base), plan.nodes[1]
+  local by_number, from = {}, plan.from
+  marks.are_pairs = plan.is_calm
   function world.activity(node, what, at, data, to)
     latest = plan.targets[node] and node or latest
-    if future and to and node == latest and at < plan.to then
+    if what == "receive" and plan.is_calm then
+      received[node] = { at = at, data = data }
+    elseif future and to and node == latest and at < plan.to then
       strikes.on_send(future, node, at, to)
     end
     if activity then
@@ -43,26 +62,28 @@ function M.add(plan)
     local node, now = world.current or latest, world.now -- `sometimes` may run outside of all nodes
     if now >= plan.to or not world.running or not plan.targets[node] or node.in_main then
       return
-    elseif future then
-      return strikes.on_mark(future, node, mark)
-    elseif not by_number[mark.number] then
-      local left = (plan.to - now) / (plan.to - plan.from)
-      by_number[mark.number] = { number = mark.number, at = now, left = left, count = 0 }
-      table.insert(marks.reached, by_number[mark.number])
     end
-    by_number[mark.number].count = by_number[mark.number].count + 1
+    local number = not plan.is_calm and mark.number or now >= from and pair_of(mark, received[node], now) or nil
+    if future then
+      strikes.on_mark(future, node, mark, number)
+    elseif by_number[number] then
+      by_number[number].count = by_number[number].count + 1
+    elseif number then
+      by_number[number] = { number = number, at = now, left = (plan.to - now) / (plan.to - plan.from), count = 1 }
+      table.insert(marks.reached, by_number[number])
+    end
   end
 end
 
 -- ---------------------------------------------------------------- which futures a search runs
 
-local function keep_for(world, mark)
+local function keep_for(world, mark, variant)
   local keep = {}
   for _, entry in ipairs(world.schedule) do
     keep[#keep + 1] = entry.at <= mark.at and entry.id or nil
   end
   for i = 0, strikes.FAULTS do
-    keep[#keep + 1] = mark.number * 1000 + 100 + i
+    keep[#keep + 1] = mark.number * 1000 + variant * 100 + i
   end
   return keep
 end
@@ -73,30 +94,49 @@ function M.record(world)
   world.marks = { reached = {} }
 end
 
+-- Adds a run's counts to the totals, and returns what no earlier run has reached.
+local function add_up(totals, list)
+  local new = {}
+  for _, reached in ipairs(list) do
+    local total = totals[reached.number] or { count = 0, futures = 0 }
+    new[#new + 1] = total.count == 0 and reached or nil
+    totals[reached.number], total.count = total, total.count + reached.count
+  end
+  return new
+end
+
+-- Rare marks come first, and those that leave time for faults; each gets its turn.
+local function choose(totals, list)
+  local best, lowest = list[1], math.huge
+  for _, reached in ipairs(list) do
+    local total = totals[reached.number]
+    local cost = (total.futures + 1) * math.sqrt(total.count) / reached.left ^ 2
+    if cost < lowest then
+      best, lowest = reached, cost
+    end
+  end
+  totals[best.number].futures = totals[best.number].futures + 1
+  return best
+end
+
 ---Returns a function that takes the world of each seed that has passed, and returns the `keep` of its futures.
 ---@return fun(world: lunode.sim.world): integer[][]
 function M.chooser()
-  local totals = {}
-  -- Rare marks come first, and those that leave time for faults; each gets its turn.
-  local function cost(mark)
-    local total = totals[mark.number]
-    return (total.futures + 1) * math.sqrt(total.count) / mark.left ^ 2
-  end
+  local mark_totals, pair_totals, credit = {}, {}, CALM_INTERVAL
   return function(world)
-    local reached = assert(world.marks).reached
-    for _, mark in ipairs(reached) do
-      local total = totals[mark.number] or { count = 0, futures = 0 }
-      totals[mark.number], total.count = total, total.count + mark.count
+    local marks, list = assert(world.marks), {}
+    if marks.are_pairs then
+      credit = credit + 1
+      local new = credit >= CALM_INTERVAL and add_up(pair_totals, marks.reached) or {}
+      credit = credit - (new[1] and CALM_INTERVAL or 0)
+      return { new[1] and keep_for(world, choose(pair_totals, new), 0) }
     end
-    local best = reached[1]
-    if not best then
-      return {}
+    add_up(mark_totals, marks.reached)
+    -- Futures take time from calm seeds, which find more with a workload's clients, and less with the test's own.
+    for variant = 1, marks.reached[1] and (world.traffic.port and 1 or 2) or 0 do
+      list[variant] = keep_for(world, choose(mark_totals, marks.reached), variant)
     end
-    for _, mark in ipairs(reached) do
-      best = cost(mark) < cost(best) and mark or best
-    end
-    totals[best.number].futures = totals[best.number].futures + 1
-    return { keep_for(world, best) } -- more would take the time of calm seeds, which find more
+    return list
   end
 end
 

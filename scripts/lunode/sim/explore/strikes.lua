@@ -135,13 +135,14 @@ end
 ---@param self table
 ---@param node lunode.sim.node  that has reached the mark
 ---@param mark lunode.sim.mark
-function M.on_mark(self, node, mark)
+---@param number integer?  to compare with the future's: the mark's, or that of its pair
+function M.on_mark(self, node, mark, number)
   local world, chosen, steps = self.plan.world, self.chosen, self.style.steps
   local now = world.now
   if self.count == M.FAULTS or now < self.resumes or node == self.subject and now < self.ends then
     return
   elseif not chosen or now > chosen.ends then
-    chosen = (mark.number == self.base // 1000 or now > self.overdue)
+    chosen = (number == self.base // 1000 or now > self.overdue)
       and { node = node, steps = self.rng:integer(-steps // 2, steps), ends = now + PATIENCE }
   end
   if chosen and chosen.node == node and chosen.step ~= world.steps then

@@ -7,6 +7,7 @@
 local collections = require "lunode.collections"
 local messages = require "lunode.sim.explore.messages"
 local random = require "lunode.sim.random"
+local sorted = require "lunode.sorted"
 local swarm = require "lunode.sim.swarm"
 
 local M = {}
@@ -176,6 +177,9 @@ function tactics.depose(plan, rng, watch)
     table.move(attempt:others(leader, previous), 1, previous and #plan.nodes // 2 - 1 or 0, 2, side)
     local rest, duration = attempt:others(table.unpack(side)), previous and longest or 2 * longest
     local lag = previous and attempt.rng:pick { 0, 0, 0, 0, 0.003 } or 0
+    if previous and not side[2] and attempt.rng:chance(0.5) then -- or no leader of the chain would ever commit
+      lag = attempt.rng:spread(0.001, 0.3)
+    end
     attempt.cause = ("after %s %s: "):format(leader.name, previous and "takes over" or "broadcasts")
     attempt:hold(side, rest, duration, lag)
     attempt:hold(rest, side, duration, previous and lag or attempt.rng:between(0.2, 0.4))
@@ -243,16 +247,24 @@ function tactics.strand(plan, rng, watch)
   attempt:hold(rest, side, math.huge)
 end
 
-local WITH_LEADER = { "depose", "depose", "depose", "depose", "depose", "lag", "delay", "confine", "forget", "absence" }
-local WITHOUT_LEADER = { "delay", "delay", "forget", "forget", "confine", "absence", "absence" }
+-- The weights of the tactics.
+local WITH_LEADER = { depose = 8, lag = 2, delay = 2, confine = 1, forget = 1, absence = 1 }
+local WITHOUT_LEADER = { delay = 5, forget = 3, confine = 4, absence = 4 }
+local GOLDEN = 0x9E3779B97F4A7C15 -- 2^64 divided by the golden ratio
 
-local function choose(plan, rng, watch)
-  if plan.world.traffic.needs_progress and rng:chance(0.2) then
-    return "strand"
-  elseif plan.requested.disk_lost and rng:chance(0.5) then
-    return "forget"
+-- Multiples of the golden ratio spread evenly, so a short range of seeds gives each tactic its share. Independent draws
+-- would often leave one out.
+local function choose(plan, watch)
+  local weights, list = collections.merge({}, watch:has_leader() and WITH_LEADER or WITHOUT_LEADER), {}
+  weights.depose = weights.depose and #plan.nodes < 4 and 4 or weights.depose -- fewer ways to split the followers
+  weights.strand = plan.world.traffic.needs_progress and 3 or nil
+  weights.forget = plan.requested.disk_lost and 16 or weights.forget
+  for _, name in ipairs(sorted.keys(weights)) do
+    for _ = 1, weights[name] do
+      list[#list + 1] = name
+    end
   end
-  return rng:pick(watch:has_leader() and WITH_LEADER or WITHOUT_LEADER)
+  return list[((plan.world.seed * GOLDEN >> 32) * #list >> 32) + 1]
 end
 
 ---Adds the faults of one tactic after the warm-up. Returns the function that takes each message of the plan's nodes.
@@ -264,7 +276,10 @@ function M.add(plan)
   world.net.is_steady = true
   plan.from = plan.from + math.min(WARM_UP, (plan.to - plan.from) / 4) * rng:between(0.9, 1.1)
   if plan.from < plan.to then
-    world:at(plan.from, function() tactics[choose(plan, rng, watch)](plan, rng, watch) end)
+    world:at(plan.from, function()
+      world.strategy = choose(plan, watch)
+      tactics[world.strategy](plan, rng, watch)
+    end)
   end
   return function(...) watch:on_send(...) end
 end

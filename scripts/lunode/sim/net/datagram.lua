@@ -127,6 +127,10 @@ local function arrive(link, datagram)
     socket.charged = socket.charged + charge(datagram.data)
     table.insert(socket.queue, datagram)
     record(link, "deliver", datagram)
+    local world = link.to.net.world
+    if world.activity then
+      world.activity(link.to.node, "receive", world.now, datagram.data)
+    end
     poll.notify(socket)
   end
 end
