@@ -1,32 +1,63 @@
--- How long world:explore takes to find each planted bug: `./dev bench bugs [SECONDS [NAME…]]`.
+-- How long world:explore takes to find each planted bug.
 --
--- Each search tries the seeds from 1 on and their futures, as `lunode test --for` does, for at most SECONDS of CPU time
+-- Each search tries consecutive seeds and their futures, as `lunode test --for` does, for at most SECONDS of CPU time
 -- (default 60). The search "correct" has no bug, and must find nothing.
 
-local bank = dofile "bench/bugs/bank.lua"
+local decide = require "lunode.sim.history.decide"
 local futures = require "lunode.sim.explore.futures"
 local sim = require "lunode.sim"
+local strategies = dofile "bench/bugs/strategies.lua"
 
-local budget = assert(tonumber(arg[1] or 60), "usage: ./dev bench bugs [SECONDS [NAME…]]")
+local USAGE = [[usage: ./dev bench bugs [OPTION…] [SECONDS [NAME…]]
+  --from SEED,…  search once from each of these seeds (default 1)
+  --bank FILE    other bugs: a file that returns BUGS and run, as bench/bugs/bank.lua does
+  --leave-out    also report what the searches find without each strategy]]
+
+local options = { ["--from"] = "1", ["--bank"] = "bench/bugs/bank.lua", ["--leave-out"] = false }
+while options[arg[1]] ~= nil do
+  local name = table.remove(arg, 1)
+  options[name] = name == "--leave-out" or assert(table.remove(arg, 1), USAGE)
+end
+local bank, budget = dofile(options["--bank"]), assert(tonumber(arg[1] or 60), USAGE)
 local names = arg[2] and { table.unpack(arg, 2) } or { "correct", table.unpack(bank.BUGS) }
 local known, is_false_alarm = " correct " .. table.concat(bank.BUGS, " ") .. " ", false
 
-print "| bug | seeds | CPU s | result |\n|---|--:|--:|---|"
-for _, name in ipairs(names) do
-  assert(known:find(" " .. name .. " ", 1, true), ("there is no bug %s; there are%s"):format(name, known))
-  local started, seed, choose, waiting = os.clock(), 0, futures.chooser(), {}
-  local passed, err
+-- Returns the runs, and the first that has failed. With --leave-out, it continues until a second strategy has a find,
+-- so one search shows the result without each of them.
+local function search(bug, first)
+  local runs, found, spent, seed, choose, waiting = {}, nil, 0, first - 1, futures.chooser(), {}
   repeat
-    local keep = table.remove(waiting, 1)
+    local keep, started = table.remove(waiting, 1), os.clock()
     seed = keep and seed or seed + 1
     local world = sim.new { seed = seed, keep = keep, trace = 0 }
     futures.record(world)
-    passed, err = pcall(bank.run, world, name ~= "correct" and name or nil)
-    waiting = keep and waiting or choose(world)
-  until not passed or os.clock() - started > budget
-  is_false_alarm = is_false_alarm or name == "correct" and not passed
-  local result = passed and "nothing found" or tostring(err):match("[^\n]*"):gsub("^.*%.lua:%d+: ", "")
-  print(("| %s | %d | %.1f | %s |"):format(name, seed, os.clock() - started, result))
-  io.stdout:flush()
+    decide.undecided_passes = keep ~= nil
+    local passed, err = pcall(bank.run, world, bug)
+    waiting = passed and not keep and choose(world) or waiting
+    local run = {
+      strategy = keep and (world.marks.are_pairs and "new pair" or "future") or world.strategy,
+      seed = seed, cpu = os.clock() - started, error = not passed and tostring(err) or nil,
+    }
+    runs[#runs + 1], found, spent, run.ends = run, found or run.error and run, spent + run.cpu, spent + run.cpu
+  until spent > budget or run.error and not (options["--leave-out"] and run.strategy == found.strategy)
+  return runs, found
+end
+
+local searches = {}
+print "| bug | seeds | CPU s | strategy | result |\n|---|--:|--:|---|---|"
+for _, name in ipairs(names) do
+  assert(known:find(" " .. name .. " ", 1, true), ("there is no bug %s; there are%s"):format(name, known))
+  for first in options["--from"]:gmatch "[^,]+" do
+    local bug = name ~= "correct" and name or nil
+    local runs, found = search(bug, assert(math.tointeger(tonumber(first)), USAGE))
+    local last = found or runs[#runs]
+    searches[#searches + 1], is_false_alarm = bug and runs, is_false_alarm or found and not bug
+    print(("| %s | %s..%d | %.1f | %s | %s |"):format(name, first, last.seed, last.ends, found and found.strategy or "",
+      found and found.error:match("[^\n]*"):gsub("^.*%.lua:%d+: ", "") or "nothing found"))
+    io.stdout:flush()
+  end
+end
+if options["--leave-out"] then
+  strategies.report(searches, budget)
 end
 os.exit(not is_false_alarm)
