@@ -197,7 +197,7 @@ function methods:deploy(name, on_step)
     local code, err = reload:run(20)
     outcome.exit, outcome.message = code and 0 or err.definite and 1 or 3, err and err.message
     outcome.id, outcome.unconfirmed = code and code.id, reload.unconfirmed
-    outcome.warning = code and reload:warning(member.upgrades.warning)
+    outcome.warning = code and table.concat(reload:warnings(member.upgrades.warnings), "\n")
     for _, other in ipairs(self.names) do
       outcome.running[other] = self.members[other].machine.code_id
     end

@@ -79,6 +79,37 @@ describe("a rejected deploy", function()
     assert.same({ 2 }, cluster.state())
   end)
 
+  for what, text in pairs { ["does not load"] = "error 'no'", ["is the old one"] = kit.source(BASE) } do
+    sim_it("takes the others' offers with it if the coordinator's file " .. what, { seeds = 1 }, function(world)
+      local cluster = start(world, "").install "version = 2"
+      cluster.hang_up("n1", "n2")
+      cluster.files.n3 = text
+      assert.equal(1, cluster:deploy("n3").exit)
+      world:kill "n3"
+      assert.same({ 1, "rejected" }, cluster.state())
+    end)
+  end
+
+  for _, exit in ipairs { 1, 3 } do
+    sim_it("ends the timers of its top level after exit code " .. exit, { seeds = 1 }, function(world)
+      local cluster = start(world, "")
+      local shared = world:get("n2"):require "lunode.sorted"
+      cluster.files.n2 = kit.source(BASE, [[require("lunode.loop").timer(0, function()
+        package.loaded["lunode.sorted"].vat = service.settings.vat
+      end, 0.1)]])
+      assert.equal(exit, cluster:deploy("n1", function()
+        if exit == 3 and shared.vat then
+          world:crash "n1"
+        end
+      end).exit)
+      world:run(exit == 3 and 6 or 0.1)
+      assert.equal(1, shared.vat)
+      shared.vat = nil
+      world:run(1)
+      assert.is_nil(shared.vat)
+    end)
+  end
+
   sim_it("waits for the member that has objected at SIGHUP", { seeds = 1 }, function(world)
     local cluster = start(world, "").install(OBJECTS)
     cluster.hang_up("n1", "n2", "n3")
@@ -103,7 +134,7 @@ describe("a rejected deploy", function()
     local cluster = start(world, "").install "version = 2"
     world:kill "n2"
     world:kill "n3"
-    assert.equal(1, cluster:deploy("n1").exit)
+    assert.equal(3, cluster:deploy("n1").exit) -- without n1, the others would start with the new files
     world:restart "n2"
     assert.same({ 1, "rejected" }, cluster.state())
   end)
@@ -112,7 +143,7 @@ describe("a rejected deploy", function()
     local cluster = start(world, "").install "version = 2"
     world:kill "n2"
     world:kill "n3"
-    assert.equal(1, cluster:deploy("n1").exit)
+    assert.equal(3, cluster:deploy("n1").exit)
     world:restart "n2"
     world:restart "n3"
     cluster:settle()
@@ -151,6 +182,25 @@ describe("a reload", function()
     end
   end)
 
+  sim_it("names a member that has another text of a module, or none", { seeds = 1 }, function(world)
+    local cluster = start(world, "")
+    local function deploy(text)
+      world:get("n3"):require("lunode.service.code").find = function(name) return name == "prices" and text or nil end
+      return cluster:deploy "n1"
+    end
+    local function running(name)
+      return cluster:member(name).upgrades:report().running
+    end
+    tmp.write(cluster.dir .. "/prices.lua", "return 19")
+    cluster:call("n2", "module", "prices") -- only n2 knows the name
+    assert.same({ "n3" }, deploy("return 7").unconfirmed)
+    cluster.install 'stop = function() require "prices" end'
+    assert.matches("^n3 has another module prices", deploy(nil).warning)
+    assert.not_equal(running "n1", running "n3")
+    assert.same({}, deploy("return 19").unconfirmed)
+    assert.equal(running "n1", running "n3")
+  end)
+
   sim_it("warns of rules and records that the new code does not fit", { seeds = 1 }, function(world)
     local cluster = start(world, "", 1)
     cluster:call("n1", "service.acl", "SETUSER", "clerk", "+@all", "~a", "-vat")
@@ -165,15 +215,15 @@ describe("a reload", function()
     end
   end)
 
-  sim_it("runs the top level at most twice, and only the real one's timers", { seeds = 1 }, function(world)
+  sim_it("runs the top level twice only for serve, and only the real one's timers", { seeds = 1 }, function(world)
     local cluster = start(world, "", 1)
     local counts, timer = world:get("n1"):require "lunode.sorted", "require('lunode.loop').timer(0, tick)"
     local top = [[local counts = package.loaded["lunode.sorted"]
       local function tick() counts.ticks = counts.ticks + 1 end
       counts.runs = counts.runs + 1 ]]
     for _, case in ipairs {
-      { "", "", { 1, 0 } }, { "serve = type", "", { 2, 0 } },
-      { "", timer, { 2, 1 } }, { "serve = type", timer, { 2, 1 } },
+      { "", "", { 1, 0 } }, { "", timer, { 1, 1 } },
+      { "serve = type", timer, { 2, 1 } }, { "serve = type", "", { 2, 0 } }, { "serve = type", timer, { 2, 1 } },
     } do
       cluster.files.n1, counts.runs, counts.ticks = kit.source(BASE .. case[1], top .. case[2]), 0, 0
       cluster:dry_run "n1"
@@ -226,7 +276,7 @@ describe("a reload", function()
     world:run(3)
     local report = cluster.install("version = 2, sharded = true, migrate = function() end"):dry_run "n1"
     assert.same({ count = 1, { key = "a", before = 5 } }, report.migrate)
-    assert.matches("the files of n3 were not checked", report.warning)
+    assert.matches("the files of n3 were not checked", report.warnings[1])
   end)
 
   sim_it("lets a running effect finish with the client of the script's top level", { seeds = 1 }, function(world)

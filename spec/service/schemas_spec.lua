@@ -32,7 +32,8 @@ local function start(world, ...)
     local outcome
     cluster.files.n1 = kit.source(SCRIPT:format(...))
     cluster:inside("n1", function(member)
-      outcome = { (select(2, member.upgrades:reload(10)) or {}).message, member.upgrades.warning }
+      local _, err = member.upgrades:reload(10)
+      outcome = { err and err.message, table.concat(member.upgrades.warnings or {}, "\n"):match ".+" }
     end)
     cluster:till("the reload", function() return outcome end)
     world:run(2)

@@ -7,9 +7,9 @@ common.mutations("the workload of deploys detects", {
   {
     name = "a refused deploy that the members keep offering",
     violation = "^a refused deploy took effect", module = "lunode.service.deploy.upgrades",
-    from = "  if id and self.driver:is_leader() then",
+    from = "  self.failure, self.prepared = failure, nil",
     to = "if self.prepared and not self.prepared.err then offer(self, self.prepared.code, 1, true) end "
-      .. "if id and self.driver:is_leader() then local function tokens_of() return {} end",
+      .. "self.failure, tokens_of = failure, function() return {} end",
   },
   {
     name = "a reload that ignores a module that is required in a function",

@@ -33,7 +33,7 @@ examples:
   lunode reload --spec jobs_spec.lua /var/lib/jobs
 
 exit codes:
-  0    the new code is running on all members but those that are named; these receive it when they return
+  0    the new code is running on all members but those that are named; an absent one receives it when it returns
   1    the old code is still running, and nothing of this reload takes effect later; see the error message
   2    usage error
   3    the outcome is unknown, or the members will switch later; see the message
@@ -81,6 +81,12 @@ local function ask(path, on_interrupt, call)
   return result
 end
 
+local function warn(result)
+  for _, warning in ipairs(result.warnings or { result.warning }) do -- a member of 0.4.0 sends one string
+    files.complain("warning: " .. warning)
+  end
+end
+
 local function dry_run(path, on_interrupt)
   local result, err, is_unknown = ask(path, on_interrupt, call_dry_run)
   if not result then
@@ -90,9 +96,7 @@ local function dry_run(path, on_interrupt)
     print(result.text)
     io.stdout:flush()
   end
-  if result.warning then
-    files.complain("warning: " .. result.warning)
-  end
+  warn(result)
   local scope = result.group and " of group " .. result.group or ""
   if result.refusal or result.is_stuck then
     return files.complain(("dry run: the reload%s would %s"):format(scope, result.refusal
@@ -112,9 +116,7 @@ local function reload(path, on_interrupt)
     print(("%s runs the new code of %s"):format(result.member, result.name))
     return 0
   end
-  if result.warning then
-    files.complain("warning: " .. result.warning)
-  end
+  warn(result)
   if result.serve_failure then
     return files.complain(("the new code runs, but its serve has failed on %s"):format(result.serve_failure),
       EXIT_SERVE)

@@ -111,14 +111,15 @@ function M.reload(member, connection, seconds)
   local code, err, failure = reload:run(seconds)
   unfinished[connection] = err and err.code == "EINPROGRESS" and reload or nil
   code = code or error(err, 0)
-  local is_connected = false
+  local warnings, is_connected = reload:warnings(upgrades.warnings or {}), false
   for _, id in ipairs(reload.unconfirmed) do
     is_connected = is_connected or upgrades:is_present(id)
   end
   return {
     name = code.definition.name, version = code.definition.version, absent = reload.unconfirmed,
     is_connected = is_connected, group = member.groups and member.groups.name, serve_failure = failure,
-    warning = reload:warning(upgrades.warning), is_unchanged = code == before and code.definition.serve ~= nil,
+    warnings = warnings, warning = warnings[1] and table.concat(warnings, "; "), -- for the command of 0.4.0
+    is_unchanged = code == before and code.definition.serve ~= nil,
   }
 end
 
@@ -157,7 +158,7 @@ function M.dry_run(member, stream, seconds)
       found.count > #found and ", such as" or "", (kind[3](found):gsub("\n", "\n  ")))
   end
   return {
-    text = lines[1] and table.concat(lines, "\n"), warning = report.warning, refusal = report.refusal,
+    text = lines[1] and table.concat(lines, "\n"), warnings = report.warnings, refusal = report.refusal,
     is_stuck = report.failures.count > 0, group = member.groups and member.groups.name,
   }
 end

@@ -355,7 +355,7 @@ end
 
 local function is_used(set)
   for _, sets in next, used do -- the order does not show
-    if sets[1] == set or sets[2] == set then
+    if sets[1] == set or sets[2] == set or sets[3] == set then
       return true
     end
   end
@@ -364,13 +364,14 @@ end
 
 ---Closes the sets of a service's code that no member uses any more. A process may have several members.
 ---@param name string
----@param user? table  the member that calls; from now on it uses only the next two sets
+---@param user? table  the member that calls; from now on it uses only the next three sets
 ---@param running? lunode.node.resources
 ---@param upcoming? lunode.node.resources
-function M.close_unused(name, user, running, upcoming)
+---@param prepared? lunode.node.resources
+function M.close_unused(name, user, running, upcoming, prepared)
   if user then
     local before = used[user] and used[user][1] or running
-    used[user] = { running, upcoming }
+    used[user] = { running, upcoming, prepared }
     if running and before then
       running.versions, before.versions.running = before.versions, running
     end

@@ -26,11 +26,16 @@ local INSTRUCTIONS, BYTES = 100000000, 1 << 30 -- for all that runs until the sc
 ---@field served lunode.node.resources?  what its `serve` has opened
 ---@field settings table<string, any>?  on this member; nil until `configure` has read them
 ---@field late table<string, string>  this member's texts of the modules that it requires after it has loaded
+---@field late_id integer?  a hash of those whose names are in the code, so equal files give equal hashes
 ---@field find fun(name: string): string?  finds further ones
----@field spare lunode.service.code?  what a trial has loaded, until `copy` uses it instead of running the script again
+---@field spare lunode.service.code?  what a deploy has loaded, until `copy` uses it instead of running the script again
 
----Returns what a member's file has now. The result of a trial is only for `prepare`; see `load`.
----@alias lunode.service.code_reader fun(is_trial?: boolean): lunode.service.code?, string?
+---Why a running member loads its file; the result is only for `prepare`. A trial takes no port, and the caller calls
+---`resources:end_trial` before the loop runs again. A candidate keeps what it opens until the deploy is decided.
+---@alias lunode.service.load_purpose "trial"|"candidate"
+
+---Returns what a member's file has now.
+---@alias lunode.service.code_reader fun(purpose?: lunode.service.load_purpose): lunode.service.code?, string?
 
 ---Finds a module that code from the log requires after it has loaded. `reader` and the simulator replace it.
 ---@type fun(name: string): string?
@@ -45,25 +50,31 @@ end
 -- Reads the modules that the code names but has not loaded, so that a later change of their files needs a deploy.
 local function read_late(code, others)
   local parts, late, seen = msgpack.decode(code.packed), {}, {}
-  local texts = { parts[2] }
-  local function add(name)
-    if not seen[name] then
-      seen[name], late[name] = true, code.find(name)
-      texts[#texts + 1] = late[name]
-    end
-  end
-  for _, script in ipairs(parts[3]) do
-    seen[script[1]], texts[#texts + 1] = true, script[2]
-  end
-  for _, name in ipairs(sorted.keys(others)) do
-    add(name)
-  end
-  for _, text in ipairs(texts) do
+  local add
+  local function scan(text)
     for name in text:gmatch "require[%s(,]*[\"']([%w_./-]+)[\"']" do
       add(name)
     end
   end
-  return late
+  function add(name)
+    if not seen[name] then
+      seen[name], late[name] = true, code.find(name)
+      scan(late[name] or "")
+    end
+  end
+  for _, script in ipairs(parts[3]) do
+    seen[script[1]] = true
+  end
+  for _, script in ipairs { parts, table.unpack(parts[3]) } do
+    scan(script[2])
+  end
+  code.late, code.late_id = late, nil
+  for _, name in ipairs(sorted.keys(late)) do
+    code.late_id = hash.of(code.late_id or 0, name, late[name])
+  end
+  for _, name in ipairs(sorted.keys(others)) do
+    add(name)
+  end
 end
 
 -- Runs the texts. `find` gives those that are not among them yet.
@@ -118,7 +129,7 @@ local function evaluate(file, text, bundled, find, opened)
     return nil, ("%s and the modules that it requires are %d bytes; the limit is %d"):format(file, #packed, MOST)
   end
   code.packed, code.id, code.definition, code.find = packed, hash.of(0, packed), result, find or M.find
-  code.late = read_late(code, {})
+  read_late(code, {})
   return code
 end
 
@@ -135,15 +146,23 @@ end
 ---@param path string
 ---@param text string
 ---@param find? fun(name: string): string?  the text of a script that it requires; nil: it is none of the service's own
----@param is_trial? boolean  it takes no port, and the caller calls `resources:end_trial` before the loop runs again
+---@param purpose? lunode.service.load_purpose
 ---@return lunode.service.code?
 ---@return string? err
-function M.load(path, text, find, is_trial)
-  local code, err = make(path:match "[^/]+$" or path, text, {}, find or function() end, is_trial)
-  if code and is_trial then
+function M.load(path, text, find, purpose)
+  local code, err = make(path:match "[^/]+$" or path, text, {}, find or function() end, purpose == "trial")
+  if code and purpose then
     code.spare = code
   end
   return code, err
+end
+
+---A script without `serve` can rely on its top level running once for each deploy. With `serve`, the rehearsal needs a
+---second run anyway, so the first one can be a trial.
+---@param current lunode.service
+---@return lunode.service.load_purpose
+function M.purpose_after(current)
+  return current.serve and "trial" or "candidate"
 end
 
 local function load_packed(packed, is_rehearsal)
@@ -158,11 +177,13 @@ end
 ---@return string? err
 function M.copy(code, is_real)
   local copy, err = code.spare, nil
-  if not copy or copy.resources.is_retired then
+  if not copy or copy.resources.is_retired or not (is_real or copy.resources.is_rehearsal) then
     copy, err = load_packed(code.packed, not is_real)
+  else
+    code.spare = nil
   end
   if copy then
-    code.spare, copy.resources.is_rehearsal = nil, not is_real
+    copy.late_id, copy.resources.is_rehearsal = code.late_id, not is_real
     copy.settings, copy.late, copy.find = code.settings, collections.merge({}, code.late), code.find
   end
   return copy, err
@@ -210,7 +231,10 @@ function M.prepare(found, source, current)
   local code = collections.merge({}, found)
   code.find, code.settings = M.find, values
   found.spare = nil -- the reader may return it again much later, when what its top level has computed is stale
-  code.late = read_late(code, current.late)
+  if code.spare then -- the timers of a candidate may run before it is committed
+    code.spare.settings = values
+  end
+  read_late(code, current.late)
   for _, name in ipairs(sorted.keys(code.late)) do
     if not err and current.late[name] and code.late[name] ~= current.late[name] then
       err = select(2, load(code.late[name]:gsub("^#[^\n]*", ""), "=module " .. name, "t"))
@@ -225,11 +249,13 @@ function M.prepare(found, source, current)
 end
 
 ---@param code lunode.service.code
----@return table<string, integer>  a hash of each late module
-function M.digests(code)
+---@param names table<string, true>  of further modules, which it would read when it first requires them
+---@return table<string, integer|false>  a hash of each late module; false if it is missing
+function M.digests(code, names)
   local digests = {}
-  for name, text in pairs(code.late) do -- from a table to a table
-    digests[name] = hash.of(0, text)
+  for _, name in ipairs(sorted.keys(collections.merge(collections.merge({}, names), code.late))) do
+    local text = code.late[name] or code.find(name)
+    digests[name] = text and hash.of(0, text) or false
   end
   return digests
 end
@@ -253,14 +279,14 @@ end
 ---@return lunode.service.code_reader
 function M.reader(path)
   local text_file, known = require "lunode.text_file", nil
-  return function(is_trial)
+  return function(purpose)
     local find, script = text_file.finder(path)
     local text, err = text_file.read(script)
     M.find = find
     if not text then
       return nil, err
-    elseif not known or known.resources.is_retired and not is_trial or not is_same(known, text, find) then
-      known, err = M.load(path, text, find, is_trial)
+    elseif not known or known.resources.is_retired and not purpose or not is_same(known, text, find) then
+      known, err = M.load(path, text, find, purpose)
     end
     return known, err
   end

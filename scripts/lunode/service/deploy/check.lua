@@ -149,7 +149,7 @@ end
 ---@param machine lunode.service.machine
 ---@param code lunode.service.code
 ---@param pause? fun()  with it, all pending work is examined
----@return string?
+---@return string[]
 function M.warnings(machine, code, pause)
   local old, new = machine.code or machine.unconfigured, code.definition
   local list = { M.users(machine, new) }
@@ -167,7 +167,7 @@ function M.warnings(machine, code, pause)
   for _, name in ipairs(new.tables and suggest.names(new.tables.tables) or {}) do
     add_table(list, machine, new, rawget(before, name), new.tables.tables[name])
   end
-  return list[1] and table.concat(list, ". Also, ")
+  return list
 end
 
 return M

@@ -32,7 +32,7 @@ local SCRATCH, SCRATCH_OPTIONS = "/dry-run", { cache = 4 << 20, overlay = 4 << 2
 
 ---@class lunode.service.dry_run_report
 ---@field refusal string?  why the reload would fail
----@field warning string?
+---@field warnings string[]
 ---@field migrate lunode.service.findings  rows that it would change, as lunode.service.repaired_row
 ---@field migrate_row lunode.service.findings  the same
 ---@field failures lunode.service.findings  why the online migration would stop, for each such row
@@ -183,7 +183,7 @@ local function rehearse(self, report)
   open(self)
   local machine, definition, refusal = self.machine, self.code.definition, nil
   local pending = pendings.new(machine.store)
-  report.warning = check.warnings(machine, self.code, function() pause(self) end)
+  report.warnings = check.warnings(machine, self.code, function() pause(self) end)
   self.stage = "running migrate"
   execute(self, function()
     refusal = self.code.id ~= machine.code_id and switches.run(self, self.executor, pending) or nil
@@ -218,13 +218,13 @@ local function rehearse(self, report)
   end
 end
 
-local function warn_of_unasked(reload, warning)
+local function warn_of_unasked(reload, warnings)
   local ids = {}
   for _, id in ipairs(reload.upgrades.driver:config().ids) do
     ids[#ids + 1] = not reload.answers.prepare[id] and id or nil
   end
-  return ids[1] and ("%sthe files of %s were not checked: a member that is down or runs 0.4.0 takes no part"):format(
-    warning and warning .. ". Also, " or "", table.concat(ids, ", ")) or warning
+  warnings[#warnings + 1] = ids[1] and ("the files of %s were not checked: a member that is down or runs 0.4.0 takes "
+    .. "no part"):format(table.concat(ids, ", "))
 end
 
 ---Removes the temporary store of a dry run, which a crash leaves behind.
@@ -244,21 +244,21 @@ function M.run(member, seconds, on_progress)
     member = member, limits = member.limits, outdated = member.upgrades:outdated(), on_progress = on_progress,
     stage = "checking the pending work", rows = 0, reports_at = loop.now() + PROGRESS,
   }, { __close = close })
-  local reload = reloads.new(member.upgrades)
+  local reload = reloads.new(member.upgrades, true)
   local objection, is_own = reload:prepare(loop.now() + seconds)
   local report = {
     refusal = objection, migrate = { count = 0 }, migrate_row = { count = 0 }, failures = { count = 0 },
-    misfits = { count = 0 },
+    misfits = { count = 0 }, warnings = {},
   }
   if not is_own and objection ~= reloads.NO_MAJORITY then -- a release can be tried before all members have it
     self.code = assert(codes.copy(assert(reload.code)))
     self.code.resources:discard()
     local refusal = rehearse(self, report)
-    report.refusal = objection and refusal and objection .. ". Also, " .. refusal or objection or refusal
-    report.warning = reload:warning(report.warning)
+    report.refusal = objection and refusal and objection .. "; " .. refusal or objection or refusal
+    report.warnings = reload:warnings(report.warnings)
   end
   if not objection then
-    report.warning = warn_of_unasked(reload, report.warning)
+    warn_of_unasked(reload, report.warnings)
   end
   return report
 end

@@ -14,9 +14,15 @@ M.UNDECIDED = "all members have the new code, and the leader has not switched ye
 local AGAIN = 0.05 -- seconds between two rounds of questions
 local MAX_ABORT = 5 -- seconds
 
+---@class lunode.service.deploy_request
+---@field id integer?  of the code
+---@field is_dry_run boolean?
+---@field modules table<string, true>  those that are not replicated, and that any member has reported
+
 ---@class lunode.service.reload
 ---@field upgrades lunode.service.upgrades
 ---@field token integer
+---@field request lunode.service.deploy_request
 ---@field code lunode.service.code?  as this member has prepared it
 ---@field answers table<string, table<string, table>>  the latest, by step and member
 ---@field released table<string, boolean>  the members of 0.4.0 that were asked
@@ -26,11 +32,12 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.reload" }
 
 ---@param upgrades lunode.service.upgrades
+---@param is_dry_run? boolean
 ---@return lunode.service.reload
-function M.new(upgrades)
+function M.new(upgrades, is_dry_run)
   local self = setmetatable({
-    upgrades = upgrades, token = upgrades.new_token(), code = nil, answers = { prepare = {}, commit = {}, abort = {} },
-    released = {}, offer = nil, unconfirmed = {},
+    upgrades = upgrades, token = upgrades.new_token(), code = nil, answers = { prepare = {}, commit = {} },
+    released = {}, offer = nil, unconfirmed = {}, request = { is_dry_run = is_dry_run, modules = {} },
   }, metatable)
   upgrades.reloads[self.token] = self
   return self
@@ -49,7 +56,8 @@ local function ask_released(self, id)
   end
   local fault = upgrades.faults[id]
   return (fault or fault == false and fact[1] == code_id) and {
-    id = code_id, err = fault, runs = upgrades.machine.code_id == code_id, started = fact[5], failure = fact[6],
+    id = code_id, version = self.code.definition.version, err = fault, runs = upgrades.machine.code_id == code_id,
+    started = fact[5], failure = fact[6],
   } or nil
 end
 
@@ -59,21 +67,24 @@ local function round(self, step, with_released)
   for _, id in ipairs(upgrades.driver:config().ids) do
     if upgrades:is_present(id) and not is_released(self, id) then
       asked[#asked + 1] = id
-      upgrades:ask(id, step, self.token, code.id)
+      upgrades:ask(id, step, self.token, self.request)
     elseif upgrades:is_present(id) and with_released then
       asked[#asked + 1], answers[id] = id, ask_released(self, id)
     end
     local answer = answers[id]
+    for name in pairs(answer and answer.modules or {}) do -- into a set
+      self.request.modules[name] = true
+    end
     local err = answer and (answer.err or answer.id ~= code.id and ("a different %s is on disk"):format(code.file))
     objection = objection or err and ("%s: %s"):format(id, err) or nil
   end
   return objection, asked
 end
 
-local function is_majority(self, test)
-  local config, votes = self.upgrades.driver:config(), 0
+local function has_majority(upgrades)
+  local config, votes = upgrades.driver:config(), 0
   for _, id in ipairs(config.ids) do
-    votes = votes + (config:is_voter(id) and test(id) and 1 or 0)
+    votes = votes + (config:is_voter(id) and upgrades:is_present(id) and 1 or 0)
   end
   return votes >= config.quorum
 end
@@ -84,7 +95,7 @@ local function collect(self, deadline, with_released)
   while true do
     local objection, asked = round(self, "prepare", with_released)
     local is_new = self.code.id ~= upgrades.machine.code_id
-    local missing = is_new and not is_majority(self, function(id) return upgrades:is_present(id) end) and M.NO_MAJORITY
+    local missing = is_new and not has_majority(upgrades) and M.NO_MAJORITY
     for _, id in ipairs(asked) do
       missing = missing or not self.answers.prepare[id] and ("%s has not reported the same %s in time"):format(id,
         self.code.file)
@@ -102,54 +113,76 @@ end
 ---@return boolean? is_own  it is this member's, so `code` cannot run
 function methods:prepare(deadline)
   local upgrades = self.upgrades
-  upgrades:ask(upgrades.driver.id, "prepare", self.token)
+  upgrades:ask(upgrades.driver.id, "prepare", self.token, self.request)
   local prepared = assert(upgrades.prepared)
-  self.code = prepared.code
+  self.code, self.request.id = prepared.code, prepared.code and prepared.code.id
   if prepared.err then
     return prepared.err, true
   end
   return collect(self, deadline, false)
 end
 
----Adds a warning of the modules that are not replicated, and may differ among the members. REQUIRES: prepared.
----@param warning string?
----@return string?
-function methods:warning(warning)
-  local list, answers = { warning }, self.answers.prepare
-  local own = answers[self.upgrades.driver.id].modules
+-- The modules that are not replicated, and of which a member has, or may have, another text than this one.
+local function differing_modules(self, answers, id)
+  local own, modules, names = answers[self.upgrades.driver.id].modules or {}, answers[id].modules, {}
   for _, name in ipairs(sorted.keys(own)) do
-    for _, id in ipairs(sorted.keys(answers)) do
-      local modules = answers[id].modules
-      list[#list + 1] = (not modules or (modules[name] or own[name]) ~= own[name])
-        and ("%s %s another module %s; require it at the top of the script to make it a part of the replicated code")
-          :format(id, modules and "has" or "may have", name) or nil
+    names[#names + 1] = (not modules or modules[name] ~= nil and modules[name] ~= own[name]) and name or nil
+  end
+  return names
+end
+
+---REQUIRES: prepared.
+---@param others string[]
+---@return string[]  the others, and a warning of each module that differs among the members
+function methods:warnings(others)
+  local list, answers = { table.unpack(others) }, self.offer and self.answers.commit or self.answers.prepare
+  for _, id in ipairs(sorted.keys(answers)) do
+    for _, name in ipairs(differing_modules(self, answers, id)) do
+      list[#list + 1] = ("%s %s another module %s; require it at the top of the script to make it a part of the "
+        .. "replicated code"):format(id, answers[id].modules and "has" or "may have", name)
     end
   end
-  return list[1] and table.concat(list, ". Also, ")
+  return list
+end
+
+-- Asks the leader to reject the new code that any member has prepared or offers: this member's files may differ from
+-- the others', or may not load. Returns whether all of that is committed.
+local function reject_all(self, message)
+  local upgrades, machine, is_committed = self.upgrades, self.upgrades.machine, true
+  local leader = upgrades.driver:leader()
+  local function reject(id, version)
+    if id and id ~= machine.code_id and not rejections.find(machine.rejections, id, self.token) then
+      is_committed = false
+      return leader and upgrades:ask(leader, "reject", self.token, { id = id, version = version, message = message })
+    end
+  end
+  for _, id in ipairs(upgrades.driver:config().ids) do
+    local answer = self.answers.prepare[id] or {}
+    reject(answer.id, answer.version)
+    reject(table.unpack(upgrades:fact_of(id), 1, 2))
+  end
+  return is_committed
 end
 
 ---@return lunode.rpc.error
 local function abort(self, message, seconds)
   local upgrades, machine, code = self.upgrades, self.upgrades.machine, self.code
   local failure = { id = code and code.id, version = code and code.definition.version, message = message }
-  local deadline = loop.now() + math.min(seconds, MAX_ABORT)
-  repeat
-    for _, id in ipairs(upgrades.driver:config().ids) do
-      upgrades:ask(id, "abort", self.token, failure)
-    end
-    if not code or code.id == machine.code_id and not self.offer and not next(self.released)
-      or rejections.find(machine.rejections, code.id, self.token) then
+  local deadline, old = loop.now() + math.min(seconds, MAX_ABORT), machine.code_id
+  for _, id in ipairs(upgrades.driver:config().ids) do
+    upgrades:ask(id, "abort", self.token, failure)
+  end
+  local has_effect = failure.id == old and next(self.released) -- a member of 0.4.0 has taken its settings
+  while not has_effect and machine.code_id == old and loop.now() <= deadline do
+    if reject_all(self, message) then
       return errors.definite("ECODE", message)
+    elseif is_released(self, upgrades.driver:leader() or "") then
+      break
     end
     task.sleep(AGAIN)
-  until loop.now() > deadline or code.id == machine.code_id or is_released(self, upgrades.driver:leader() or "")
-  if self.offer or code.id == machine.code_id or is_majority(self, function(id)
-    return upgrades:fact_of(id)[1] == code.id or self.released[id] and not upgrades.faults[id]
-  end) then
-    return errors.indefinite("ECODE", message .. "; other members have accepted it, so correct that or restore the old "
-      .. "files, and reload again")
   end
-  return errors.definite("ECODE", message)
+  return errors.indefinite("ECODE", message .. "; the rejection could not be committed, so correct that or restore the "
+    .. "old files, and reload again")
 end
 
 -- Whether the members that were asked run the code and have tried its `serve`; and where that has failed.
@@ -163,7 +196,8 @@ local function review(self, asked)
   end
   self.unconfirmed = {}
   for _, id in ipairs(self.upgrades.driver:config().ids) do
-    self.unconfirmed[#self.unconfirmed + 1] = not (answers[id] or {}).runs and id or nil
+    local runs = answers[id] and answers[id].runs and not differing_modules(self, answers, id)[1]
+    self.unconfirmed[#self.unconfirmed + 1] = not runs and id or nil
   end
   return is_done, is_deciding, failures[1] and table.concat(failures, "; ")
 end
@@ -202,7 +236,7 @@ function methods:run(seconds)
     local upgrades, deadline = self.upgrades, loop.now() + seconds
     local objection = self:prepare(deadline) or collect(self, deadline, true)
     if not objection then
-      upgrades:ask(upgrades.driver.id, "commit", self.token, self.code.id)
+      upgrades:ask(upgrades.driver.id, "commit", self.token, self.request)
       objection = upgrades.offer.token ~= self.token
         and (self.answers.commit[upgrades.driver.id].err or "the files have changed meanwhile") or nil
     end

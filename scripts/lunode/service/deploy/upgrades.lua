@@ -22,6 +22,7 @@ local switches = require "lunode.service.deploy.switch"
 local M = {}
 
 local OBJECT_AGAIN = 1 -- seconds
+local MAX_SILENCE = 5 -- seconds after which the coordinator of prepared code counts as gone
 
 ---@class lunode.service.offer
 ---@field token integer
@@ -36,10 +37,10 @@ local OBJECT_AGAIN = 1 -- seconds
 ---@field source lunode.node.settings_source
 ---@field own lunode.service.code  what this member has last accepted from its files
 ---@field offer lunode.service.offer  of `own`
----@field prepared { token: integer, code: lunode.service.code?, err: string? }?
+---@field prepared { token: integer, code: lunode.service.code?, err: string?, expires: number }?
 ---@field failure { id: integer?, version: integer?, message: string }?  of a deploy that this member has not offered
 ---@field objects_at number  when the leader is next asked to record `failure`
----@field warning string?  about `own` (check.lua)
+---@field warnings string[]?  about `own` (check.lua)
 ---@field users_warning string?  the last one that was logged
 ---@field facts lunode.raft.facts
 ---@field linked table<string, boolean>  the connected members
@@ -62,8 +63,8 @@ end
 function M.new(member, read_code, source, own)
   local self = setmetatable({
     member = member, driver = member.driver, machine = member.machine, read_code = read_code, source = source,
-    own = own, offer = { token = methods.new_token(), is_reload = false }, prepared = nil, failure = nil, warning = nil,
-    users_warning = nil, facts = nil, linked = {}, is_deciding = false, faults = {}, objects_at = 0,
+    own = own, offer = { token = methods.new_token(), is_reload = false }, prepared = nil, failure = nil,
+    warnings = nil, users_warning = nil, facts = nil, linked = {}, is_deciding = false, faults = {}, objects_at = 0,
     reloads = setmetatable({}, { __mode = "v" }),
   }, metatable)
   self.facts = facts.new(self.driver, "code", function()
@@ -159,8 +160,10 @@ local function withdraw(self, rejection)
 end
 
 local function warn(self, code)
-  self.warning = check.warnings(self.machine, code)
-  return self.warning and logger.warn("%s", self.warning)
+  self.warnings = check.warnings(self.machine, code)
+  for _, warning in ipairs(self.warnings) do
+    logger.warn("%s", warning)
+  end
 end
 
 -- An objection holds in this member's absence only once it is in the log, and there may have been no leader.
@@ -169,7 +172,7 @@ local function object(self)
   if id and id ~= machine.code_id and not rejections.find(machine.rejections, id)
     and leader and self:fact_of(leader)[8] and loop.now() >= self.objects_at then
     self.objects_at = loop.now() + OBJECT_AGAIN
-    self:ask(leader, "abort", false, self.failure)
+    self:ask(leader, "reject", false, self.failure)
   end
 end
 
@@ -181,7 +184,7 @@ function methods:look()
   withdraw(self, rejections.find(self.machine.rejections, self.own.id, self.offer.token))
   if self.is_deciding or not self.driver:is_leader() or not is_due(self) then
     return
-  elseif self.machine.code_id and not self.warning then -- after a restart; a reload has logged it
+  elseif self.machine.code_id and not self.warnings then -- after a restart; a reload has logged it
     warn(self, self.own)
   end
   local switch, verdict = { code = self.own, limits = self.member.limits, outdated = self:outdated() }, nil
@@ -224,8 +227,8 @@ local function examine(self, found, is_reload)
 end
 
 -- Returns `own` if nothing has changed. With an error it returns the code too, if that loads.
-local function prepare(self, is_reload)
-  local found, err = self.read_code(true)
+local function prepare(self, is_reload, is_dry_run)
+  local found, err = self.read_code(is_dry_run and "trial" or codes.purpose_after(self.own.definition))
   if not found then
     return nil, err
   end
@@ -243,6 +246,7 @@ local function offer(self, prepared, token, is_reload)
     return err
   end
   local is_new = code ~= self.own
+  code.find = codes.find -- an unchanged script may be in the directory of another release now
   self.source:accept(code.definition.settings, code.settings)
   self.own, self.offer, self.prepared, self.failure = code, { token = token, is_reload = is_reload }, nil, nil
   warn(self, code)
@@ -261,18 +265,24 @@ end
 -- What a coordinator asks for. It repeats each step until it has the answer that it needs.
 local steps = {}
 
-function steps.prepare(self, token)
+function steps.prepare(self, token, request)
   if not (self.prepared and self.prepared.token == token) then
-    local code, err = prepare(self, true)
-    self.prepared = { token = token, code = code, err = err }
+    local code, err = prepare(self, true, request.is_dry_run)
+    self.prepared = { token = token, code = code, err = err, expires = 0 }
   end
   local code, err = self.prepared.code, self.prepared.err
-  return { id = code and code.id, err = err, modules = code and codes.digests(code) }
+  self.prepared.expires = err and 0 or loop.now() + MAX_SILENCE
+  self.member.serving:look()
+  return {
+    id = code and code.id, version = code and code.definition.version, err = err,
+    modules = code and codes.digests(code, request.modules),
+  }
 end
 
-function steps.commit(self, token, id)
+function steps.commit(self, token, request)
+  local id = request.id
   if self.offer.token ~= token then -- a member that has restarted or connected since prepares now
-    local answer = steps.prepare(self, token)
+    local answer = steps.prepare(self, token, request)
     answer.err = answer.err or answer.id == id and offer(self, self.prepared.code, token, true) or nil
     if self.offer.token ~= token then
       return answer
@@ -280,14 +290,22 @@ function steps.commit(self, token, id)
   end
   local runs = self.machine.code ~= nil and self.machine.code_id == id
   local started, failure = self.member.serving:outcome()
-  return { id = id, runs = runs, is_deciding = self.is_deciding, started = started, failure = failure }
+  return {
+    id = id, runs = runs, is_deciding = self.is_deciding, started = started, failure = failure,
+    modules = codes.digests(runs and self.machine.code or self.own, request.modules),
+  }
+end
+
+function steps.abort(self, _, failure)
+  self.failure, self.prepared = failure, nil
+  self.objects_at = loop.now() + OBJECT_AGAIN -- the coordinator asks first
+  self.member.serving:look()
 end
 
 -- Without a token, one member has objected outside of a reload. The others' offers then stay, and need its consent.
-function steps.abort(self, token, failure)
+function steps.reject(self, token, failure)
   local id, machine = failure.id, self.machine
-  self.failure = token and failure or self.failure
-  if id and self.driver:is_leader() then
+  if self.driver:is_leader() then
     self.member.writer:add { frees = true, done = function() end, run = function(_, writer)
       if (machine.code_id or id) ~= id and not rejections.find(machine.rejections, id, token) then
         switches.reject(writer, {
@@ -297,12 +315,18 @@ function steps.abort(self, token, failure)
       end
     end }
   end
-  return {}
+end
+
+---What the top level of the prepared code has opened, while that code may still be committed.
+---@return lunode.node.resources?
+function methods:prepared_resources()
+  local prepared = self.prepared
+  return prepared and prepared.code and loop.now() < prepared.expires and prepared.code.resources or nil
 end
 
 ---Asks a member, which may be this one, for a step. The answer goes to the reload with that token.
 ---@param id string
----@param step "prepare"|"commit"|"abort"
+---@param step "prepare"|"commit"|"abort"|"reject"
 ---@param token integer|false
 ---@param argument any
 function methods:ask(id, step, token, argument)
@@ -324,6 +348,7 @@ function methods:read(is_reload)
     id = code and code.id, version = code and code.definition.version, message = ("%s: %s"):format(self.driver.id, err),
   }
   object(self)
+  self.member.serving:look() -- closes what refused code has opened
   return not err and self.own or nil, err
 end
 
@@ -397,7 +422,7 @@ function methods:was_answered(from, what)
     self.facts:was_answered(from)
   elseif what[1] == "reload" then
     self.faults[from] = type(what[2]) == "string" and what[2]
-  elseif self.reloads[what[3]] then
+  elseif self.reloads[what[3]] and what[4] then
     self.reloads[what[3]].answers[what[2]][from] = what[4]
   end
 end
@@ -408,6 +433,9 @@ end
 function methods:report()
   local machine, own, failure = self.machine, self.own, self.failure
   local report = { running = machine.code and label(machine.code.id, machine.code.definition.version) }
+  if report.running and machine.code.late_id then
+    report.running = ("%s, modules %016x"):format(report.running, machine.code.late_id)
+  end
   if failure then
     report.deploy = "rejected"
     report.reason = (failure.id and label(failure.id, failure.version) .. ": " or "") .. executors.clip(failure.message)

@@ -162,7 +162,8 @@ function methods:look()
     self.failure = nil
     self.code, self.starts_at, self.backoff = code, 0, MIN_BACKOFF
   end
-  resources.close_unused(own.definition.name, self, code and code.resources, own.resources)
+  resources.close_unused(own.definition.name, self, code and code.resources, own.resources,
+    member.upgrades:prepared_resources())
   local serve = code and code.definition.serve
   settle(self)
   if not (code and serve) then
