@@ -113,9 +113,33 @@ for _, kind in ipairs { "snapshot", "store" } do
       restart "n3"
       cluster:stop "n3"
       restart "n3"
+      world:run(30)
       assert.equal("198 198 197mixed", summary())
       inside("n1", function(raft) raft:get_admin():change({ kind = "rebuild", id = "n3" }, function() end) end)
       assert.equal("198 198 198", summary())
+    end)
+
+    it("is no longer reported once the states are found equal, also under load", function()
+      cluster:stop "n3"
+      deposit()
+      write(kind, "2 - 1")
+      assert(cluster:reload())
+      restart "n3"
+      assert.equal("198 198 198mixed", summary())
+      world:fault { kind = "disk_latency", nodes = cluster.ids, seconds = 0.02, duration = 10 }
+      inside("n1", function(raft)
+        local left = 300
+        local function propose()
+          left = left - 1
+          return left >= 0 and raft:propose("", propose)
+        end
+        propose()
+      end)
+      world:run(10)
+      assert.equal("29898 29898 29898", summary())
+      cluster:stop "n3"
+      restart "n3"
+      assert.equal("29898 29898 29898", summary())
     end)
 
     it("gets a higher version once all members have it, and never a lower one again", function()

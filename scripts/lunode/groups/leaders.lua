@@ -70,29 +70,14 @@ function methods:tick()
   self.facts:tick()
 end
 
----@param from string
----@param what any[]
----@param answer fun(what: any)
-function methods:was_told(from, what, answer)
-  local statuses, health = {}, type(what[3]) == "table" and what[3] or {}
-  for name, id in pairs(type(what[2]) == "table" and what[2] or {}) do
+local function hear(topology, ids, health)
+  local statuses = {}
+  for name, id in pairs(type(ids) == "table" and ids or {}) do
     statuses[name] = type(id) == "string" and { leader = id, health = health[name] } or nil
   end
-  self.facts:was_told(from, nil, answer)
-  if next(statuses) and not self.topology.host.leads() then
-    self.topology:hear(statuses)
+  if next(statuses) and not topology.host.leads() then
+    topology:hear(statuses)
   end
-end
-
----@param from string
-function methods:was_answered(from)
-  self.facts:was_answered(from)
-end
-
----@param id string
----@param up boolean
-function methods:link_changed(id, up)
-  self.facts:link_changed(id, up)
 end
 
 ---@param place lunode.groups.place
@@ -103,15 +88,16 @@ function M.new(place, driver, topology)
   local self = setmetatable({
     place = place, topology = topology, facts = nil, told = nil, tell_at = 0, poll_at = 0, polled = 0, polls = {},
   }, metatable)
-  self.facts = facts.new(driver, KIND, function()
+  self.facts = facts.listen(driver, KIND, function()
     local ids, health = {}, {}
     for name in pairs(topology.host.leads() and place.map.groups or {}) do -- in any order
       local status = topology:status_of(name)
       ids[name], health[name] = status.leader, status.health and next(status.health) and status.health or nil
     end
     return ids, health -- release 0.1.0 ignores the second value
+  end, function(_, ids, health)
+    hear(topology, ids, type(health) == "table" and health or {})
   end)
-  driver:listen(self, KIND)
   return self
 end
 

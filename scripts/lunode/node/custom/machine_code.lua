@@ -1,13 +1,17 @@
--- Records which code has applied which entries of `self:replicate`, and reports entries that two scripts have applied.
--- It also tells the other members of a version that a reload has changed. See docs/internals/deploys.md.
+-- Records which code has applied which entries of `self:replicate`, and reports entries that two scripts have applied,
+-- until the members have found their states equal. It also tells them of a version that a reload has changed.
+-- See docs/internals/deploys.md.
 
 local facts = require "lunode.raft.links.facts"
 local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+local machine_hash = require "lunode.node.custom.machine_hash"
 local msgpack = require "lunode.msgpack"
 
 local M = {}
 
-local NOTE, WORD = "code", "lunode.code"
+local NOTE, WORD, COMPARE = "code", "lunode.code", "lunode.compare"
+local QUIET, AGAIN = 10, 300 -- seconds before the states are compared, and after an attempt that has failed
 
 ---The entries that one script has applied on one member.
 ---@class lunode.node.custom.span
@@ -15,12 +19,23 @@ local NOTE, WORD = "code", "lunode.code"
 ---@field version integer
 ---@field first integer?  nil: none
 ---@field last integer?
+---@field verified integer?  all members had the same state after this entry
+
+---One member's part of a comparison of the states.
+---@class lunode.node.custom.probe
+---@field index integer
+---@field has_started boolean?
+---@field is_mixed boolean
+---@field sum integer?
 
 ---@class lunode.node.custom.machine_code
 ---@field private driver lunode.raft.driver
 ---@field private facts lunode.raft.facts
 ---@field private current lunode.node.custom.span
 ---@field private previous lunode.node.custom.span?  the last one before it that has entries
+---@field private probe lunode.node.custom.probe?
+---@field private compares_at number?  on the leader
+---@field private is_mixed boolean
 ---@field private logged string?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.custom.machine_code" }
@@ -38,12 +53,49 @@ function M.new(driver, id)
   elseif not kept.has_stopped then -- before the crash, it may have applied the whole log
     span.first, span.last = span.first or driver.applied + 1, driver:log():last()
   end
-  local self = setmetatable({ driver = driver, current = span, previous = kept.previous, logged = nil }, metatable)
-  self.facts = facts.new(driver, WORD, function()
-    return { current = self.current, previous = self.previous }
+  local self = setmetatable({
+    driver = driver, current = span, previous = kept.previous, is_mixed = false, probe = nil, compares_at = nil,
+    logged = nil,
+  }, metatable)
+  self.facts = facts.listen(driver, WORD, function() return self:fact_of(driver.id) end, function(from, told)
+    driver:set_format(from, told.current.version)
   end)
-  driver:listen(self, WORD)
+  driver:listen({ was_told = function(_, _, what) self:ask_for_hash(what[2]) end }, COMPARE)
   return self
+end
+
+---@param id string
+---@return table?  what a member has last told of itself
+function methods:fact_of(id)
+  return id == self.driver.id and {
+    current = self.current, previous = self.previous, probe = self.probe, is_mixed = self.is_mixed,
+  } or self.facts.told[id]
+end
+
+---@param index integer  of the entry after which the leader wants the states compared
+function methods:ask_for_hash(index)
+  local driver = self.driver
+  self.probe = driver.applied <= index and (self.current.last or 0) <= index
+    and { index = index, is_mixed = self.is_mixed } or nil
+  self.facts:tell_all()
+end
+
+-- REQUIRES: the machine has applied the entries up to `index`, and none after it.
+local function hash_if_due(self, index)
+  local probe = self.probe
+  if probe and not probe.has_started and probe.index <= index then
+    local function is_wanted()
+      return self.probe == probe and not self.driver.closed
+    end
+    probe.has_started = true
+    self.facts:tell_all()
+    machine_hash.start(self.driver, is_wanted, function(sum)
+      if is_wanted() then
+        probe.sum, self.probe = sum, sum and probe
+        self.facts:tell_all()
+      end
+    end)
+  end
 end
 
 ---Stores the spans.
@@ -60,7 +112,7 @@ function methods:switch(id, version)
   if id ~= self.current.id then
     self.previous, self.current = self.current.first and self.current or self.previous, { id = id, version = version }
   end
-  self.current.version = version
+  self.current.version, self.probe = version, nil
   self.driver:set_format(self.driver.id, version)
   self:keep()
   self.facts:tell_all()
@@ -69,6 +121,7 @@ end
 ---@param index integer
 function methods:will_apply(index)
   local span = self.current
+  hash_if_due(self, index - 1)
   span.last = index
   if not span.first or index < span.first then
     span.first = index
@@ -78,34 +131,15 @@ end
 
 ---Another member's snapshot has replaced the state, so nothing remains of the entries that were applied here.
 function methods:forget()
-  self.previous, self.current.first = nil, nil
+  self.previous, self.current.first, self.probe = nil, nil, nil
   self:keep()
   self.facts:tell_all()
-end
-
----@param from string
----@param what any[]
----@param answer fun(what: any)
-function methods:was_told(from, what, answer)
-  self.facts:was_told(from, what[2], answer)
-  self.driver:set_format(from, what[2].current.version)
-end
-
----@param from string
-function methods:was_answered(from)
-  self.facts:was_answered(from)
-end
-
----@param id string
----@param up boolean
-function methods:link_changed(id, up)
-  self.facts:link_changed(id, up)
 end
 
 -- Scripts with different versions agree on an entry, because `apply` follows the entry's version.
 local function overlap(own, other)
   if own.first and other and other.id ~= own.id and other.version == own.version then
-    local first = math.max(own.first, other.first)
+    local first = math.max(own.first, other.first, (own.verified or 0) + 1)
     return first <= math.min(own.last, other.last) and first or nil
   end
 end
@@ -115,7 +149,7 @@ function methods:report()
   local driver, own = self.driver, self.current
   local report = { running = ("version %d (%s)"):format(own.version, own.id) }
   for _, id in ipairs(driver:config().ids) do
-    local told = id == driver.id and { current = own, previous = self.previous } or self.facts.told[id]
+    local told = self:fact_of(id)
     local first = told and overlap(own, told.previous)
     if first then
       report.deploy, report.reason = "mixed", ("%s may have applied entries %d to %d with other code (%s) of the same "
@@ -129,10 +163,47 @@ function methods:report()
   return report
 end
 
+-- Equal states prove nothing if every member may have applied the entries again, so one that is not mixed must agree.
+local function compare(self)
+  local driver, own = self.driver, self.probe
+  local is_needed, is_possible, has_result, is_hashing, are_equal, has_witness = false, true, true, false, true, false
+  for _, id in ipairs(driver:config().ids) do
+    local told = self:fact_of(id) or { current = {} }
+    local probe = told.probe or {}
+    is_needed, has_witness = is_needed or told.is_mixed, has_witness or not probe.is_mixed
+    is_possible = is_possible and told.current.id == self.current.id and (id == driver.id or driver:is_connected(id))
+    is_hashing = is_hashing or probe.has_started and not probe.sum
+    has_result = has_result and own ~= nil and probe.index == own.index and probe.sum ~= nil
+    are_equal = are_equal and has_result and probe.sum == own.sum
+  end
+  if self.is_mixed and own and are_equal and has_witness and self.current.verified ~= own.index then
+    logger.info("replicate: all members have the same state after entry %d", own.index)
+    self.current.verified = own.index
+    self:keep()
+  end
+  self.compares_at = is_needed and is_possible and not has_result and driver:is_leader()
+    and (self.compares_at or loop.now() + QUIET) or nil
+  if self.compares_at and loop.now() >= self.compares_at and not is_hashing then
+    local index = driver:log():last() -- later entries reach the members after this message
+    self.compares_at = loop.now() + AGAIN
+    for _, id in ipairs(driver:others()) do
+      driver:tell(id, { COMPARE, index })
+    end
+    self:ask_for_hash(index)
+  end
+end
+
 ---To be called several times a second.
 function methods:tick()
   self.facts:tick()
-  local reason = self:report().reason
+  hash_if_due(self, self.driver.applied)
+  compare(self)
+  local report = self:report()
+  local reason = report.reason
+  if self.is_mixed ~= (report.deploy == "mixed") then
+    self.is_mixed = not self.is_mixed
+    self.facts:tell_all()
+  end
   if reason and reason ~= self.logged then
     logger.warn("replicate: %s", reason)
   end

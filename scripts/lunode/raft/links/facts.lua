@@ -26,6 +26,25 @@ function M.new(member, kind, value)
   }, metatable)
 end
 
+---As `new`, and has the driver deliver the messages of that kind.
+---@param member lunode.raft.driver
+---@param kind string
+---@param value fun(): any
+---@param on_told fun(from: string, value: any, extra: any)
+---@return lunode.raft.facts
+function M.listen(member, kind, value, on_told)
+  local self = M.new(member, kind, value)
+  member:listen({
+    was_told = function(_, from, what, answer)
+      self:was_told(from, what[2], answer)
+      on_told(from, what[2], what[3])
+    end,
+    was_answered = function(_, from) self:was_answered(from) end,
+    link_changed = function(_, id, up) self:link_changed(id, up) end,
+  }, kind)
+  return self
+end
+
 local function tell(self, id)
   self.unanswered[id] = loop.now() + AGAIN
   self.member:tell(id, { self.kind, self.value() })
