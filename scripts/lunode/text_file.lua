@@ -24,7 +24,12 @@ function M.unmark(text, name)
   return text:find "^\xef\xbb\xbf" and text:sub(4) or text
 end
 
-local function read(path, most)
+---As `read`, but keeps the line endings, which may be a part of bytecode.
+---@param path? string
+---@param most? integer
+---@return string? text
+---@return string? err
+function M.read_raw(path, most)
   local file, open_err = io.stdin, nil
   if path then
     file, open_err = io.open(path, "rb")
@@ -50,7 +55,7 @@ end
 ---@return string? text  its lines end in "\n"
 ---@return string? err   one line, with the path in it
 function M.read(path, most)
-  local text, err = read(path, most)
+  local text, err = M.read_raw(path, most)
   -- A plain search is much faster than the pattern, and simulated nodes read their scripts at each start.
   return text and text:find("\r", 1, true) and text:gsub("\r\n?", "\n") or text, err
 end
@@ -62,10 +67,21 @@ end
 ---@return function? chunk
 ---@return string? err
 function M.load(path, mode, ...)
-  local text, err = read(path)
+  local text, err = M.read_raw(path)
   if not text then
     return nil, err
   end
+  return M.compile(text, path, mode, ...)
+end
+
+---As `load`, for the contents of the file.
+---@param text string  without a byte-order mark
+---@param path? string
+---@param mode? "t"|"b"|"bt"
+---@param ... table
+---@return function? chunk
+---@return string? err
+function M.compile(text, path, mode, ...)
   text = text:gsub("^#[^\r\n]*", ""):gsub("^\r?\n\27", "\27") -- a first line for the shell; behind it may be bytecode
   return load(text, path and "@" .. path or "=stdin", mode, ...)
 end

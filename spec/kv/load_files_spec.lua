@@ -1,6 +1,7 @@
 -- `lunode reload` of a key-value node's --load files.
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
+local process = require "lunode.test.process"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -13,7 +14,31 @@ require("lunode.loop").timer(0, function() ticks[#ticks + 1] = step end, 0.01)
 kv.command("APP", { arity = -2 })
 kv.command("APP|TICKS", { arity = 2, run = function() return table.concat(ticks) end })
 ]]
+local KV = 'local kv = require "lunode.kv" '
 local NEW = 'kv.command("NEW", { arity = 1, run = function() return 7 end }) '
+
+describe("a --load file", function()
+  it("can be a pipe, which a reload refuses", function()
+    local path = tmp.dir() .. "/app.lua"
+    assert.equal(0, (process.run { "mkfifo", path }))
+    lunode.start { "run", tmp.write(path .. ".writer", ("io.open(%q, 'w'):write(%q):close()"):format(path, KV .. NEW)) }
+    local node = lunode.kv { "--load", path }
+    local code, _, err = lunode.run { "reload", node.dir }
+    assert.matches("^1 .*app.lua.*regular file", code .. " " .. err)
+    assert.equal(7, node:client():call "NEW")
+  end)
+
+  it("is aborted if it loops at a reload", function()
+    local path = tmp.write(tmp.dir() .. "/app.lua", KV .. NEW)
+    local node = lunode.kv { "--load", path }
+    tmp.write(path, "while true do pcall(function() while true do end end) end")
+    local _, output = lunode.run { "attach", node.dir, "-e", [[require("lunode.loop").defer(function()
+      require("lunode.kv.custom.files").reload(node, 0.2)
+    end)]] }
+    wait.till(function() return node.process:stderr():find "app.lua:1: aborted after 0.2 s" end, 60, output)
+    assert.equal(7, node:client():call "NEW")
+  end)
+end)
 
 for _, kind in ipairs { "standalone node", "member" } do
   describe("a reload of a " .. kind, function()

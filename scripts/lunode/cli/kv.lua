@@ -1,7 +1,7 @@
 -- `lunode kv`: what makes a node (node/process/init.lua) the key-value node. That is lunode.kv.
 
 local cluster_options = require "lunode.node.process.cluster_options"
-local files = require "lunode.cli.kv_files"
+local files = require "lunode.kv.custom.files"
 local followed = require "lunode.kv.cluster.followed"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -315,11 +315,13 @@ local function readable(object, name)
   })
 end
 
+local RELOAD_SECONDS = 5 -- of CPU time; the node serves nothing meanwhile
+
 local function console(node)
   local function reload()
     local done = task.event()
     loop.defer(function()
-      done:resolve(files.reload(node) or false)
+      done:resolve(files.reload(node, RELOAD_SECONDS) or false)
     end)
     local err = done:wait()
     if err then

@@ -36,6 +36,28 @@ local function check_cycle(chain, name, loader)
   end
 end
 
+---The `require` of a script. It runs the script's own modules, and wraps lunode's so that they track its resources.
+---@param script { modules: table<string, any>, resources: lunode.node.resources }
+---@param find fun(name: string): function?, string?  returns the chunk of an own module, and optionally its path
+---@return fun(name: string): any
+function M.loader(script, find)
+  local loaded, others, chain = script.modules, {}, {}
+  local function require_one(name)
+    if loaded[name] == nil and others[name] == nil then
+      local chunk, path = find(name)
+      if chunk then
+        check_cycle(chain, name, require_one)
+        local value = chunk(table.unpack { name, path })
+        loaded[name] = value == nil and (loaded[name] or true) or value
+        return loaded[name], table.unpack { path }
+      end
+      others[name] = require("lunode.node.wrappers").require(script.resources, name) -- `kind` does not need it
+    end
+    return others[name] or loaded[name]
+  end
+  return require_one
+end
+
 ---Runs the top level of a script, and raises its errors.
 ---@param script lunode.node.script
 ---@param text string
@@ -43,27 +65,15 @@ end
 ---@param restrict? fun(globals: table)  adapts the globals to the kind of node before the script runs
 ---@return any result
 function M.run(script, text, find, restrict)
-  local loaded = script.modules
   local globals = setmetatable(secrets.output_functions(), { __index = _ENV })
   local function compile(source, name)
     local chunk, err = load(source:gsub("^#[^\n]*", ""), "@" .. name, "t", globals)
     return chunk or error(err, 0)
   end
-  local others, chain = {}, {}
-  local function require_one(name)
-    if loaded[name] == nil and others[name] == nil then
-      local source = find(name)
-      if source then
-        check_cycle(chain, name, require_one)
-        local value = compile(source, name:gsub("%.", "/") .. ".lua")(name)
-        loaded[name] = value == nil or value
-      else
-        others[name] = require("lunode.node.wrappers").require(script.resources, name) -- `kind` does not need it
-      end
-    end
-    return others[name] or loaded[name]
-  end
-  globals.require, script.globals = require_one, globals
+  script.globals, globals.require = globals, M.loader(script, function(name)
+    local source = find(name)
+    return source and compile(source, name:gsub("%.", "/") .. ".lua")
+  end)
   if restrict then
     restrict(globals)
   end

@@ -46,7 +46,7 @@ function M.call(limit, fn, handler, ...)
     ownership.leave()
     local place = (traceback or ""):match "\n\t([^\n]-:%d+):" or "the script"
     result = blame.line(("%s: aborted %s; check it for an infinite loop"):format(place, limit == true
-      and "because it delays the shutdown" or ("after %g s (--operation-seconds)"):format(limit)), traceback, place)
+      and "because it delays the shutdown" or ("after %g s of CPU time"):format(limit)), traceback, place)
     logger.error("%s", result)
     return false, result, true
   end

@@ -1,14 +1,20 @@
 -- Loads the --load files, and loads them again for `lunode reload`. They share the process's globals and modules, but
 -- each load has its own resources (node/resources), so a reload ends the timers and tasks of the previous one.
+local codes = require "lunode.node.custom.code"
 local command = require "lunode.kv.command"
 local custom = require "lunode.kv.custom"
 local declarations = require "lunode.kv.custom.declarations"
+local file_io = require "lunode.file_io"
 local hash = require "lunode.hash"
+local resources = require "lunode.node.resources"
+local scripts = require "lunode.node.script"
 local secrets = require "lunode.secrets"
 local sorted = require "lunode.sorted"
 local text_file = require "lunode.text_file"
 
 local M = {}
+
+local MAX_FILE = 1 << 30 -- bytes
 
 ---@class lunode.kv.loaded_files
 ---@field paths string[]
@@ -20,29 +26,36 @@ local M = {}
 local running ---@type lunode.kv.loaded_files?
 local rejection ---@type string?
 
+-- The first load may read a pipe. A node that serves must not wait for one.
+local function read(path)
+  if not running then
+    return text_file.read_raw(path)
+  end
+  local text, err = file_io.read_now(path, MAX_FILE)
+  return text_file.unmark(text or error(err, 0), path)
+end
+
 local function run(code)
-  local env = secrets.output_functions()
-  local function run_file(path, ...)
-    local chunk, err = text_file.load(path, nil, env)
-    code.digest = hash.of(code.digest, text_file.read(path) or "")
-    return (chunk or error(err, 0))(...)
+  local env, is_own = secrets.output_functions(), {}
+  local function compile(path)
+    local text, err = read(path)
+    local chunk, fault = text_file.compile(text or error(err, 0), path, nil, env)
+    code.digest = hash.of(code.digest, text)
+    return chunk or error(fault, 0)
   end
-  function env.require(name)
+  local modules = setmetatable({}, { -- the files can use package.loaded, and share it with the console
+    __index = function(_, name) return is_own[name] and package.loaded[name] or nil end,
+    __newindex = function(_, name, value) package.loaded[name], code.modules[name] = value, value end,
+  })
+  env.require = scripts.loader({ modules = modules, resources = code.resources }, function(name)
     local path = not (package.loaded[name] or package.preload[name] or name:find "^lunode%f[%z.]")
-      and package.searchpath(name, package.path)
-    if not path then
-      return require("lunode.node.wrappers").require(code.resources, name)
-    end
-    local value = run_file(path, name, path)
-    if value == nil then
-      value = package.loaded[name] or true
-    end
-    package.loaded[name], code.modules[name] = value, value
-    return value, path
-  end
+      and package.searchpath(name, package.path) or nil
+    is_own[name] = path
+    return path and compile(path), path
+  end)
   setmetatable(env, { __index = _G, __newindex = _G })
   for _, path in ipairs(code.paths) do
-    run_file(path, path)
+    compile(path)(path)
   end
 end
 
@@ -54,15 +67,16 @@ end
 
 ---@param paths string[]
 ---@param check? fun(): string?  why the result is refused
+---@param seconds? number  of CPU time
 ---@return string? err
-function M.load(paths, check)
+function M.load(paths, check, seconds)
   local old = running and running.resources
-  local set = require("lunode.node.resources").new(old)
+  local set = resources.new(old)
   local code = { paths = paths, resources = set, modules = {}, digest = 0 }
   set.is_loading, set.is_whole, set.predecessors = true, true, { old }
   set_modules(running, false)
-  local ok, failure = pcall(run, code)
-  local err = not ok and tostring(failure) or check and check()
+  local ok, failure = codes.call(seconds, run, tostring, code)
+  local err = not ok and failure or check and check()
   if err then
     set:discard()
     set_modules(code, false)
@@ -85,7 +99,7 @@ local function needs_restart(these, others)
   end
 end
 
-local function reload(node, paths)
+local function reload(node, paths, seconds)
   local old, undo_declarations = custom.commands(), declarations.savepoint()
   local err = needs_restart(old, old) ---@type string?
   if err then
@@ -94,7 +108,7 @@ local function reload(node, paths)
   custom.set_commands {}
   err = M.load(paths, function()
     return needs_restart(custom.commands(), old) or needs_restart(old, custom.commands())
-  end)
+  end, seconds)
   if err then
     custom.set_commands(old)
     undo_declarations()
@@ -113,14 +127,15 @@ end
 
 ---Replaces the custom commands by those that the files define now. REQUIRES: the caller is not a task.
 ---@param node lunode.kv.node
+---@param seconds? number  of CPU time for the files
 ---@return string? err  why the old commands stay
-function M.reload(node)
+function M.reload(node, seconds)
   if not running then
     return "this node has no --load files"
   elseif node.lasting and not node.cluster then -- it is logged at its end, with the declarations of that time
     return "a script is running; try again"
   end
-  local err = reload(node, running.paths)
+  local err = reload(node, running.paths, seconds)
   rejection = err and secrets.redact(err:match "^[^\n]*")
   return err
 end
