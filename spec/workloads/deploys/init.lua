@@ -1,6 +1,6 @@
 -- Draws a sequence of deploys of a service, by reload and by rolling restart, with writes between them. After each
 -- one it compares the records, every index, the migrated balance and the settings with a model. operator.lua adds
--- the faults.
+-- the faults. In a sharded service, the records also move between two groups.
 
 local collections = require "lunode.collections"
 local kit = require "spec.service.kit"
@@ -18,7 +18,7 @@ local VALUES = {
 }
 local SETTINGS = { 7, 0.25, true, "text", "007" }
 
-local expect = model.expect
+local expect, KEY = model.expect, model.KEY
 
 local function pick(self, list)
   return list[self.random:integer(1, math.max(#list, 1))]
@@ -40,21 +40,21 @@ local function write(self, client)
     for _, other in ipairs(sorted.keys(app.fields)) do
       record[other] = self.random:chance(0.9) and value_for(self, other) or nil
     end
-    expected, _, err = model.put(app, records, id, record), client:on("put", model.with_id(record, id))
+    expected, _, err = model.put(app, records, id, record), client:on(KEY, "put", model.with_id(record, id))
   elseif kind == "change" or kind == "update" then
     value = value_for(self, field)
     expected = records[id]
       and model.put(app, records, id, collections.merge(model.copy(records[id]), { [field] = value }))
     _, err = client:call(kind == "change" and kind or "on",
-      kind == "change" and { id, field, value } or { kind, id, { [field] = value } })
+      kind == "change" and { KEY, id, field, value } or { KEY, kind, id, { [field] = value } })
   elseif kind == "delete" then
-    records[id], _, err = nil, client:on("delete", id)
+    records[id], _, err = nil, client:on(KEY, "delete", id)
   elseif name then
     value = value_for(self, app.indexes[name].parts[1])
     for _, entry in ipairs(model.entries(records, app.indexes[name].parts)) do
       records[entry.id] = entry[1] ~= value and records[entry.id] or nil
     end
-    _, err = client:purge(name, value)
+    _, err = client:purge(KEY, name, value)
   end
   expect("a write failed", expected, err and (err.code == "EEXIST" and err.code or err.message))
 end
@@ -86,11 +86,11 @@ local function compare_index(self, client, name, parts)
     end
   end
   if count > 0 and not (options.from or options.to) then
-    local found = client:on("find", name, table.unpack(options.where))
+    local found = client:on(KEY, "find", name, table.unpack(options.where))
     expect("an index differs in find", #expected > 0, found ~= nil and collections.index_of(expected, found.id) ~= nil)
   end
   repeat
-    local page = assert(client:on("page", name, options))
+    local page = assert(client:on(KEY, "page", name, options))
     for _, record in ipairs(page.records) do
       got[#got + 1] = record.id
     end
@@ -104,8 +104,8 @@ local function compare(self, client)
   for i, id in ipairs(sorted.keys(self.records)) do
     expected[i] = model.with_id(self.records[id], id)
   end
-  expect("the records differ", expected, assert(client:on "page").records)
-  expect("the balance differs", self.balance, (client:balance()))
+  expect("the records differ", expected, assert(client:on(KEY, "page")).records)
+  expect("the balance differs", self.balance, (client:balance(KEY)))
   for _, name in ipairs(sorted.keys(self.app.indexes)) do
     for _ = 1, 6 do
       compare_index(self, client, name, self.app.indexes[name].parts)
@@ -232,13 +232,37 @@ local function deploy(self)
     end)
     operator.compare_settings(self, name)
   end
+  return self.other and operator.reload_other_group(self)
 end
 
-function M.run(world)
+local function start(self, script)
+  local function size()
+    return pick(self, { 1, 3, 3, 3 })
+  end
+  local members = self.app.is_sharded and { g1 = size(), g2 = size() } or size()
+  local all = kit.start(self.world, script, { members = members, settings = self.given })
+  self.cluster = all
+  operator.install(self, self.app)
+  if all.groups then
+    local function group(name, first, last)
+      return setmetatable({ group = name, names = { table.unpack(all.names, first, last) } },
+        { __index = all, __newindex = all })
+    end
+    self.cluster, self.other = group("g1", 1, members.g1), group("g2", members.g1 + 1, #all.names)
+    for _, name in ipairs { "g1", "g2" } do
+      all.groups:order("add-group", name)
+      all:wait_for_moves()
+    end
+    self.other:settle()
+  end
+  self.cluster:settle()
+end
+
+function M.run(world, is_sharded)
   local app = {
     generation = 1, version = 2, steps = { [2] = true }, settings = { vat = 7 },
     fields = { a = "string", b = "integer" },
-    indexes = { a = { parts = { "a" }, is_unique = false } }, rate = 1,
+    indexes = { a = { parts = { "a" }, is_unique = false } }, rate = 1, is_sharded = is_sharded == true,
   }
   local self = {
     world = world, random = world:stream "deploys", app = app, apps = { app }, records = {}, balance = 1,
@@ -246,10 +270,8 @@ function M.run(world)
   }
   local script = kit.script ""
   self.module, app.keeps = script:gsub("[^/]*$", "rate.lua", 1), self.random:chance(0.5)
-  self.cluster = kit.start(world, script, { members = pick(self, { 1, 3, 3, 3 }), settings = self.given })
-  operator.install(self, app)
-  self.cluster:settle()
-  self.cluster:run(function(client) return client:open() end)
+  start(self, script)
+  self.cluster:run(function(client) return client:open(KEY) end)
   for round = 0, DEPLOYS do
     if round > 0 then
       deploy(self)

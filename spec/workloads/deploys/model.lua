@@ -7,20 +7,22 @@ local sorted = require "lunode.sorted"
 
 local M = {}
 
+M.KEY = "k" -- the shard key of all calls
+
 local SCRIPT = [[
   version = %d, settings = { %s }, migrate = { %s }, migrate_row = { %s },
   tables = { t = { fields = { %s }, unique = { %s }, index = { %s }, keep_undeclared = %s } },
-  serve = %s,
+  serve = %s, sharded = %s, keys = { on = 1, change = 1, purge = 1, open = 1, balance = 1, rate = 1, settings = 1 },
   write = {
-    on = function(ctx, method, ...) return ctx.tables.t[method](ctx.tables.t, ...) end,
-    change = function(ctx, id, field, value)
+    on = function(ctx, _, method, ...) return ctx.tables.t[method](ctx.tables.t, ...) end,
+    change = function(ctx, _, id, field, value)
       local record = ctx.tables.t:get(id)
       if record then
         record[field] = value
         return ctx.tables.t:put(record)
       end
     end,
-    purge = function(ctx, index, value)
+    purge = function(ctx, _, index, value)
       repeat local record = ctx.tables.t:find(index, value) until not (record and ctx.tables.t:delete(record.id))
     end,
     open = function(ctx) ctx.store:put("balance", 1) end,
@@ -35,9 +37,12 @@ local SCRIPT = [[
     end,
   }]]
 local BEFORE = [[require("lunode.service.deploy.migrator").limits = { idle = 7, busy = 3 }
-local hash = require "lunode.hash"]]
-local MIGRATE = '[%d] = function(ctx) ctx.store:put("balance", ctx.store:get "balance" * 3) end'
-local BOTCHED = '[%d] = function(ctx) ctx.store:put("balance", 0) error "botched" end'
+local hash = require "lunode.hash"
+local function scale(ctx, factor)
+  for _ in %s do ctx.store:put("balance", ctx.store:get "balance" * factor) end
+end]]
+local MIGRATE = '[%d] = function(ctx) scale(ctx, 3) end'
+local BOTCHED = '[%d] = function(ctx) scale(ctx, 0) error "botched" end'
 local SERVE = 'function(node) assert(node.id ~= %q, "an objection") end'
 local MIGRATE_ROW = [[[%d] = function(key, row)
   local value = key ~= "balance" and row.%s
@@ -90,7 +95,8 @@ function M.source(app)
     end),
     join(app.steps, function(version, step) return step ~= true and MIGRATE_ROW:format(version, step, step) end),
     join(app.fields, function(name, kind) return ('%s = "%s?"'):format(name, kind) end),
-    indexes(true), indexes(false), app.keeps, app.objector and SERVE:format(app.objector), app.generation), BEFORE)
+    indexes(true), indexes(false), app.keeps, app.objector and SERVE:format(app.objector), app.is_sharded,
+    app.generation), BEFORE:format(app.is_sharded and "ctx:keys()" or "ipairs { 1 }"))
 end
 
 -- The records of an index in its order, each as the list of its values and its id.

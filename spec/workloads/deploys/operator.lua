@@ -30,7 +30,7 @@ end
 
 -- A member has the settings of the code that it runs, whichever that is.
 function M.compare_settings(run, name)
-  local got, err = run.cluster:call(name, "settings")
+  local got, err = run.cluster:call(name, "settings", model.KEY)
   local app = got and run.apps[got.generation] or error("a member does not serve: " .. err.message, 0)
   expect("the settings differ", collections.merge({ generation = app.generation }, app.settings), got)
   return app.generation
@@ -44,7 +44,8 @@ local function start(run, name)
 end
 
 local function expect_running(run, what, app, name)
-  expect(what, { app.generation, app.rate }, { M.compare_settings(run, name), (run.cluster:call(name, "rate")) })
+  expect(what, { app.generation, app.rate },
+    { M.compare_settings(run, name), (run.cluster:call(name, "rate", model.KEY)) })
 end
 
 function M.dry_run(run, app)
@@ -132,6 +133,26 @@ function M.reload(run, app, refusal)
     start(run, down)
   end
   return true
+end
+
+---Deploys the running application on the group without the records, which may then get them, or is getting them.
+function M.reload_other_group(run)
+  local other, moves = run.other, run.random:pick { "never", "before", "after" }
+  if moves == "before" then
+    other:move(model.KEY, other.group)
+    run.world:run(run.random:between(0, 1))
+  end
+  M.install(run, run.app, other.names)
+  local outcome = other:deploy(run.random:pick(other.names))
+  expect("the other group's reload failed", { 0, {} }, { outcome.exit, outcome.unconfirmed, outcome.message })
+  if moves == "after" then
+    other:move(model.KEY, other.group)
+  end
+  if moves ~= "never" then
+    other:wait_for_moves()
+    other:till("the migration", function() return not other:member(other:roles()).machine.is_migrating end)
+    run.cluster, run.other = other, run.cluster
+  end
 end
 
 ---A rolling restart. Returns whether the application runs now.
