@@ -31,8 +31,11 @@ local function read(path)
   if not running then
     return text_file.read_raw(path)
   end
-  local text, err = file_io.read_now(path, MAX_FILE)
-  return text_file.unmark(text or error(err, 0), path)
+  local text, err, code = file_io.read_now(path, MAX_FILE)
+  if not text then
+    return nil, code == "EINVAL" and path .. " is not a regular file, so loading it requires a restart" or err
+  end
+  return text_file.unmark(text, path)
 end
 
 local function run(code)
