@@ -53,3 +53,21 @@ common.mutations("the workload of deploys detects", {
       .. "        local result", to = "from)\n    for to = 2, version do if steps[to] then local result",
   },
 }, deploys.run, "spec/workloads/deploys/pins.lua")
+
+common.mutations("the workload of a machine's deploys detects", {
+  {
+    name = "a reload that does not save the state", violation = "an entry was applied again",
+    module = "lunode.node.custom.replicated", from = "return self.driver:save_state(pieces)", to = "return true",
+  },
+}, require "spec.workloads.deploys.machine", "spec/workloads/deploys/machine_pins.lua")
+
+common.mutations("the workload of kv reloads detects", {
+  {
+    name = "refused files that keep their commands", violation = "^a refused deploy took effect",
+    module = "lunode.kv.custom.files", from = "custom.set_commands(old)", to = "",
+  },
+  {
+    name = "replaced files that keep their timers", violation = "^exit code 0 was wrong",
+    module = "lunode.kv.custom.files", from = "set:take_over()", to = "",
+  },
+}, require "spec.workloads.deploys.kv", "spec/workloads/deploys/kv_pins.lua")
