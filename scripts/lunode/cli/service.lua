@@ -363,9 +363,8 @@ function M.main(read_code, definition, file, words)
     end,
     changes = CHANGES, renew = read_script, set_tls = members.methods.set_tls,
     options_now = function()
-      local code = read_code(true)
+      local code = read_code "candidate"
       if code then
-        code.resources:end_trial()
         list = source:options(code.definition.settings) or list
       end
       return list
