@@ -103,17 +103,29 @@ local function deploy_on(run, id, release, flaw)
   expect_running(run, flaw and "a refused deploy took effect" or "exit code 0 was wrong", id, wanted, other)
 end
 
+-- A connection to another group that has lost power fails only when it is used.
+local function ask_any(run, words)
+  local reply
+  for _ = 1, 20 do
+    reply = ask(run, run.random:pick(run.ids), words)[1]
+    if not (type(reply) == "table" and (reply.err or ""):find "^UNKNOWN") then
+      break
+    end
+  end
+  return reply
+end
+
 local function check_calls(run)
   local stored = {}
   for _, key in ipairs(KEYS) do
-    local list = ask(run, run.ids[1], { "LRANGE", key, "0", "-1" })[1]
+    local list = ask_any(run, { "LRANGE", key, "0", "-1" })
     for _, mark in ipairs(list.err and error(list.err, 0) or list) do
       local token, release = mark:match "(%d+) (%d+)"
       expect("a call ran twice", nil, stored[tonumber(token)])
       expect("a refused deploy took effect", nil, run.refused[tonumber(release)])
       stored[tonumber(token)] = tonumber(release)
     end
-    expect("the last release does not run", { run.release }, ask(run, run.random:pick(run.ids), { "MARK", key, "0" }))
+    expect("the last release does not run", run.release, ask_any(run, { "MARK", key, "0" }))
   end
   for token, release in ipairs(run.calls) do
     expect("a call was lost, or replayed with other code", release or stored[token], stored[token])
