@@ -1,12 +1,10 @@
 -- Loads the --load files, and loads them again for `lunode reload`. They share the process's globals and modules, but
 -- each load has its own resources (node/resources), so a reload ends the timers and tasks of the previous one.
-local codes = require "lunode.node.custom.code"
 local command = require "lunode.kv.command"
 local custom = require "lunode.kv.custom"
 local declarations = require "lunode.kv.custom.declarations"
 local file_io = require "lunode.file_io"
 local hash = require "lunode.hash"
-local resources = require "lunode.node.resources"
 local scripts = require "lunode.node.script"
 local secrets = require "lunode.secrets"
 local sorted = require "lunode.sorted"
@@ -74,11 +72,11 @@ end
 ---@return string? err
 function M.load(paths, check, seconds)
   local old = running and running.resources
-  local set = resources.new(old)
+  local set = require("lunode.node.resources").new(old) -- a node without files does not load these modules
   local code = { paths = paths, resources = set, modules = {}, digest = 0 }
   set.is_loading, set.is_whole, set.predecessors = true, true, { old }
   set_modules(running, false)
-  local ok, failure = codes.call(seconds, run, tostring, code)
+  local ok, failure = require("lunode.node.custom.code").call(seconds, run, tostring, code)
   local err = not ok and failure or check and check()
   if err then
     set:discard()
