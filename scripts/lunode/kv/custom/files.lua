@@ -1,5 +1,6 @@
 -- Loads the --load files, and loads them again for `lunode reload`. They share the process's globals and modules, but
 -- each load has its own resources (node/resources), so a reload ends the timers and tasks of the previous one.
+-- luacheck: globals package _G
 local command = require "lunode.kv.command"
 local custom = require "lunode.kv.custom"
 local declarations = require "lunode.kv.custom.declarations"
