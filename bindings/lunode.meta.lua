@@ -227,8 +227,24 @@ function conn:unacknowledged() end
 ---@return string? err, string? code
 function conn:write_ahead(data) end
 
----Delivers no further message, nor the peer's end, until `reply` or `reply_error`. For `task.handler`.
+---Delivers no further message, nor the peer's end, until `reply` is called. For `task.handler`.
 function conn:await_reply() end
+
+---In `on_message`: takes the complete messages that follow the current one, and returns all as a list.
+---@param limit integer
+---@param ... any  the current message
+---@return any[]
+function conn:buffered_messages(limit, ...) end
+
+---As `reply`, but more replies follow.
+---@param value any
+---@return boolean is_full
+function conn:write_reply(value) end
+
+---If replies have filled the queue, calls `fn` once it has drained or the connection has closed.
+---@param fn fun()
+---@return boolean will_call
+function conn:await_room(fn) end
 
 ---Stops or resumes reading for the memory budget, independently of `pause`.
 ---@param is_throttled boolean
@@ -241,7 +257,7 @@ function conn:charge(bytes) end
 ---@param ... any  as the results of `on_message`
 function conn:reply(...) end
 
----Replies with the result of `on_error`, or closes the connection.
+---Writes the result of `on_error` as `write_reply` does, or closes the connection.
 ---@param err any
 ---@return any unhandled  the error, or that of `on_error`, if there was no reply
 function conn:reply_error(err) end

@@ -65,7 +65,8 @@ struct ln_decoder_ops {
 
     /* Looks for one message in data, which begins behind the last byte taken: pushes its values and
      * returns how many there are; 0: more bytes are needed; or a status. Adds to *taken the bytes
-     * it took, before it pushes, so that a message for which there is no memory is passed over. */
+     * it took, before it pushes, so that a message for which there is no memory is passed over.
+     * Input that it has refused is refused again under the same limits. */
     int (*next)(lua_State *L, struct ln_decoder *d, const char *data, size_t len, size_t *taken);
 
     /* Appends the value on top of the stack, which on_message returned, to out; or raises with out

@@ -125,9 +125,12 @@ static int take_nil(lua_State *L, struct function_decoder *d, size_t len, size_t
             L,
             "the decoder asks for %s bytes and has %I: it must return the message's total size in bytes",
             luaL_tolstring(L, -1, NULL), (LUAI_UACINT)len);
-    d->wanted = is_integer ? (size_t)wanted : len + 1;
+    size_t size = is_integer ? (size_t)wanted : len + 1;
     drop_text(L, d);
-    return d->wanted > max ? refuse_long(d, max) : 0;
+    if (size > max)
+        return refuse_long(d, max);
+    d->wanted = size;
+    return 0;
 }
 
 static int function_next(lua_State *L, struct ln_decoder *base, const char *data, size_t len,

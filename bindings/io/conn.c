@@ -79,6 +79,7 @@ static void on_writable(struct ln_stream *s) {
     struct ln_conn *c = ln_stream_arg(s);
     c->held = false;
     ln_conn_apply_pause(c);
+    ln_conn_report_room(c);
     send_event(s, (struct event){.which = LN_ON_WRITABLE});
 }
 
@@ -136,6 +137,7 @@ static void on_close(struct ln_stream *s, int status) {
         ln_tap_conn(c, LN_TAP_CLOSE, text, strlen(text));
     }
     end_upgrade(s, status == LN_OK ? -ECANCELED : status);
+    ln_conn_report_room(c);
     send_event(s, (struct event){.which = LN_ON_CLOSE, .status = status});
     if (c->process->simulated) {
         struct ln_stream_stats stats;
@@ -190,6 +192,7 @@ struct ln_conn *ln_conn_new(lua_State *L, struct ln_process *p, int callbacks) {
                           .process = p,
                           .ref = LUA_NOREF,
                           .on_secure = LUA_NOREF,
+                          .on_room = LUA_NOREF,
                           .settings = LN_DECODER_SETTINGS_DEFAULT};
     luaL_setmetatable(L, LN_CONN_TYPE);
     lua_pushvalue(L, callbacks);
@@ -486,6 +489,10 @@ static int conn_start_tls(lua_State *L) {
     ln_tls_take_option(L, host ? LN_CLIENT : LN_SERVER, KEPT, &o);
     if (!c->stream)
         return ln_push_failure(L, -ENOTCONN, NULL);
+    if (c->has_batch) { /* the handler would take injected plaintext for encrypted messages */
+        ln_stream_abort(c->stream, -EPROTO);
+        return luaL_error(L, "start_tls: the peer has pipelined other messages with its request");
+    }
     int callback = lua_isnil(L, CALLBACK) ? LUA_NOREF : ln_process_pin(L, c->process, CALLBACK);
     struct ln_tls_session *session = ln_tls_new_session(&o, host);
     int rc = session ? ln_stream_start_tls(c->stream, session, on_secure) : -ENOMEM;
@@ -542,6 +549,9 @@ static int conn_tostring(lua_State *L) {
 static const luaL_Reg conn_methods[] = {{"write", conn_write},
                                         {"write_ahead", conn_write_ahead},
                                         {"await_reply", ln_conn_await_reply},
+                                        {"buffered_messages", ln_conn_buffered_messages},
+                                        {"write_reply", ln_conn_write_reply},
+                                        {"await_room", ln_conn_await_room},
                                         {"reply", ln_conn_reply},
                                         {"reply_error", ln_conn_reply_error},
                                         {"close", conn_close},

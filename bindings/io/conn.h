@@ -38,12 +38,15 @@ struct ln_conn {
     struct ln_process *process;
     int ref;                    /* pins the box while the stream lives */
     int on_secure;              /* pins the callback of start_tls until it is called */
+    int on_room;                /* pins that of await_room likewise */
+    struct batch *input;        /* the bytes that are being delivered to on_message, or NULL */
     struct ln_decoder *decoder; /* NULL: raw reads */
     struct ln_decoder_settings settings;
     bool paused;           /* by the script */
     bool held;             /* by a reply that filled the queue */
     bool is_throttled;     /* by the memory budget for clients */
     bool awaits_reply;     /* a task is handling a message, and the next one has to wait */
+    bool has_batch;        /* that task has several messages */
     bool is_suspended;     /* reading is paused until that reply */
     bool has_ended;        /* the peer's end has come meanwhile */
     struct ln_job end_job; /* reports that end after the reply */
@@ -89,8 +92,14 @@ size_t ln_conn_take_messages(struct ln_conn *c, const char *data, size_t len);
 
 /* The methods that task/handler.lua uses, in conn_messages.c. */
 int ln_conn_await_reply(lua_State *L);
+int ln_conn_buffered_messages(lua_State *L);
+int ln_conn_write_reply(lua_State *L);
+int ln_conn_await_room(lua_State *L);
 int ln_conn_reply(lua_State *L);
 int ln_conn_reply_error(lua_State *L);
+
+/* Calls the callback of await_room, if there is one: the queue has drained, or never will. */
+void ln_conn_report_room(struct ln_conn *c);
 
 /* The box at index 1, or raises. */
 struct ln_conn *ln_conn_check(lua_State *L);

@@ -38,6 +38,11 @@ static void reply(lua_State *L, struct batch *b) {
     }
 }
 
+static void tap_read(const struct batch *b, size_t start, size_t end) {
+    if (ln_stream_tap && end > start)
+        ln_tap_conn(b->c, LN_TAP_READ, b->data + start, end - start);
+}
+
 /* Calls on_message for each complete message, until the connection closes or is paused. */
 static int call_messages(lua_State *L) {
     enum { BATCH = 1, BOX, CALLBACKS, FUNCTION, LONG_FUNCTION, SHORT_FUNCTION, VALUES, CALLED };
@@ -60,8 +65,7 @@ static int call_messages(lua_State *L) {
         lua_pushvalue(L, BOX);
         size_t start = b->taken;
         rc = d->ops->next(L, d, b->data + start, b->len - start, &b->taken);
-        if (ln_stream_tap && (rc < 0 || b->taken > start))
-            ln_tap_conn(b->c, LN_TAP_READ, b->data + start, (rc < 0 ? b->len : b->taken) - start);
+        tap_read(b, start, rc < 0 ? b->len : b->taken);
         if (rc > 0 && wanted) {
             if (d->kind != LN_MESSAGE)
                 lua_copy(L, d->kind == LN_LONG_MESSAGE ? LONG_FUNCTION : SHORT_FUNCTION, CALLED);
@@ -131,7 +135,9 @@ size_t ln_conn_take_messages(struct ln_conn *c, const char *data, size_t len) {
     struct ln_stream_stats stats;
     ln_stream_stats(s, &stats);
     struct batch b = {.c = c, .data = data, .len = len, .queued = stats.queued};
+    c->input = &b;
     bool answered = take_messages(&b);
+    c->input = NULL;
     ln_views_end();
     if (!answered)
         ln_stream_abort(s, LN_ECALLBACK);
@@ -161,10 +167,95 @@ int ln_conn_await_reply(lua_State *L) {
     return 0;
 }
 
+/* Makes one value of a message's values on top of the stack: a command becomes a list. */
+static void pack_message(lua_State *L, const struct ln_decoder *d, int count) {
+    if (d->ops == &ln_decoder_resp || count != 1)
+        ln_decoder_gather(L, count, 0);
+}
+
+/* Input that is not for on_message, malformed input included, stays where it is. call_messages
+ * decodes it again after the replies, and so handles it in order. */
+static int append_messages(lua_State *L) {
+    enum { CONN = 1, LIMIT, LIST };
+    struct batch *b = ln_conn_check(L)->input;
+    struct ln_decoder *d = b->c->decoder;
+    luaL_checkstack(L, LN_DECODER_MAX_VALUES + LUA_MINSTACK, "too many arguments");
+    d->values = LIST; /* any table will do, because a short message is not taken */
+    for (lua_Integer i = 2, limit = lua_tointeger(L, LIMIT); i <= limit; i++) {
+        size_t end = b->taken;
+        int rc = d->ops->next(L, d, b->data + end, b->len - end, &end);
+        if (rc < 0 || (rc > 0 && d->kind != LN_MESSAGE))
+            break;
+        tap_read(b, b->taken, end);
+        b->taken = end;
+        if (rc == 0)
+            break;
+        pack_message(L, d, rc);
+        lua_rawseti(L, LIST, i);
+        b->c->has_batch = true;
+    }
+    return 0;
+}
+
+int ln_conn_buffered_messages(lua_State *L) {
+    enum { CONN = 1, LIMIT, LIST };
+    struct ln_conn *c = ln_conn_check(L);
+    struct ln_decoder *d = c->decoder;
+    luaL_argcheck(L, c->input, CONN, "a handler of batches must be called from on_message");
+    (void)luaL_checkinteger(L, LIMIT);
+    pack_message(L, d, lua_gettop(L) - LIMIT);
+    ln_decoder_gather(L, 1, 0);
+    if (c->settings.resp.unauthenticated) /* AUTH raises the limits of the commands after it */
+        return 1;
+    int values = d->values;
+    lua_pushcfunction(L, append_messages);
+    for (int i = CONN; i <= LIST; i++)
+        lua_pushvalue(L, i);
+    /* A decoder function raises its error again. Any other failure may have lost a message. */
+    if (lua_pcall(L, LIST, 0, 0) != LUA_OK && !d->broken)
+        ln_stream_abort(c->stream, -ENOMEM);
+    d->values = values;
+    lua_settop(L, LIST);
+    return 1;
+}
+
 static void on_late_end(struct ln_job *job) {
     struct ln_stream *s = LN_OWNER(struct ln_conn, end_job, job)->stream;
     if (ln_stream_state(s) == LN_STREAM_OPEN)
         ln_conn_events.on_end(s);
+}
+
+int ln_conn_write_reply(lua_State *L) {
+    struct batch b = {.c = ln_conn_check(L)};
+    if (b.c->stream && lua_gettop(L) > 1) {
+        lua_settop(L, 2);
+        reply(L, &b);
+    }
+    lua_pushboolean(L, b.c->held || b.enough);
+    return 1;
+}
+
+int ln_conn_await_room(lua_State *L) {
+    struct ln_conn *c = ln_conn_check(L);
+    luaL_checktype(L, 2, LUA_TFUNCTION);
+    ln_process_unpin(L, c->process, &c->on_room);
+    if (c->stream && c->held)
+        c->on_room = ln_process_pin(L, c->process, 2);
+    lua_pushboolean(L, c->on_room != LUA_NOREF);
+    return 1;
+}
+
+static int call_room(lua_State *L) {
+    struct ln_conn *c = lua_touserdata(L, 1);
+    ln_process_push_pinned(L, c->process, c->on_room);
+    ln_process_unpin(L, c->process, &c->on_room);
+    lua_call(L, 0, 0);
+    return 0;
+}
+
+void ln_conn_report_room(struct ln_conn *c) {
+    if (c->on_room != LUA_NOREF)
+        (void)ln_process_call(c->process, call_room, c, 0);
 }
 
 /* Sends the value at 2, if there is one, and takes messages again. */
@@ -172,11 +263,8 @@ int ln_conn_reply(lua_State *L) {
     struct ln_conn *c = ln_conn_check(L);
     if (!c->stream)
         return 0;
-    if (lua_gettop(L) > 1) {
-        lua_settop(L, 2);
-        reply(L, &(struct batch){.c = c});
-    }
-    c->awaits_reply = c->is_suspended = false;
+    (void)ln_conn_write_reply(L);
+    c->awaits_reply = c->has_batch = c->is_suspended = false;
     ln_conn_apply_pause(c);
     if (c->has_ended)
         ln_loop_defer(c->process->loop, &c->end_job, on_late_end);
@@ -193,7 +281,7 @@ static int answer_error(lua_State *L) {
     lua_pushvalue(L, CONN);
     lua_rotate(L, RAISED, -1); /* conn, on_error, conn, raised */
     lua_call(L, 2, LUA_MULTRET);
-    return ln_conn_reply(L);
+    return ln_conn_write_reply(L);
 }
 
 int ln_conn_reply_error(lua_State *L) {

@@ -1,15 +1,41 @@
 -- task.handler: an on_message that waits, and still replies in order.
 
 local kit = require "spec.contract.kit"
+local msgpack = require "lunode.msgpack"
+local resp = require "lunode.resp"
+
+-- A digit, and so many bytes.
+local function counted(bytes, at)
+  local size = tonumber(bytes:sub(at, at), 36)
+  assert(bytes:sub(at, at) ~= "!", "broken")
+  if not size then return nil, "no size" end
+  if #bytes < at + size then return nil, size + 1 end
+  return bytes:sub(at + 1, at + size), at + size + 1
+end
+
+local function line_of(text) return text .. "\n" end
+local function frame_of(text) return string.pack("s1", text) end
+local function counted_of(text) return #text .. text end
+
+-- How a request and its echo are written, and input that is refused.
+local FORMATS = {
+  { name = "lines", decoder = "line", request = line_of, reply = line_of, bad = ("x"):rep(30) },
+  { name = "frames", decoder = { length = 1 }, request = frame_of, reply = frame_of, bad = "\255" },
+  { name = "MessagePack", decoder = "msgpack", request = msgpack.encode, reply = msgpack.encode, bad = "\xc1" },
+  { name = "RESP", decoder = "resp", request = function(text) return "\r\n" .. resp.command(text) end,
+    reply = resp.command, bad = "\r\n*2\r\n$1\r\na\r\n?\r\n" },
+  { name = "a function", decoder = counted, request = counted_of, reply = tostring, bad = "?" },
+  { name = "a function with a limit", decoder = counted, request = counted_of, reply = tostring, bad = "z" },
+}
 
 local function contract(world)
   local task = world.task
 
   -- A server with this handler, and a client: (the client, what it gets, what the server has seen).
-  local function serve(fn, options)
+  local function serve(fn, options, batch)
     local got, seen = kit.log(), {}
     options = options or {}
-    options.decoder, options.on_message = options.decoder or "line", task.handler(fn)
+    options.decoder, options.on_message = options.decoder or "line", task.handler(fn, { batch = batch })
     function options.on_connect(conn) seen.conn = conn end
     function options.on_close(_, _, code) seen.code = code or "closed" end
     local _, port = kit.listen(world, options):sock()
@@ -122,6 +148,152 @@ local function contract(world)
     kit.till(world, function() return seen.code end, "the end")
     go:resolve()
     kit.till(world, function() return state == "done" end, "the handler's end")
+  end)
+
+  describe("with batches", function()
+    local function echo_all(_, messages)
+      task.yield()
+      return messages
+    end
+
+    local function closes(seen, code)
+      kit.till(world, function() return seen.code end, "the end")
+      assert.equal(code, seen.code)
+    end
+
+    for _, format in ipairs(FORMATS) do
+      local function texts(encode, count)
+        local list = {}
+        for i = 1, count do list[i] = encode("m" .. i) end
+        return table.concat(list)
+      end
+
+      it("answers a pipeline in order before a half-close, however it is split: " .. format.name, function()
+        local input = texts(format.request, 30)
+        for _, size in ipairs { 1, 7, 50, #input } do
+          local largest, calls = 0, 0
+          local client, got, seen = serve(function(_, messages)
+            largest, calls = math.max(largest, #messages), calls + 1
+            for _ = 1, calls % 3 do task.yield() end
+            return messages
+          end, { decoder = format.decoder }, 4)
+          for at = 1, #input, size do
+            client:write(input:sub(at, at + size - 1))
+            world.loop.step(0)
+          end
+          client:shutdown()
+          closes(seen, "closed")
+          gets(got, texts(format.reply, 30))
+          assert.is_true(largest == 4 or largest < 4 and size < #input, largest)
+        end
+      end)
+
+      it("answers the messages before malformed input first: " .. format.name, function()
+        local client, got, seen = serve(echo_all, {
+          decoder = format.decoder, max_line = 20, max_message = 20,
+          on_bad_message = function(conn) conn:write "refused" end,
+        }, 100)
+        client:write(texts(format.request, 3) .. format.bad)
+        gets(got, texts(format.reply, 3) .. "refused")
+        closes(seen, "EPROTO")
+      end)
+    end
+
+    it("handles the messages before an error of the decoder, and reports it once", function()
+      local events = {}
+      local previous = world.loop.on_error(function(err) events[#events + 1] = err:match "broken" or err end)
+      local client, _, seen = serve(function(_, messages)
+        task.yield()
+        table.move(messages, 1, #messages, #events + 1, events)
+      end, { decoder = counted }, 100)
+      client:write "1a1b!"
+      closes(seen, "ECALLBACK")
+      world.loop.on_error(previous)
+      assert.same({ "a", "b", "broken" }, events)
+    end)
+
+    it("leaves a long command to on_long_message, in its place", function()
+      local client, got = serve(echo_all, { decoder = "resp", on_long_message = function(_, _, args) return #args end },
+        100)
+      client:write("a b\r\nlong" .. (" x"):rep(5000) .. "\r\nc\r\n")
+      gets(got, resp.command("a", "b") .. ":5000\r\n" .. resp.command "c")
+    end)
+
+    it("lets a command authenticate those after it", function()
+      local client, got = serve(function(conn, commands)
+        conn:set { authenticated = true }
+        return { #commands[1] }
+      end, { decoder = "resp", authenticated = false }, 100)
+      client:write("AUTH\r\n*20\r\n" .. ("$1\r\nx\r\n"):rep(20))
+      gets(got, ":1\r\n:20\r\n")
+    end)
+
+    it("answers each message of a failed batch with on_error", function()
+      for expected, fn in pairs {
+        raised = function() error "raised" end,
+        returned = function() return nil, "returned" end,
+        ["got a string"] = function() return "text" end,
+        ["got 4 replies"] = function() return { "a", "b", "c", "d" } end,
+      } do
+        local client, got = serve(fn, { on_error = function(_, err) return err:match(expected) end }, 3)
+        client:write "1\n2\n3\n4\n5\n"
+        gets(got, line_of(expected):rep(5))
+      end
+    end)
+
+    it("skips nil, and fails only the reply that cannot be encoded", function()
+      local client, got = serve(function(conn, lines)
+        for i = 1, #lines do lines[i] = echo(conn, lines[i]) end
+        return lines
+      end, { on_error = function() return "bad" end }, 100)
+      client:write "1\nsilent\ntable\n0\n"
+      gets(got, "1\nbad\n0\n")
+    end)
+
+    -- The replies to one batch exceed the cap and the kernel's buffers, and the client does not read.
+    local function congest()
+      local reply, handling = ("r"):rep((1 << 18) - 1), nil
+      local client, got, seen = serve(function(_, lines)
+        handling = task.current()
+        for i = 1, #lines do lines[i] = reply end
+        return lines
+      end, { high = 1000, low = 1000, cap = 1 << 19 }, 100)
+      client:pause()
+      client:write(("\n"):rep(40))
+      kit.till(world, function() return handling end, "a batch")
+      kit.settle(world)
+      return client, got, seen, handling
+    end
+
+    it("writes its replies only as fast as they are read", function()
+      local client, got, seen = congest()
+      client:shutdown()
+      client:resume()
+      closes(seen, "closed")
+      kit.till(world, function() return #got.data == 40 << 18 end, "all replies")
+    end)
+
+    it("ends if the connection closes before its replies are read", function()
+      local _, _, seen, handling = congest()
+      seen.conn:abort()
+      kit.till(world, function() return handling:status() == "done" end, "the handler's end")
+    end)
+
+    it("does not start TLS with plaintext left in the batch", function()
+      local refusal
+      local server = kit.listen(world, { on_connect = function(conn) conn:write "go ahead\ninjected\n" end })
+      kit.connect(world, select(2, server:sock()), { decoder = "line", on_message = task.handler(function(conn)
+        refusal = tostring(select(2, pcall(conn.start_tls, conn, true)))
+      end, { batch = 100 }) })
+      kit.till(world, function() return refusal end, "the batch")
+      assert.matches("pipelined other messages", refusal)
+    end)
+
+    it("refuses wrong options", function()
+      assert.error_matches(function() task.handler(print, { batch = true }) end, "positive integer, got true")
+      assert.error_matches(function() task.handler(print, { batch = 0 }) end, "positive integer, got 0")
+      assert.error_matches(function() task.handler(print, { bacth = 9 }) end, "bacth.*batch")
+    end)
   end)
 end
 

@@ -259,8 +259,8 @@ local WRAPPERS = {
   },
   ["lunode.task"] = {
     connect = client,
-    handler = function(set, fn, handler)
-      return fn(in_set(set, handler))
+    handler = function(set, fn, handler, ...)
+      return fn(in_set(set, handler), ...)
     end,
     spawn = function(set, fn, ...)
       return set:adopt(fn(...), (set.is_loading or not set.is_whole) and cancel or nil)

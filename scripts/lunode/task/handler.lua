@@ -3,8 +3,20 @@
 
 local loop = require "lunode.loop"
 local scheduler = require "lunode.task.scheduler"
+local suggest = require "lunode.options.suggest"
+local sync = require "lunode.task.sync"
 
 local M = {}
+
+---Writes the result of `on_error` as a reply, or closes the connection.
+---@param conn lunode.conn
+---@param err any
+local function fail(conn, err)
+  local unhandled = conn:reply_error(err)
+  if unhandled and not scheduler.is_interrupt(unhandled) then
+    loop.report(tostring(unhandled))
+  end
+end
 
 local function answer(fn, conn, ...)
   conn:reply(fn(conn, ...))
@@ -12,22 +24,98 @@ end
 
 local function run(fn, conn, ...)
   local ok, err = xpcall(answer, debug.traceback, fn, conn, ...)
-  local unhandled = not ok and conn:reply_error(err)
-  if unhandled and not scheduler.is_interrupt(unhandled) then
-    loop.report(tostring(unhandled))
+  if not ok then
+    fail(conn, err)
+    conn:reply()
   end
+end
+
+-- ---------------------------------------------------------------- batches
+
+---@param conn lunode.conn
+local function wait_for_room(conn)
+  local room = sync.event()
+  if conn:await_room(function() room:resolve() end) then
+    room:wait()
+  else -- with `queue_replies`, the client may not read yet: only let the queue be sent
+    scheduler.yield(scheduler.waiter "task.handler")
+  end
+end
+
+---@param fn function
+---@param conn lunode.conn
+---@param messages any[]
+---@param progress {count: integer, answered: integer}
+local function answer_batch(fn, conn, messages, progress)
+  local count = progress.count
+  local replies, err = fn(conn, messages)
+  if not replies and err then
+    error(err, 0)
+  elseif replies == nil then
+    return
+  elseif type(replies) ~= "table" or #replies > count then
+    error(("task.handler: expected a list with a reply for each of %d messages, got %s"):format(count,
+      type(replies) == "table" and #replies .. " replies" or "a " .. type(replies)), 0)
+  end
+  local write_reply = conn.write_reply
+  for i = 1, count do
+    local ok, result = pcall(write_reply, conn, replies[i])
+    progress.answered = i
+    if not ok then
+      fail(conn, result)
+    elseif result and i < count and conn:is_open() then -- all replies together may exceed the queue's `cap`
+      wait_for_room(conn)
+    end
+  end
+end
+
+---@param fn function
+---@param conn lunode.conn
+---@param messages any[]
+local function run_batch(fn, conn, messages)
+  local progress = { count = #messages, answered = 0 }
+  local ok, err = xpcall(answer_batch, debug.traceback, fn, conn, messages, progress)
+  if not ok then
+    for _ = progress.answered + 1, progress.count do -- a client matches replies to requests by counting them
+      fail(conn, err)
+      if not conn:is_open() then break end
+    end
+  end
+  conn:reply()
 end
 
 ---Returns an `on_message` callback that runs `fn(conn, …)` in a task, so that it can wait. Its result is the reply, and
 ---its errors go to `on_error`. The connection's next message is delivered when `fn` has returned. If the connection
 ---closes meanwhile, `fn` continues and its result is dropped.
----@param fn fun(conn: lunode.conn, ...): any
+---
+---With `batch`, the call is `fn(conn, messages)`. The list has the complete messages that the connection has read, and
+---never waits for more. With the decoder "resp", each is a list of the command's name and arguments. `fn` returns a
+---list with the reply to each message at its index, or nothing for no replies. If it raises or returns `nil, err`,
+---`on_error` is called for each message.
+---
+---A batch is decoded before `fn` runs, so `conn:set` and changes to a decoder's state affect only later batches, and
+---`conn:start_tls` closes the connection and raises an error unless the batch has one message. While `authenticated` is
+---false, every batch has one. Malformed input and commands for `on_long_message` end a batch, and are handled after its
+---replies. A function that wraps the callback sees only the first message of each batch.
+---@param fn fun(conn: lunode.conn, ...): any, any?
+---@param options? {batch?: integer}  batch: the maximum number of messages in one call
 ---@return fun(conn: lunode.conn, ...)
-function M.handler(fn)
+function M.handler(fn, options)
   scheduler.check_function(fn, "task.handler")
+  suggest.check("task.handler", options or {}, { "batch" }, 2)
+  local limit = (options or {}).batch
+  if limit == nil then
+    return function(conn, ...)
+      conn:await_reply()
+      scheduler.start(run, fn, conn, ...)
+    end
+  elseif math.type(limit) ~= "integer" or limit < 1 then
+    error(("task.handler: option 'batch' must be a positive integer, got %s"):format(limit), 2)
+  end
   return function(conn, ...)
+    local messages = conn:buffered_messages(limit, ...)
     conn:await_reply()
-    scheduler.start(run, fn, conn, ...)
+    scheduler.start(run_batch, fn, conn, messages)
   end
 end
 
