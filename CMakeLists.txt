@@ -375,6 +375,7 @@ set(BINDING_SOURCES
     bindings/codec/view.c
     bindings/common.c
     bindings/heap.c
+    bindings/reclaim.c
     bindings/io/barrier.c
     bindings/io/blocking.c
     bindings/io/conn.c

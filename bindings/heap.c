@@ -1,13 +1,17 @@
 #include "heap.h"
 
+#include "pages.h"
+
 #include <dlfcn.h>
+#include <fcntl.h>
 #include <malloc.h>
 #include <stdbool.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/resource.h>
+#include <unistd.h>
 
-enum { MAX_SMALL = 96, LARGE_HEAP = 32 << 20, DELAY_MS = 25 };
+enum { MAX_SMALL = 96, LARGE_HEAP = 32 << 20, HUGE_BLOCK = 32 << 20, DELAY_MS = 25 };
 
 /* mimalloc 2 and 3 have this option under different names. */
 enum { OPTION_PURGE_DELAY = 15 };
@@ -56,6 +60,20 @@ bool ln_heap_favors_speed(void) {
 void ln_heap_trim(void) {
     if (collect)
         collect(true);
+    (void)malloc_trim(0);
+}
+
+struct ln_resident ln_heap_resident(void) {
+    char text[128], *end = text;
+    int fd = open("/proc/self/statm", O_RDONLY | O_CLOEXEC);
+    if (fd < 0)
+        return (struct ln_resident){0};
+    ssize_t n = read(fd, text, sizeof text - 1);
+    close(fd);
+    text[n > 0 ? n : 0] = '\0';
+    (void)strtoul(text, &end, 10); /* its whole size */
+    size_t page = (size_t)sysconf(_SC_PAGESIZE), all = strtoul(end, &end, 10);
+    return (struct ln_resident){all * page, strtoul(end, NULL, 10) * page};
 }
 
 static void *take(size_t size) {
@@ -80,10 +98,13 @@ void *ln_heap_realloc(void *block, size_t old, size_t size) {
         give(block, old);
         return NULL;
     }
-    if (old > MAX_SMALL && size > MAX_SMALL)
+    /* realloc cannot remap a block that has asked for large pages, and would copy to small ones. */
+    bool is_copied = size >= HUGE_BLOCK && size / 2 >= old;
+    if (old > MAX_SMALL && size > MAX_SMALL && !is_copied)
         return realloc(block, size);
     void *moved = take(size);
     if (moved) {
+        ln_pages(moved, size);
         memcpy(moved, block, old < size ? old : size);
         give(block, old);
     }

@@ -17,8 +17,14 @@ void ln_heap_open(void);
  * standard interpreter ignores it, so some C modules do not keep track of it. */
 void *ln_heap_realloc(void *block, size_t old, size_t size);
 
-/* Returns this thread's empty pages of small blocks to the system. */
+/* Returns malloc's free pages, and this thread's empty pages of small blocks, to the system. */
 void ln_heap_trim(void);
+
+/* The process's resident bytes, and how many of them are mapped files. Zeros if unknown. */
+struct ln_resident {
+    size_t all, files;
+};
+struct ln_resident ln_heap_resident(void);
 
 /* For the main thread, when its heap has grown to this size. A large heap returns empty pages to
  * the system at once. A small one is collected often, and keeps them for its next cycle. */

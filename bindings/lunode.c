@@ -3,6 +3,7 @@
 #include "common.h"
 #include "heap.h"
 #include "pages.h"
+#include "reclaim.h"
 
 #include <limits.h>
 #include <lualib.h>
@@ -156,6 +157,14 @@ static void adapt_pause(struct collector *c) {
     }
 }
 
+/* A script that stops the collector, or lengthens its pause, has asked for fewer collections. */
+static bool may_collect_when_idle(lua_State *L) {
+    int pause = lua_gc(L, LUA_GCSETPAUSE, DEFAULT_PAUSE);
+    (void)lua_gc(L, LUA_GCSETPAUSE, pause);
+    bool is_ours = collector.L && pause == collector.pause;
+    return lua_gc(L, LUA_GCISRUNNING) == 1 && (is_ours || pause <= DEFAULT_PAUSE);
+}
+
 static void *allocate(void *arg, void *block, size_t old, size_t size) {
     (void)arg;
     void *now = ln_heap_realloc(block, old, size);
@@ -200,6 +209,7 @@ int main(int argc, char **argv) {
     collector.L = L;
     collector.is_main = true;
     (void)lua_gc(L, LUA_GCSETSTEPMUL, STEP_MULTIPLIER);
+    ln_reclaim_start(L, may_collect_when_idle);
     lua_atpanic(L, panic);
     lua_setwarnf(L, show_warning, &(struct warnings){0});
     handle_signals();

@@ -4,9 +4,7 @@
 #include "probe.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <limits.h>
-#include <malloc.h>
 #include <math.h>
 #include <pthread.h>
 #include <signal.h>
@@ -325,19 +323,6 @@ static int loop_random(lua_State *L) {
 
 /* ---- the process */
 
-/* Pages in memory; 0 where the system does not tell. */
-static long resident_pages(void) {
-    char text[128], *end = text;
-    int fd = open("/proc/self/statm", O_RDONLY | O_CLOEXEC);
-    if (fd < 0)
-        return 0;
-    ssize_t n = read(fd, text, sizeof text - 1);
-    close(fd);
-    text[n > 0 ? n : 0] = '\0';
-    (void)strtol(text, &end, 10); /* its whole size */
-    return strtol(end, NULL, 10);
-}
-
 static void set_seconds(lua_State *L, const char *name, struct timeval time) {
     lua_pushnumber(L, (lua_Number)time.tv_sec + (lua_Number)time.tv_usec / 1e6);
     lua_setfield(L, -2, name);
@@ -348,7 +333,7 @@ static int loop_process(lua_State *L) {
     struct rlimit files = {0};
     getrusage(RUSAGE_SELF, &usage);
     getrlimit(RLIMIT_NOFILE, &files);
-    lua_Integer page = sysconf(_SC_PAGESIZE), rss = resident_pages() * page;
+    lua_Integer page = sysconf(_SC_PAGESIZE), rss = (lua_Integer)ln_heap_resident().all;
     lua_Integer peak = (lua_Integer)usage.ru_maxrss * 1024; /* is counted in steps */
     lua_createtable(L, 0, 7);
     ln_set_integer(L, "pid", getpid());
@@ -383,7 +368,6 @@ static int loop_durations(lua_State *L) {
 static int loop_trim(lua_State *L) {
     (void)L;
     ln_heap_trim();
-    (void)malloc_trim(0);
     return 0;
 }
 

@@ -1,6 +1,7 @@
 #include "loop_impl.h"
 
 #include "clock.h"
+#include "loop_idle.h"
 
 #include <errno.h>
 #include <limits.h>
@@ -11,6 +12,7 @@
 enum { EVENTS_PER_WAIT = 256, SPACE = 4 * LN_LOOP_READ, STALE = 20000000 /* nanoseconds */ };
 
 const struct ln_system *ln_simulated;
+_Thread_local int64_t (*ln_loop_on_idle)(int64_t now);
 
 int64_t ln_loop_clock(const struct ln_loop *loop) {
     return ln_loop_is_simulated(loop) ? ln_simulated->clock(loop->epfd)
@@ -314,6 +316,8 @@ static int run_sockets(struct ln_loop *loop, int64_t max_wait) {
 
     /* Hooks see what timers and deferred calls have done before the loop sleeps. */
     bool at_once = max_wait == 0 || (loop->ran && loop->hooks.next != &loop->hooks);
+    if (!at_once && max_wait < 0 && ln_loop_on_idle && !jobs_queued(loop))
+        max_wait = ln_loop_on_idle(loop->now);
     int timeout = at_once ? 0 : wait_ms(loop, max_wait);
     int n = LN_SYS(epoll_wait, loop->epfd, events, EVENTS_PER_WAIT, timeout);
     int rc = n < 0 && errno != EINTR ? -errno : LN_OK;

@@ -227,6 +227,68 @@ describe("the Lua heap", function()
   end)
 end)
 
+describe("a large heap", function()
+  it("keeps strings unique and values alive while it grows and shrinks, in both modes", function()
+    assert.equal("intact\n", run [[
+      for _, mode in ipairs { "incremental", "generational", "incremental" } do
+        collectgarbage(mode)
+        local tables = {}
+        for i = 0, 63 do tables[i] = {} end
+        for i = 1, 70000 do
+          local old = (i + 1) // 2
+          tables[i % 64]["key" .. i] = { "value" .. i }
+          assert(tables[old % 64]["key" .. old][1] == "value" .. old)
+        end
+        tables = tables[0]
+        for _ = 1, 5 do
+          collectgarbage()
+          for i = 64, 70000, 64 do assert(tables["key" .. i][1] == "value" .. i) end
+        end
+      end
+      print "intact"
+    ]])
+  end)
+end)
+
+describe("an idle process", function()
+  if output { "ldd", lunode.bin }:find "libasan" then
+    return -- the sanitizer has its own allocator
+  end
+
+  -- Runs `code` after a burst of 120 MB in `list`. Prints `result` once the process is small, and never ends otherwise.
+  local function after_burst(code, result)
+    return run(([[
+      local loop, list, weak = require "lunode.loop", {}, setmetatable({}, { __mode = "v" })
+      for i = 1, 1200 do list[i] = ("x"):rep(100000) end
+      SURVIVOR = ("s"):rep(1 << 20) -- malloc itself returns only the top of its heap
+      %s
+      assert(loop.process().rss > 100 << 20)
+      loop.timer(0, function(timer)
+        if loop.process().rss < 50 << 20 then timer:close() print(%s) end
+      end, 0.2)
+    ]]):format(code, result))
+  end
+
+  it("returns memory that was still in use at its first collection", function()
+    assert.equal("nil\n", after_burst([[
+      collectgarbage()
+      setmetatable({}, { __gc = function() loop.timer(0.5, function() list = nil end) end })
+    ]], "list"))
+  end)
+
+  it("keeps the generational mode", function()
+    assert.equal("generational\n",
+      after_burst('list = nil collectgarbage "generational"', 'collectgarbage "incremental"'))
+  end)
+
+  for _, setting in ipairs { '"stop"', '"setpause", 1000' } do
+    it(("only returns free memory after collectgarbage(%s)"):format(setting), function()
+      assert.equal("1\n",
+        after_burst(("list = nil collectgarbage(%s) collectgarbage() weak[1] = {}"):format(setting), "#weak"))
+    end)
+  end
+end)
+
 describe("the training", function()
   local function train(binary)
     local dir = tmp.dir()
