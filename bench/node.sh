@@ -87,10 +87,11 @@ cpu_of_group() { # NAME
 
 load_links() { ask "$@" | grep -E '^[0-9]+ [0-9]+ [0-9]+$' | tr ' ' '\t' | grep .; } # NAME KIND DEPTH COUNT
 
-load_keys() { # NAME TEST COUNT
-  address=$(address_of "$1")
-  timeout 300 redis-benchmark -h 127.0.0.1 -p "${address##*:}" -t "$2" -n "$3" -c 50 -r 10000 -d 64 --csv \
-    2>>"$work/$1/log" |
+load_keys() { # NAME TEST COUNT [OPTIONS OF REDIS-BENCHMARK...]
+  address=$(address_of "$1") log=$work/$1/log load_test=$2 load_count=$3
+  shift 3
+  timeout 300 redis-benchmark -h 127.0.0.1 -p "${address##*:}" -t "$load_test" -n "$load_count" -c 50 -r 10000 -d 64 \
+    --csv "$@" 2>>"$log" |
     awk -F'","' 'NR == 2 { printf "%s\t%s\t%s\n", $2, $5 * 1000, $7 * 1000; ok = 1 } END { exit !ok }'
 }
 

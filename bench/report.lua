@@ -29,6 +29,10 @@ local benchmarks = {
     title = "strings of 64 B; CPU is the sum of all processes, except for the RPC server; dynamo.lua: 50 clients",
     names = { lunode = "lunode", rpc = "plain RPC", erlang = "Erlang", tarantool = "Tarantool", kv = "lunode kv" },
   },
+  pipeline = {
+    title = "writes of 64 B through task.handler on the leader of three members; CPU is the sum of all three",
+    names = { lunode = "pipeline of 50, batches", single = "50 clients", serial = "pipeline of 50, no batches" },
+  },
   raft = {
     title = "three members, entries of 64 B, each synced and proposed by one call; CPU is the sum of all three",
     names = { lunode = "lunode", libraft = "libraft" },
