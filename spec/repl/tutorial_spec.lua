@@ -1,10 +1,10 @@
--- docs/guide/incidents.md, tutorial-node.md, and its short version in the README: each ```console block is typed into a
+-- docs/guide/incidents.md, the README and docs/guide/tutorial-node.md: each ```console block is typed into a
 -- shell on a terminal of its own. The lines that the page shows must appear in that order; `…` stands for anything.
 -- The seed and its faults must match too: if a change of timing moves them, copy the new ones into both pages.
 
 local body = require "lunode.test.body"
-local loop = require "lunode.loop"
 local lunode = require "spec.support.lunode"
+local shell_page = require "spec.support.shell_page"
 local terminal = require "spec.support.terminal"
 local tmp = require "lunode.test.tmp"
 
@@ -14,6 +14,10 @@ local function has_lines(output, wanted)
     i = wanted[i] and line:find("^" .. wanted[i]:gsub("%p", "%%%0"):gsub("…", ".*") .. "$") and i + 1 or i
   end
   return i > #wanted
+end
+
+local function starts_server(text)
+  return text:find "%$ lunode up " or text:find "%$ lunode run "
 end
 
 local function type_block(dir, block)
@@ -36,7 +40,7 @@ local function type_block(dir, block)
     t:run(step.input)
     local output = t:wait(function(screen)
       local rest = screen:match("^.*" .. step.line:gsub("%p", "%%%0") .. "(\n.*)$")
-      return rest and (rest:find "\n%w*[$>]\n$" or step.input:find "^lunode up" and has_lines(rest, step)) and rest
+      return rest and (rest:find "\n%w*[$>]\n$" or starts_server(step.line) and has_lines(rest, step)) and rest
     end, 120)
     assert.is_true(has_lines(output, step), step.line .. output)
   end
@@ -57,46 +61,44 @@ local function write_block(dir, block)
   tmp.write(dir .. "/register.lua", script)
 end
 
-local function follow(page)
-  local host = ("127.%d.%d.%d"):format(loop.random(1, 254), loop.random(1, 254), loop.random(1, 254))
-  local dir, cluster = tmp.dir(), nil
-  for kind, block in page:gsub("127%.0%.0%.1", host):gmatch "```(%a+)\n(.-)```" do
+local function stop(server)
+  server:key "C-c"
+  server:wait(function(screen) return screen:find "%$\n$" end, 60)
+end
+
+-- A server runs until the page starts the next one.
+local function follow(page, dir)
+  local server
+  for kind, block in shell_page.on_own_address(page):gmatch "```(%a+)\n(.-)```" do
     if kind == "lua" then
       write_block(dir, block)
+    elseif starts_server(block) then
+      if server then
+        stop(server)
+      end
+      server = type_block(dir, block)
     else
-      local t = type_block(dir, block)
-      cluster = block:find "^%$ lunode up" and t or cluster
+      type_block(dir, block)
     end
   end
-  cluster:key "C-c"
-  cluster:wait(function(screen) return screen:find "%$\n$" end, 60)
+  stop(server)
 end
 
 describe("the guide to incidents", function()
   it("does what it says, apart from times and measurements", function()
     local page = assert(tmp.read "docs/guide/incidents.md")
-    follow((page:gsub("```console.-```", function(block)
+    follow(page:gsub("```console.-```", function(block)
       return (block:gsub("\n%d[%d +:.-]*", "\n…"):gsub("[%d.]+ ms", "… ms"):gsub("  +", "…"))
-    end)))
+    end), tmp.dir())
   end)
 end)
 
-describe("the second tutorial", function()
-  local page = assert(tmp.read "docs/guide/tutorial-node.md")
-
-  it("does what it says", function()
-    follow(page)
-  end)
-
-  it("is what the README quotes", function()
-    local section = assert(tmp.read "README.md"):match "\n## Write, break and debug a cluster node\n(.-)\n## "
-    local count = 0
-    for block in section:gmatch "```%a+\n(.-)```" do
-      for line in block:gmatch "[^\n]+" do
-        count = count + 1
-        assert.is_truthy(line:find "^ *%-%- …" or page:find("\n" .. line .. "\n", 1, true), line)
-      end
-    end
-    assert.is_true(count > 20)
+describe("the README and the tutorials", function()
+  it("work in order in one directory", function()
+    local dir = tmp.dir()
+    local examples = assert(tmp.read "README.md"):match "\n## .*" -- after the commands that build lunode
+    follow(examples .. assert(tmp.read "docs/guide/tutorial-node.md"), dir)
+    body.extend()
+    shell_page.follow("docs/guide/tutorial.md", dir)
   end)
 end)
