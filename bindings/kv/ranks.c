@@ -1,6 +1,7 @@
 /* lunode.ranks: the nodes of a large sorted set, in memory. Types in lunode.meta.lua. */
 #include "ranks.h"
 #include "common.h"
+#include "scored.h"
 #include "store_members.h"
 #include "view.h"
 
@@ -127,7 +128,13 @@ static void make_key(lua_State *L, int index, struct key *key) {
     clear(key);
     if (lua_isnoneornil(L, index))
         return;
-    append_argument(L, key, index);
+    if (lua_type(L, index) == LUA_TNUMBER) {
+        char score[LN_SCORE_BYTES];
+        ln_score_encode(lua_tonumber(L, index), score);
+        append(L, key, score, sizeof score);
+    } else {
+        append_argument(L, key, index);
+    }
     append_argument(L, key, 3);
 }
 

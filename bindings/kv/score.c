@@ -99,7 +99,8 @@ static int score_encode(lua_State *L) {
 }
 
 static const char *check_scored(lua_State *L, int index, size_t *len) {
-    const char *bytes = luaL_checklstring(L, index, len);
+    const char *bytes =
+        lua_isstring(L, index) ? lua_tolstring(L, index, len) : ln_check_bytes(L, index, len);
     luaL_argcheck(L, *len >= LN_SCORE_BYTES, index, "a score's bytes expected");
     return bytes;
 }

@@ -3,6 +3,7 @@
 #include "store_members.h"
 
 #include "buffer.h"
+#include "scored.h"
 #include "store_bulk.h"
 #include "view.h"
 
@@ -162,10 +163,13 @@ static void make_index_row(lua_State *L, struct row *row, const char *value, siz
 }
 
 static int members_index(lua_State *L) {
-    struct row row, entry;
-    char old[MOST_INDEXED];
-    size_t len, old_len = 0;
-    const char *value = luaL_checklstring(L, 5, &len);
+    struct row row, entry, stale;
+    char old[MOST_INDEXED], score[LN_SCORE_BYTES];
+    size_t len = sizeof score, old_len = 0;
+    bool is_score = lua_toboolean(L, 6);
+    if (is_score)
+        ln_score_encode(luaL_checknumber(L, 5), score);
+    const char *value = is_score ? score : luaL_checklstring(L, 5, &len);
     luaL_argcheck(L, len <= MOST_INDEXED, 5, "too long for an index");
     struct members_box *box = check_row(L, &row);
     bool found = look(L, box, &row);
@@ -174,17 +178,22 @@ static int members_index(lua_State *L) {
         memcpy(old, box->base.value.data, old_len);
     }
     ln_value_release(&box->base.value);
+    luaL_argcheck(L, !(found && is_score) || old_len == len, 3, "its value is no score");
     if (!found || old_len != len || memcmp(old, value, len) != 0) {
-        if (found) {
-            make_index_row(L, &entry, old, old_len);
-            ln_check_written(L, ln_store_delete(row.store, entry.key, entry.len));
-        }
         make_index_row(L, &entry, value, len);
+        if (found) {
+            make_index_row(L, &stale, old, old_len);
+            const struct ln_store_key both[] = {{stale.key, stale.len}, {entry.key, entry.len}};
+            ln_store_ahead(row.store, both, 2);
+            ln_check_written(L, ln_store_delete(row.store, stale.key, stale.len));
+        }
         /* The index has a row of the member under its value, and under no other. */
         ln_check_written(L, ln_store_put_new(row.store, entry.key, entry.len, "", 0));
         ln_write_row(L, row.store, found, row.key, row.len, value, len);
     }
-    if (found)
+    if (found && is_score)
+        lua_pushnumber(L, ln_score_decode(old));
+    else if (found)
         lua_pushlstring(L, old, old_len);
     else
         lua_pushnil(L);

@@ -234,6 +234,31 @@ int ln_range_cache_get(const struct ln_range_cache *cache, const char *key, size
     return LN_OK;
 }
 
+size_t ln_range_cache_count(const struct ln_range_cache *cache, const struct ln_range *range,
+                            uint64_t *count) {
+    struct ln_range_place place = search(cache, range->from, range->from_len, false);
+    struct ln_range_page *first = page_before(cache, place), *page = first;
+    uint64_t rows = 0;
+    size_t pages = 1;
+    if (!page || !reaches(page, range->from, range->from_len, false))
+        return 0;
+    while (!reaches(page, range->to, range->to_len, true)) {
+        struct ln_range_page *next = page_after(cache, place);
+        if (!next || !reaches(page, next->range.from, next->range.from_len, true))
+            return 0;
+        ln_range_cache_hit(page);
+        rows += page->count;
+        page = next;
+        pages++;
+        if (place.entry++ == cache->nodes[place.node]->count)
+            place = (struct ln_range_place){place.node + 1, 1};
+    }
+    ln_range_cache_hit(page);
+    *count = rows + ln_range_page_rank(page, range->to, range->to_len) -
+             ln_range_page_rank(first, range->from, range->from_len);
+    return pages;
+}
+
 /* ---- new pages */
 
 static bool is_full(size_t rows, size_t bytes) {

@@ -43,6 +43,12 @@ struct ln_range_page *ln_range_cache_find(const struct ln_range_cache *cache, co
 int ln_range_cache_get(const struct ln_range_cache *cache, const char *key, size_t klen,
                        char **value, size_t *len);
 
+/* Counts the rows of a range that has an end and is not empty. Returns the number of its pages, or
+ * 0 if a part of it is not cached.
+ */
+size_t ln_range_cache_count(const struct ln_range_cache *cache, const struct ln_range *range,
+                            uint64_t *count);
+
 /* The page has saved a read. */
 void ln_range_cache_hit(struct ln_range_page *page);
 

@@ -54,6 +54,15 @@ unsigned ln_range_page_search(const struct ln_range_page *page, const char *key,
     return low;
 }
 
+unsigned ln_range_page_rank(const struct ln_range_page *page, const char *key, size_t klen) {
+    const struct ln_range *r = &page->range;
+    if (r->to && klen == r->to_len && memcmp(key, r->to, klen) == 0)
+        return page->count;
+    if (klen == r->from_len && memcmp(key, r->from, klen) == 0)
+        return 0;
+    return ln_range_page_search(page, key, klen, NULL);
+}
+
 /* The whole key is `prefix`, followed by the row's key. */
 static bool insert(struct ln_range_page *page, unsigned i, const char *prefix, size_t prefix_len,
                    const struct ln_overlay_row *row) {

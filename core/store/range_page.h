@@ -47,6 +47,9 @@ struct ln_overlay_row ln_range_page_row(const struct ln_range_page *page, unsign
 unsigned ln_range_page_search(const struct ln_range_page *page, const char *key, size_t klen,
                               bool *found);
 
+/* The same number, without a search if key is an end of the page. */
+unsigned ln_range_page_rank(const struct ln_range_page *page, const char *key, size_t klen);
+
 /* Adds a row before row i. False: the page has no space for it. */
 bool ln_range_page_insert(struct ln_range_page *page, unsigned i, const struct ln_overlay_row *row);
 

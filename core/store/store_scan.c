@@ -145,12 +145,7 @@ static bool is_before_end(const struct ln_scan *scan, struct bound b) {
 }
 
 static unsigned rows_before(const struct ln_range_page *page, struct bound b) {
-    const struct ln_range *r = &page->range;
-    if (!b.key || (r->to && b.len == r->to_len && memcmp(b.key, r->to, b.len) == 0))
-        return page->count;
-    if (b.len == r->from_len && memcmp(b.key, r->from, b.len) == 0)
-        return 0;
-    return ln_range_page_search(page, b.key, b.len, NULL);
+    return b.key ? ln_range_page_rank(page, b.key, b.len) : page->count;
 }
 
 /* Enters the page at the position. Without one, *limit is where the range without pages ends. */
@@ -335,11 +330,28 @@ int ln_scan_next(struct ln_scan *scan, struct ln_detail *detail, struct ln_overl
     return step(scan, 1, detail, row, &count);
 }
 
+/* Passes all remaining rows with one search of the cache's directory, if the cache has them. */
+static bool skip_cached(struct ln_scan *scan, uint64_t *skipped) {
+    const struct ln_cursor *c = &scan->cursor;
+    struct bound at = position(scan);
+    const struct ln_range rest = {
+        .from = at.key, .from_len = at.len, .to = scan->end, .to_len = scan->end_len};
+    if (!c->store || c->snapshot || c->reverse || scan->ended || !scan->has_end ||
+        !is_before_end(scan, at))
+        return false;
+    size_t pages = ln_range_cache_count(scan->cache, &rest, skipped);
+    c->store->visited += pages;
+    scan->ended = pages > 0;
+    return scan->ended;
+}
+
 int ln_scan_skip(struct ln_scan *scan, uint64_t most, struct ln_detail *detail, uint64_t *skipped) {
     struct ln_overlay_row row;
     unsigned count = 0;
     int rc = LN_OK;
     *skipped = 0;
+    if (most == UINT64_MAX && skip_cached(scan, skipped))
+        return LN_OK;
     while (*skipped < most && (rc = step(scan, most - *skipped, detail, &row, &count)) == LN_OK)
         *skipped += count;
     return rc == LN_EOF ? LN_OK : rc;

@@ -87,6 +87,10 @@ static int compare(const struct entry *e, uint64_t fragment, const void *key, si
 static size_t find(const struct ln_ranks *r, const void *key, size_t klen) {
     uint64_t fragment = fragment_of(key, klen);
     size_t low = 0, high = r->count;
+    for (size_t n = r->count; n > 1; n -= n / 2) /* by fragments, without unpredictable branches */
+        low += r->entries[low + n / 2 - 1].fragment < fragment ? n / 2 : 0;
+    if (low < high && r->entries[low].fragment > fragment)
+        return low;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
         if (compare(&r->entries[middle], fragment, key, klen) <= 0)

@@ -84,6 +84,7 @@ function parts.kv()
       { "RPUSH", l, value, item }, { "LRANGE", l, 0, 9 }, { "LPOP", l }, { "SADD", s, item }, { "SISMEMBER", s, item },
       { "ZADD", z, round, item }, { "ZSCORE", z, item }, { "ZRANGEBYSCORE", z, 0, "+inf", "LIMIT", 0, 10 },
       { "ZADD", "board", round, key }, { "XADD", "events", "MAXLEN", "~", 1000, "*", "key", key },
+      { "ZINCRBY", "board", round, key }, { "ZREVRANK", "board", key }, { "ZREVRANGE", "board", 0, 9, "WITHSCORES" },
       { "MULTI" }, { "INCR", "m" .. key }, { "EXPIRE", "m" .. key, 100 }, { "EXEC" }, { "VISIT", "v" .. key },
       round % 20 == 0 and { "SCAN", 0, "MATCH", "h*1", "COUNT", 100 } or { "EXISTS", key },
     })

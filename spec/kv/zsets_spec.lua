@@ -48,7 +48,7 @@ describe("a large sorted set", function()
 
   local function put(c, i)
     local member, score = "m" .. i, chance:int(-50, 50) / 4
-    zset.put(db, c, member, scores.encode(score))
+    zset.put(db, c, member, score)
     model.scores[member] = score
   end
 
@@ -279,7 +279,7 @@ describe("pops from a sorted set", function()
       put = function(c)
         local member, score = "m" .. chance:int(1, 100), chance:int(1, 40)
         local was = model[member]
-        assert.same({ was == nil, was ~= nil and was ~= score }, { zset.put(db, c, member, scores.encode(score)) })
+        assert.same({ was == nil, was ~= nil and was ~= score }, { zset.put(db, c, member, score) })
         model[member] = score
       end,
       remove = function(c)

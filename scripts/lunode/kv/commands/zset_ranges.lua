@@ -45,8 +45,8 @@ end
 
 -- Indices as Redis has them, from the end where they are negative; nothing where the range is empty.
 local function clamp(first, last, count)
-  first = math.max(first < 0 and first + count or first, 0)
-  last = math.min(last < 0 and last + count or last, count - 1)
+  first = first >= 0 and first or first > -count and first + count or 0
+  last = last < 0 and last + count or last < count and last or count - 1
   if first <= last then
     return first, last
   end

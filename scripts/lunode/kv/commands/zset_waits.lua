@@ -19,7 +19,7 @@ log_commands.add("put_back_members", function(ctx, args)
   local c = db.collections:create(args[1], ZSET)
   for i = 2, #args, 2 do
     if not zset.score(db, c, args[i]) then
-      zset.put(db, c, args[i], args[i + 1])
+      zset.put(db, c, args[i], score.decode(args[i + 1]))
     end
   end
   db.collections:changed(c)

@@ -52,7 +52,7 @@ local function put(db, set, member, number)
     return
   end
   set.c = set.c or db.collections:create(set.key, ZSET)
-  zset.put(db, set.c, member, score.encode(number))
+  zset.put(db, set.c, member, number)
 end
 
 -- A member under the options' conditions: (added, updated, its score; nil: nothing was done).
@@ -81,15 +81,20 @@ local function put_if(db, set, member, number, options)
   return 0, 1, number
 end
 
+local opened = {} -- reused, because commands do not overlap
+
 local function open_set(db, key)
-  return { key = key, c = db.zsets:count(db.now, key) == nil and db.collections:open(key, ZSET) or nil }
+  opened.key, opened.c = key, db.zsets:count(db.now, key) == nil and db.collections:open(key, ZSET)
+  return opened
 end
 
 local function changed(ctx, set, event)
   if set.c then
     ctx.db.collections:changed(set.c)
   end
-  ctx:notify("z", event, set.key)
+  if ctx.notifies then
+    ctx:notify("z", event, set.key)
+  end
 end
 
 ---Puts one member, or all of `list`, whatever the set has become by then.
@@ -107,8 +112,8 @@ function M.put(ctx, event, key, number, member, list)
   if c then
     added, updated = 0, 0
     for i = 2, list and #list or 2, 2 do
-      local bytes = list and list[i] or score.encode(number --[[@as number]])
-      local is_new, has_moved = zset.put(db, c, list and list[i + 1] or member, bytes)
+      local own = list and score.decode(list[i]) or number --[[@as number]]
+      local is_new, has_moved = zset.put(db, c, list and list[i + 1] or member, own)
       added, updated = added + (is_new and 1 or 0), updated + (has_moved and 1 or 0)
     end
   end
@@ -170,8 +175,9 @@ command.command("ZADD", {
 
 command.command("ZINCRBY", {
   arity = 4, flags = FAST_WRITE, keys = KEY, access = "RW access update", group = "sorted-set", since = "1.2.0",
+  grammar = "string view view", member = 3,
   run = function(ctx, key, by, member)
-    local db, increment = ctx.db, score.parse(by) or error(errors.NOT_FLOAT, 0)
+    local db, increment = ctx.db, parse_score(by) or error(errors.NOT_FLOAT, 0)
     local set = open_set(db, key)
     local added, updated, result = put_if(db, set, member, increment, INCREMENT)
     if added + updated > 0 then
@@ -207,14 +213,13 @@ function M.score(ctx, key, member)
     db.hits = db.hits + 1
     return number
   end
-  key, member = words(key, member)
-  local c = db.collections:read(key, ZSET)
+  local c = db.collections:read(words(key), ZSET)
   return c and zset.score(db, c, member)
 end
 
 command.command("ZSCORE", {
   arity = 3, flags = FAST_READ, keys = KEY, access = "RO access", group = "sorted-set", since = "1.2.0",
-  views = true, run = M.score,
+  views = true, member = 2, run = M.score,
 })
 
 command.command("ZMSCORE", {

@@ -1,6 +1,6 @@
 -- A sorted set as it lies in the store: members put, removed, popped and met in order. No commands.
 --
--- A score is a number in what is returned, and 8 bytes in what is put (lunode.score). A key is what follows the prefix
+-- A score is a number, which rows store as 8 ordered bytes (lunode.score). A key is what follows the prefix
 -- of a row 's': score and member, so that keys are ordered as the set is. What is given of members is a flat list:
 -- member, score, member, score …, or members alone.
 local buggify = require "lunode.buggify"
@@ -9,10 +9,9 @@ local ranks = require "lunode.kv.data.zset_ranks"
 local resp = require "lunode.resp"
 local score = require "lunode.score"
 
-local sub = string.sub
 local min, max = math.min, math.max
 local words = resp.words
-local decode = score.decode
+local decode, encode = score.decode, score.encode
 local is_node, change_ranks = ranks.is_node, ranks.change
 
 local M = {}
@@ -34,15 +33,14 @@ local FEW = buggify.value("kv members removed singly", 256, 4)
 ---@field at integer         the first of them that was not taken
 ---@field highest boolean    they are taken from the end
 ---@field reach integer      how many they were, as they were read
----@field low string?        what has a lower score than this, or the same, may be among those that are read ahead
----@field high string?       the same at the end
+---@field bound number       the score of the last of them
 local function view(c)
   local z = c.index
   if not z then
     local prefix = c.prefix
     z = {
       members = prefix .. "m", scores = prefix .. "s", scores_past = prefix .. "t",
-      ahead = nil, at = 1, highest = false, reach = 0, low = nil, high = nil,
+      ahead = nil, at = 1, highest = false, reach = 0, bound = 0,
     }
     c.index = z
   end
@@ -58,35 +56,25 @@ end
 
 ---@param db lunode.kv.db
 ---@param c lunode.kv.collection
----@param member string
+---@param member any  a string or a view
 ---@return number? score
 function M.score(db, c, member)
-  local bytes = db.members:get(view(c).members, member)
+  local bytes = db.get_member(db.members, (c.index or view(c)).members, member)
   return bytes and decode(bytes)
 end
 
-local function score_of(key)
-  return key and sub(key, 1, SCORE_BYTES)
-end
-
 local function forget_ahead(z)
-  z.ahead, z.reach, z.low, z.high = nil, 0, nil, nil
+  z.ahead, z.reach = nil, 0
 end
 
--- Whether a member with this score may be among those that are read ahead.
-local function is_near_end(z, bytes)
-  local low, high = z.low, z.high
-  return low and bytes <= low or high and bytes >= high
-end
-
--- A row has come or gone, other than by a pop.
-local function changed(z, key)
-  local ahead = z.ahead
-  if ahead then
-    local last = ahead[#ahead]
-    if z.highest and key >= last or not z.highest and key <= last then
-      forget_ahead(z)
-    end
+-- A row has come or gone, other than by a pop. REQUIRES: members are read ahead.
+local function changed(z, number, member)
+  local own, last = number, z.bound ---@type any, any
+  if own == last then
+    own, last = encode(number) .. words(member), z.ahead[#z.ahead]
+  end
+  if z.highest and own >= last or not z.highest and own <= last then
+    forget_ahead(z)
   end
 end
 
@@ -94,24 +82,24 @@ end
 ---@param db lunode.kv.db
 ---@param c lunode.kv.collection
 ---@param member any    a string or a view
----@param bytes string  its score
+---@param number number  its score
 ---@return boolean added, boolean changed
-function M.put(db, c, member, bytes)
+function M.put(db, c, member, number)
   local z = c.index or view(c)
-  local old, hash = db.members:index(z.members, member, z.scores, bytes)
-  if old == bytes then
+  local old, hash = db.members:index(z.members, member, z.scores, number, true)
+  if old == number then
     return false, false
   elseif not old then
     c.count = c.count + 1
   end
-  if is_near_end(z, bytes) then
-    changed(z, bytes .. words(member))
+  if z.ahead then
+    changed(z, number, member)
   end
-  if old and is_near_end(z, old) then
-    changed(z, old .. words(member))
+  if old and z.ahead then
+    changed(z, old, member)
   end
   if c.more > 0 or is_node(hash) then
-    change_ranks(db, c, z, member, hash, old, bytes)
+    change_ranks(db, c, z, member, hash, old, number)
   end
   return not old, old ~= nil
 end
@@ -127,11 +115,12 @@ function M.remove(db, c, member)
     return false
   end
   c.count = c.count - 1
-  if is_near_end(z, bytes) then
-    changed(z, bytes .. member)
+  local number = decode(bytes)
+  if z.ahead then
+    changed(z, number, member)
   end
   if c.more > 0 then
-    change_ranks(db, c, z, member, hash, bytes, nil)
+    change_ranks(db, c, z, member, hash, number, nil)
   end
   return true
 end
@@ -220,7 +209,7 @@ end
 ---@param scored lunode.scored?
 ---@return any list  with a protocol: perhaps the reply; with `scored`: that
 function M.by_rank(db, c, first, last, reverse, scores, protocol, scored)
-  local z, limit = view(c), last - first + 1
+  local z, limit = c.index or view(c), last - first + 1
   local from, past, offset = rows_from(db, c, z, first, reverse)
   if protocol then
     return reply(db, z, from, past, limit, offset, reverse, scores, protocol, limit == c.count and limit or nil)
@@ -249,8 +238,8 @@ end
 ---@param member any  a string or a view
 ---@return integer? rank  from 0
 function M.rank(db, c, member)
-  local z = view(c)
-  local bytes = db.members:get(z.members, member)
+  local z = c.index or view(c)
+  local bytes = db.get_member(db.members, z.members, member)
   return bytes and ranks.rank(db, c, z, bytes, member)
 end
 
@@ -337,16 +326,7 @@ local function look_ahead(db, z, highest, limit)
   z.reach = ahead and min(z.reach * 2, MOST_AHEAD) or 0
   local from, past = z.scores, z.scores_past
   ahead = db.store:collect(from, past, "keys", max(limit, z.reach), #z.scores, highest)
-  if z.ahead and z.highest ~= highest then
-    forget_ahead(z)
-  end
-  local last = score_of(ahead[#ahead])
-  if highest then
-    z.high = last
-  else
-    z.low = last
-  end
-  z.ahead, z.at, z.highest, z.reach = ahead, 1, highest, #ahead
+  z.ahead, z.at, z.highest, z.reach, z.bound = ahead, 1, highest, #ahead, decode(ahead[#ahead])
   return ahead
 end
 

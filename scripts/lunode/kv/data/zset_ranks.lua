@@ -12,6 +12,7 @@
 local keys = require "lunode.kv.keys"
 local nodes = require "lunode.ranks"
 local resp = require "lunode.resp"
+local score = require "lunode.score"
 
 local words = resp.words
 
@@ -80,8 +81,8 @@ end
 ---@param z lunode.kv.zset
 ---@param member any    a string or a view
 ---@param hash integer  of the member
----@param old string?   its score's bytes
----@param new string?
+---@param old number?   its score
+---@param new number?
 function M.change(db, c, z, member, hash, old, new)
   if c.more == 0 and hash & NODE_MASK ~= 0 then
     return
@@ -96,10 +97,10 @@ function M.change(db, c, z, member, hash, old, new)
   end
   member = words(member)
   if old then
-    remove_node(db, c, ranks, old .. member)
+    remove_node(db, c, ranks, score.encode(old) .. member)
   end
   if new then
-    insert_node(db, c, z, ranks, new .. member)
+    insert_node(db, c, z, ranks, score.encode(new) .. member)
   end
 end
 
@@ -176,7 +177,7 @@ end
 ---@param member? any  what follows `key`, if that is only a score
 ---@return integer
 function M.rank(db, c, z, key, member)
-  return nodes_of(db, c):rank(db.members, z.scores, c.count, key, member)
+  return (c.more > 0 and c.ranks or nodes_of(db, c)):rank(db.members, z.scores, c.count, key, member)
 end
 
 ---Where a scan begins that soon reaches the member with this rank.
