@@ -1899,10 +1899,11 @@ function members:swap(prefix, member, value) end
 ---@param prefix string
 ---@param member any  a string or a view
 ---@param index string  the index's prefix
----@param value string
----@return string? old
+---@param value string|number
+---@param is_score? boolean  `value` and `old` are numbers, which are stored as score.encode does
+---@return any old  nil if the member is new
 ---@return integer hash
-function members:index(prefix, member, index, value) end
+function members:index(prefix, member, index, value, is_score) end
 
 ---Deletes a member that was stored with `index`, and its index row.
 ---@param prefix string
@@ -2438,7 +2439,7 @@ function score.encode(value) end
 ---@return string? bytes
 function score.read(text) end
 
----@param bytes string  a string that begins with an encoded score
+---@param bytes any  a string or a view that begins with an encoded score
 ---@return number
 function score.decode(bytes) end
 
@@ -2535,8 +2536,8 @@ function ranks_nodes:load(rows) end
 ---Records that a member that is not a node was added, removed or moved.
 ---@param command integer  identifies the command for `rollback`; changes of earlier commands can no longer be undone
 ---@param member any       a string or a view
----@param old string?  the previous score
----@param new string?  the new score
+---@param old string|number|nil  the previous score, encoded or not
+---@param new string|number|nil  the new score
 function ranks_nodes:move(command, member, old, new) end
 
 ---Adds to the span that contains `key`. Does nothing if the key is before all nodes.
