@@ -235,7 +235,7 @@ local function end_turn(self)
     end
   end
   local is_asked = (asked.payloads[1] or self.reads.fresh[1]) and not self.closed and submit(self)
-  if not self.closed then
+  if (self.journal.writing or self.peers.notices[1]) and not self.closed then
     self.peers:send_notices()
     self.journal:begin_sync()
   end

@@ -173,11 +173,12 @@ end
 ---All that was handed out up to this sequence is durable.
 ---@param sequence integer
 function methods:became_durable(sequence)
-  while self.writes_first <= self.writes_last and self.writes[self.writes_first].sequence <= sequence do
-    self.persisted = math.max(self.persisted, self.writes[self.writes_first].index)
-    self.writes[self.writes_first] = nil
-    self.writes_first = self.writes_first + 1
+  local writes, at = self.writes, self.writes_first
+  while writes[at] and writes[at].sequence <= sequence do
+    self.persisted = math.max(self.persisted, writes[at].index)
+    writes[at], at = nil, at + 1
   end
+  self.writes_first = at
 end
 
 ---Lets go of what is persisted and handed out to be applied.

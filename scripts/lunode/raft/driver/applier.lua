@@ -97,8 +97,9 @@ local function advance(self, entry, clock, format)
   local driver, index = self.driver, entry.index
   if clock then
     driver.time = clock > driver.time and clock or driver.time
-    self.format = format > self.format and format or self.format
-    self.version = format > self.version and format or self.version
+    if format > self.format or format > self.version then
+      self.format, self.version = math.max(self.format, format), math.max(self.version, format)
+    end
   elseif entry.type == CONFIG then
     self.config = entry.payload
   end
@@ -126,7 +127,7 @@ local applied_entry = {
   end,
 }
 
-local function apply(self, entry)
+local function apply(self, entry, context)
   local driver, kind, store = self.driver, entry.type, self.store
   local result, clock, seed, format
   if kind == COMMAND then
@@ -144,7 +145,7 @@ local function apply(self, entry)
     self.is_in_apply = true
     ok, result = xpcall(self.machine.apply, traceback, setmetatable({
       index = entry.index, term = entry.term, time = clock > time and clock or time, clock = clock, seed = seed,
-      format = format, bytes = entry.payload, at = HEAD_BYTES + 1, context = self.requests:context_of(entry),
+      format = format, bytes = entry.payload, at = HEAD_BYTES + 1, context = context,
       version = format > version and format or version,
     }, applied_entry))
     self.is_in_apply = false
@@ -174,15 +175,17 @@ end
 ---@param committed? lunode.raft.entry[]  further entries
 function methods:run(commit, committed)
   local driver, entries, count = self.driver, self.to_apply, 0
+  local placed, health, snapshots, state = self.requests.placed, self.health, self.snapshots, self.state
   self.commit_at_apply = commit
   if committed then -- the core shares its list, so that is never changed
     entries = entries[1] and table.move(committed, 1, #committed, #entries + 1, entries) or committed
   end
-  while entries[count + 1] and not self.health.is_halted -- half an entry cannot be flushed
-    and (self.applies_on or not self.snapshots.is_rebuilding and self.state:has_room()) do
+  while entries[count + 1] and not health.is_halted -- half an entry cannot be flushed
+    and (self.applies_on or not snapshots.is_rebuilding and state:has_room()) do
     local entry = entries[count + 1]
     assert(entry.index == driver.applied + 1, "invariant: entries are applied in order, each once")
-    local result = apply(self, entry)
+    local request = placed[entry.index]
+    local result = apply(self, entry, request and request.term == entry.term and request.context or nil)
     self.applies_on = result == M.LATER
     if driver.closed then
       return
@@ -190,7 +193,9 @@ function methods:run(commit, committed)
       break
     end
     count = count + 1
-    self.requests:was_applied(entry, result)
+    if request then
+      self.requests:was_applied(entry, result)
+    end
     if driver.closed then -- by a callback
       return
     elseif self.after_entry then

@@ -28,6 +28,7 @@ M.MAX_PAYLOAD = 16 << 20
 ---@class lunode.raft.requests
 ---@field driver lunode.raft.driver
 ---@field payloads string[]
+---@field placed table<integer, lunode.raft.request>
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.requests" }
 
@@ -176,7 +177,7 @@ end
 
 local function submit_proposals(self)
   local payloads, proposals, is_awaited, driver = self.payloads, self.proposals, self.is_awaited, self.driver
-  self.payloads, self.proposals, self.is_awaited = { nil }, { nil }, nil
+  self.payloads, self.proposals, self.is_awaited = { nil }, { nil }, nil -- with room for one
   if not driver:is_leader() then
     return fail_all(self, proposals, no_leader("ENOTLEADER", "not the leader", driver:leader()))
   end
@@ -241,14 +242,6 @@ function methods:was_refused(refusal)
     err.passing = refusal.passing
     fail_all(self, batch, err)
   end
-end
-
----What this very entry was proposed with here.
----@param entry lunode.raft.entry
----@return any
-function methods:context_of(entry)
-  local placed = self.placed[entry.index]
-  return placed and placed.term == entry.term and placed.context or nil
 end
 
 ---@param entry lunode.raft.entry
