@@ -19,16 +19,13 @@ return service.define {
   name = "flags",
   watch = { "flag/" },
   keys = { set = 1, remove = 1, enabled = 1 }, -- so that an ACL can give a team its own flags
+  arguments = { set = { "string", { name = "percent", type = "number", min = 0, max = 100 }, "number?" } },
   write = {
     -- Turns a flag on for a percentage of the users. With `seconds` it expires, and watchers see a deletion.
     set = function(ctx, name, percent, seconds)
-      percent = tonumber(percent)
-      if not (percent and percent >= 0 and percent <= 100) then
-        error { code = "EINVAL", message = "the percentage must be from 0 to 100" }
-      end
       local before = ctx.store:get(row_of(name))
       local flag = { percent = percent, version = before and before.version + 1 or 1 }
-      ctx.store:put(row_of(name), flag, seconds and (tonumber(seconds) or seconds))
+      ctx.store:put(row_of(name), flag, seconds)
       return flag.version
     end,
     remove = function(ctx, name)
