@@ -29,9 +29,18 @@ file(REMOVE ${CMAKE_BINARY_DIR}/notice)
 
 file(GLOB LUA_SOURCES ${LUNODE_LUA_SOURCE}/l*.c)
 list(FILTER LUA_SOURCES EXCLUDE REGEX "/luac?\\.c$")
+list(APPEND LUA_SOURCES share/tuning/string_table.c)
 set_source_files_properties(${LUA_SOURCES} PROPERTIES COMPILE_DEFINITIONS "LUA_USE_LINUX;LUA_COMPAT_5_3")
-set_property(SOURCE ${LUNODE_LUA_SOURCE}/lvm.c APPEND PROPERTY COMPILE_OPTIONS
-             -iquote${LUNODE_LUA_SOURCE} -include${CMAKE_CURRENT_LIST_DIR}/count_hook.h)
+set_property(SOURCE ${LUA_SOURCES} APPEND PROPERTY COMPILE_OPTIONS -iquote${LUNODE_LUA_SOURCE})
+
+# include_before(HEADER FILE…) changes how files of Lua compile, without patching them.
+function(include_before header)
+  list(TRANSFORM ARGN PREPEND ${LUNODE_LUA_SOURCE}/)
+  set_property(SOURCE ${ARGN} APPEND PROPERTY COMPILE_OPTIONS -include${CMAKE_CURRENT_LIST_DIR}/${header})
+endfunction()
+include_before(count_hook.h lvm.c)
+include_before(table_barrier.h lapi.c ltable.c lvm.c)
+include_before(string_table.h lstring.c)
 list(APPEND PROGRAM_SOURCES ${LUA_SOURCES})
 # Without these, gcc merges the interpreter's computed gotos into one indirect jump, which predicts badly.
 set(GOTOS -fno-crossjumping -fno-gcse --param=max-goto-duplication-insns=64)
