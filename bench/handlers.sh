@@ -32,7 +32,10 @@ bench_pause() { "$lunode" run bench/pause.lua "${megabytes:-1024}"; }
 # Each kind of node gets 500 kB for one key from each of 200 clients, four times.
 bench_idle() {
   launch_members custom 1 run bench/handlers_lunode.lua
-  launch_members service 1 run examples/cache.lua
+  free_port
+  redis_address=127.0.0.1:$port
+  launch_members service 1 run examples/cache.lua --redis-listen "$redis_address"
+  echo "$redis_address" >"$work/service1/address"
   launch_members kv 1 kv
   for kind in custom1 service1 kv1; do
     await $kind stores $kind
