@@ -51,6 +51,7 @@ local M = {}
 
 local RECORDED = 4 -- the first format of entries with recordings of custom commands, and with all databases
 local GATHER = 0.05 -- seconds for which a proposal with a custom command waits for earlier ones
+local REGATHER = 0.25 -- share of such a proposal's duration for which the next one waits for its clients
 local POLL = 0.002 -- seconds for which a proposal waits for the commands of clients that are active
 local FULL = buggify.value("kv proposal bytes", 256 << 10, 100) -- bytes of a proposal, at which another one begins
 local LARGEST = (16 << 20) - 1024 -- bytes of a proposal that is a single command
@@ -91,6 +92,7 @@ function M.new(node, driver, patience)
     is_handing_over = false,
     proposals = nil,
     filling = nil, -- the proposal of this turn
+    regather = nil, -- {clients, timer}: a proposal with a custom command waits for so many, until the timer fires
     activity = 0, -- requests that were added to a proposal or answered in this turn
     full = nil, -- false, or what commands that write get in this turn, as the disk takes no more
     is_behind = nil, -- as the driver has said in this turn
@@ -167,7 +169,7 @@ local function new_proposal(self, frees)
   return {
     requests = {}, commands = 0, chunks = {}, bytes = 0, payload = nil, arrived = 0, number = nil, term = nil,
     deadline = loop.now() + self.patience, behind = nil, done = false, frees = frees, gathers_until = nil,
-    polls_until = nil, since = self.proposals:earliest(),
+    polls_until = nil, clients = 0, closed_at = nil, since = self.proposals:earliest(),
   }
 end
 
@@ -177,7 +179,7 @@ local function close_proposal(self)
     self.filling = nil
     local chunks = proposal.chunks -- a single one may be megabytes, which table.concat would copy twice
     proposal.payload = #chunks == 1 and chunks[1] or table.concat(chunks)
-    proposal.chunks, proposal.arrived = nil, self.reads.arrived
+    proposal.chunks, proposal.arrived, proposal.closed_at = nil, self.reads.arrived, loop.now()
     self.proposals:add(proposal)
   end
 end
@@ -263,8 +265,8 @@ local function take_write(self, request)
   if entry.custom or request.is_recorded then
     proposal.gathers_until = proposal.gathers_until or loop.now() + GATHER
   end
-  if session then
-    session.proposal = proposal
+  if session and session.proposal ~= proposal then
+    session.proposal, proposal.clients = proposal, proposal.clients + 1
   end
   if request.order and self.proposals.bytes + proposal.bytes > MOST_BYTES then
     request.order:crowd()
@@ -419,6 +421,26 @@ function methods:was_answered(_, what)
   end
 end
 
+local function stop_regathering(self)
+  if self.regather then
+    self.regather.timer:close()
+    self.regather = nil
+  end
+end
+
+-- Clients that have just been answered tend to call again. If those that have waited meanwhile left at once, the two
+-- groups would take turns for good, and each call would take four round trips instead of two.
+local function regather(self, answered)
+  stop_regathering(self)
+  local clients = answered.clients + (self.filling and self.filling.clients or 0)
+  if clients > 1 then
+    local seconds = math.min(REGATHER * (loop.now() - answered.closed_at), POLL)
+    self.regather = { clients = clients, timer = loop.timer(seconds, function()
+      stop_regathering(self)
+    end) }
+  end
+end
+
 -- Applies a committed entry, on every member. Runs in the applier's coroutine. kv.cluster describes the formats.
 function apply(self, entry)
   local db, format = self.node.db, entry.format
@@ -451,6 +473,9 @@ function apply(self, entry)
   self.applying = nil
   if proposal then
     conclude(self, proposal)
+    if proposal.gathers_until then
+      regather(self, proposal)
+    end
   end
   self.node.dispatcher.end_turn() -- the clock was the entry's, and the session, too
 end
@@ -493,7 +518,9 @@ end
 -- delays all later ones by a round trip, so a member sends such entries one at a time.
 local function is_worth_sending(self)
   local gathers_until = self.filling.gathers_until
-  if gathers_until and (self.applying or self.proposals:count() > 0) and loop.now() < gathers_until then
+  if gathers_until and loop.now() < gathers_until
+    and (self.applying or self.proposals:count() > 0 or self.regather and self.filling.clients < self.regather.clients)
+  then
     return false
   end
   return self.filling.commands * 2 >= self.proposals:commands()
@@ -571,6 +598,7 @@ function methods:close()
       part:close()
     end
   end
+  stop_regathering(self)
   self.driver:close()
   return true
 end

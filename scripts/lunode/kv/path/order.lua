@@ -25,6 +25,7 @@ local COMMAND_BYTES = 256 -- the cost of a command in the backlog, besides its a
 ---@class lunode.kv.request
 ---@field session lunode.kv.session?
 ---@field entry lunode.kv.entry
+---@field is_recorded boolean?  it names a custom command, so its entry will wait for a recording
 ---@field args string[]?  nil in a sequence (kv.cluster.sequences); a script's have its restricted `user` as a field
 ---@field count integer?  commands that it stands for (default 1)
 ---@field database integer?  (default 0)
