@@ -188,6 +188,10 @@ static int recorder_perform(lua_State *L) {
 
 static int recorder_start(lua_State *L) {
     struct recorder *r = lua_touserdata(L, RECORDER);
+    luaL_checktype(L, 1, LUA_TTABLE);
+    luaL_checktype(L, 4, LUA_TTABLE);
+    lua_settop(L, 4);
+    lua_setmetatable(L, 1);
     r->facade = lua_topointer(L, 1);
     r->room = luaL_checkinteger(L, 2);
     r->records = lua_toboolean(L, 3);
@@ -204,10 +208,25 @@ static int recorder_stop(lua_State *L) {
     return 1;
 }
 
+/* Completes the step in `scratch` with the calls. */
+static void put_calls(lua_State *L, struct recorder *r, uint32_t count) {
+    struct ln_buffer *step = &r->scratch;
+    check(L, ln_msgpack_put_array(step, count));
+    if (count > 0)
+        check(L, ln_buffer_append(step, ln_buffer_data(&r->calls), ln_buffer_len(&r->calls)));
+    r->count = 0;
+    clear(&r->calls);
+}
+
+static int push_and_clear(lua_State *L, struct ln_buffer *b) {
+    lua_pushlstring(L, ln_buffer_data(b), ln_buffer_len(b));
+    clear(b);
+    return 1;
+}
+
 static int recorder_encode(lua_State *L) {
     struct recorder *r = lua_touserdata(L, RECORDER);
     struct ln_buffer *step = &r->scratch;
-    uint32_t count = lua_toboolean(L, 4) ? r->count : 0;
     clear(step);
     check(L, ln_msgpack_put_array(step, 4));
     put_scalar(L, r, 1);
@@ -221,14 +240,29 @@ static int recorder_encode(lua_State *L) {
         put_scalar(L, r, -1);
     }
     put_scalar(L, r, 3);
-    check(L, ln_msgpack_put_array(step, count));
-    if (count > 0)
-        check(L, ln_buffer_append(step, ln_buffer_data(&r->calls), ln_buffer_len(&r->calls)));
-    r->count = 0;
-    clear(&r->calls);
-    lua_pushlstring(L, ln_buffer_data(step), ln_buffer_len(step));
+    put_calls(L, r, lua_toboolean(L, 4) ? r->count : 0);
+    return push_and_clear(L, step);
+}
+
+static int recorder_finish(lua_State *L) {
+    static const char returned[] = "\x94\xA8returned\x92\xA0"; /* ["returned", ["", */
+    static const char unit[] = "\x91\x94\x00\xC2\x00";         /* [[0, false, 0, */
+    struct recorder *r = lua_touserdata(L, RECORDER);
+    struct ln_buffer *step = &r->scratch, *units = &r->calls;
+    int type = lua_type(L, 1);
+    if ((type != LUA_TNUMBER && type != LUA_TSTRING) ||
+        r->room < (lua_Integer)lua_rawlen(L, 1) + CALL_BYTES)
+        return 0;
+    r->facade = NULL;
     clear(step);
-    return 1;
+    check(L, ln_buffer_append(step, returned, sizeof returned - 1));
+    put_scalar(L, r, 1);
+    check(L, ln_msgpack_put_integer(step, 0));
+    put_calls(L, r, r->count);
+    check(L, ln_buffer_append(units, unit, sizeof unit - 1));
+    check(L, ln_msgpack_put_str(units, ln_buffer_data(step), ln_buffer_len(step)));
+    clear(step);
+    return push_and_clear(L, units);
 }
 
 /* ---- replaying */
@@ -302,13 +336,10 @@ static int recorder_free(lua_State *L) {
 }
 
 int ln_recorder_new(lua_State *L) {
-    static const luaL_Reg functions[] = {{"start", recorder_start},
-                                         {"call", recorder_call},
-                                         {"perform", recorder_perform},
-                                         {"encode", recorder_encode},
-                                         {"stop", recorder_stop},
-                                         {"replay", recorder_replay},
-                                         {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"start", recorder_start},     {"call", recorder_call},
+                                         {"perform", recorder_perform}, {"encode", recorder_encode},
+                                         {"stop", recorder_stop},       {"finish", recorder_finish},
+                                         {"replay", recorder_replay},   {NULL, NULL}};
     luaL_checkudata(L, 1, LN_RESP_NAMES_TYPE);
     const struct ln_msgpack_types *types = ln_msgpack_push_types(L);
     lua_settop(L, 6);

@@ -59,10 +59,10 @@ local BUILT_IN_ONLY = {} -- for command.pin: handlers never nest through the scr
 local NO_LIMITS = { max_message = 1 << 30, max_values = 1 << 30 }
 
 -- Handlers do not nest, so these describe the one that runs or is replayed.
-local ctx ---@type lunode.kv.ctx
+local ctx ---@type lunode.kv.ctx  nil while none does
 local facade ---@type table?  its view of `ctx`
 local recording ---@type lunode.kv.recording?  nil if the command is not logged
-local is_checked = false -- each call has to go through the executor
+local is_checked = false ---@type any  each call has to go through the executor
 local changes_before = 0 -- db.changes when it began
 local may_have_written = false -- it has called a write command, and not only a read that maintains its key
 local script_call = 0 -- the number of the script's call that runs the command; 0 outside scripts
@@ -70,6 +70,7 @@ local opened, collection_facades ---@type lunode.kv.collection[]?, table?  see k
 local outer_database ---@type integer?  set once the handler has unchecked methods of ctx.db, such as `select`
 local outer_session ---@type lunode.kv.session?
 local outer_pinned = false ---@type table|false|nil  false until a call needs BUILT_IN_ONLY
+local changed = false ---@type lunode.kv.touched|false  its keys, if anybody listens for changes; kept for `report`
 local recorder, registered ---@type lunode.recorder, integer  command.registered when it was made
 
 ---Decodes MessagePack of any size.
@@ -112,8 +113,8 @@ local function run_method(name, ...)
   if outer_pinned == false then
     outer_pinned = command.pin(BUILT_IN_ONLY)
   end
-  if M.touched then
-    M.touched:method(opened, name, ...)
+  if changed then
+    changed:method(opened, name, ...)
   end
   if inline[name] then
     return inline[name](ctx.db, ...)
@@ -140,8 +141,8 @@ local function run_short(entry, a, b, c)
     end
   end
   if left <= 0 or is_checked then
-    if M.touched then
-      M.touched:command(entry, dispatching.list(a, b, c))
+    if changed then
+      changed:command(entry, dispatching.list(a, b, c))
     end
     return ctx.node.executor:run(entry, handler, a, b, c)
   end
@@ -282,25 +283,29 @@ end }
 -- ---- running
 
 local runner = nil ---@type lunode.runner_object?
+local resume, call_in ---@type function, function  its methods
 local v1, v2, v3, v4 ---@type any, any, any, any  the function to call and its arguments, then its results
 local threshold, seconds = false, 0.0 -- the value of THRESHOLD, and the time limit that follows from it
 local instructions = 0 -- `runner` has this limit and that one
 
 local function call_pending()
-  ---@cast runner -nil
-  v1, v2, v3, v4 = runner:call(v1, v2, v3)
+  v1, v2, v3, v4 = call_in(runner, v1, v2, v3)
 end
 
--- Calls a function under the limits. Returns as `runner:call` does.
+local function open_runner()
+  runner = runners.new(call_pending, loop.clock)
+  runner:limit(instructions, MEMORY, seconds)
+  resume, call_in = runner.resume, runner.call
+  return runner
+end
+
+-- Continues a call after its first slice, whose results it takes. Returns as `runner:call` does.
+---@param began number
+---@param called boolean
+---@param returned any
 ---@return boolean ok, any value, string? traceback, string? over
-local function call_limited(fn, first, second)
-  if not runner then
-    runner = runners.new(call_pending, loop.clock)
-    runner:limit(instructions, MEMORY, seconds)
-  end
-  local own, left, began = runner, seconds, time()
-  v1, v2, v3 = fn, first, second
-  local called, returned = pcall(own.resume, own)
+local function complete(began, called, returned)
+  local own, left = runner --[[@as lunode.runner_object]], seconds
   while called and not returned do
     runner, left = nil, left - (time() - began) -- the runner counts processor time, but a handler can also block
     if left < 0 then
@@ -310,7 +315,7 @@ local function call_limited(fn, first, second)
       ctx.node.writes.applier:pause_in_command() -- may never return, and the next call then needs another runner
     end
     runner, began = own, time()
-    called, returned = pcall(own.resume, own)
+    called, returned = pcall(resume, own)
   end
   if not called then
     runner = nil
@@ -319,6 +324,13 @@ local function call_limited(fn, first, second)
   local value = v2
   v2 = nil
   return v1, value, v3, v4
+end
+
+-- Calls a function under the limits.
+local function call_limited(fn, first, second)
+  local own = runner or open_runner()
+  v1, v2, v3 = fn, first, second
+  return complete(time(), pcall(resume, own))
 end
 
 -- An error value can have a __tostring that raises or never returns.
@@ -331,8 +343,8 @@ local function describe(err, traceback)
   return ("%s\n%s"):format(text:sub(1, MESSAGE_BYTES // 2), (traceback or ""):sub(1, MESSAGE_BYTES // 2))
 end
 
-local GUARD = setmetatable({}, { __close = function()
-  M.active, ctx.session = false, outer_session
+local function leave()
+  ctx.session = outer_session
   if outer_database then
     ctx.db:select(outer_database)
     outer_database = nil
@@ -343,31 +355,50 @@ local GUARD = setmetatable({}, { __close = function()
     command.pin(outer_pinned)
     outer_pinned = false
   end
-end })
+end
 
-M.active = false -- while a handler runs or its calls are replayed
-M.touched = false ---@type lunode.kv.touched|false  of the last handler, if anybody listens for changes
+local GUARD = setmetatable({}, { __close = leave })
 
----@return table guard  for a to-be-closed variable
-local function enter(own_ctx)
-  if M.active then
+---Whether a handler runs, or its calls are replayed.
+---@return boolean
+function M.is_active()
+  return ctx ~= nil
+end
+
+-- The caller must close GUARD.
+local function enter(own_ctx, executor)
+  if ctx then
     error "a handler runs inside another"
   elseif registered ~= command.registered then
     local _, names = log_commands.short_commands()
     recorder = dispatching.recorder(names, run_short, run_method, call_long, errors.with_traceback, decode_reply)
     registered = command.registered
   end
-  ctx, outer_session, is_checked = own_ctx, own_ctx.session, own_ctx.node.executor:needs_every_call()
-  M.active, own_ctx.session = true, nil -- no reply may depend on the client
-  changes_before, may_have_written = own_ctx.db.changes, false
-  M.touched = is_checked and ctx.node.executor.watched and ctx.db.format_7 and ctx.db.writing and touched.new(ctx.db)
-  return GUARD
+  local db, watched = own_ctx.db, executor.watched
+  ctx = own_ctx
+  outer_session = own_ctx.session
+  own_ctx.session = nil -- no reply may depend on the client
+  is_checked = watched or executor.groups
+  changes_before = db.changes
+  may_have_written = false
+  changed = watched and db.format_7 and db.writing and touched.new(db)
+end
+
+---Reports the keys of the handler that has just succeeded; see kv.custom.touched.
+---@param node lunode.kv.node
+---@param in_script boolean
+---@param entry lunode.kv.entry|false|nil
+---@param args string[]
+function M.report(node, in_script, entry, args)
+  if changed then
+    changed:report(node, in_script, entry, args)
+  end
 end
 
 ---Whether a handler runs or is replayed, and would not notice a rollback to its start.
 ---@return boolean
 function M.has_only_read()
-  return M.active and ctx.db.changes == changes_before and not (opened and opened[1])
+  return ctx ~= nil and ctx.db.changes == changes_before and not (opened and opened[1])
 end
 
 ---Whether the handler that has run last has written a key.
@@ -382,7 +413,8 @@ end
 ---@param step string  from `encode`
 ---@return string kind, any value, integer cost
 function M.replay(own_ctx, step)
-  local _ <close> = enter(own_ctx)
+  enter(own_ctx, own_ctx.node.executor)
+  local _ <close> = GUARD
   return recorder.replay(step)
 end
 
@@ -403,18 +435,33 @@ end
 ---@param own_recording lunode.kv.recording?  nil if the command is not logged
 ---@param max_bytes integer  limit for the calls and the reply together
 ---@param call integer  see `script_call`
----@return "returned"|"raised"|"failed"|"exceeded" kind
+---@param is_alone boolean?  the command is logged by itself, with this step as its whole recording
+---@return "returned"|"raised"|"failed"|"exceeded"|"encoded" kind  "encoded" if `is_alone` and the reply is a scalar
 ---@return any value  the flattened reply, valid until the next run; a message if the handler failed or exceeded a limit
-function M.run(own_ctx, handler, args, own_recording, max_bytes, call)
-  local _ <close> = enter(own_ctx)
-  if threshold ~= ctx.node.settings[THRESHOLD] or instructions ~= M.INSTRUCTIONS then
-    threshold, instructions, runner = ctx.node.settings[THRESHOLD], M.INSTRUCTIONS, runner and runner:close()
-    seconds = math.min(math.max(MIN_SECONDS, parameters.number(ctx.node, THRESHOLD) / 1000), 1e8)
+---@return string? units  with "encoded": the recording; the value is then the reply itself
+function M.run(own_ctx, handler, args, own_recording, max_bytes, call, is_alone)
+  local node = own_ctx.node
+  if threshold ~= node.settings[THRESHOLD] or instructions ~= M.INSTRUCTIONS then
+    threshold, instructions, runner = node.settings[THRESHOLD], M.INSTRUCTIONS, runner and runner:close()
+    seconds = math.min(math.max(MIN_SECONDS, parameters.number(node, THRESHOLD) / 1000), 1e8)
   end
-  recording, script_call = own_recording, call
-  facade = setmetatable({ [OWNER] = ctx, call = recorder.call }, ctx_metatable)
-  recorder.start(facade, max_bytes, recording ~= nil)
-  local ok, value, traceback, over = call_limited(handler, facade, args)
+  local own = runner or open_runner()
+  local executor = node.executor
+  enter(own_ctx, executor)
+  local _ <close> = GUARD
+  recording = own_recording
+  script_call = call
+  facade = { [OWNER] = own_ctx, call = recorder.call }
+  recorder.start(facade, max_bytes, own_recording ~= nil, ctx_metatable)
+  v1, v2, v3 = handler, facade, args
+  local began, called, returned = is_alone and executor.started or time(), pcall(resume, own)
+  local units = is_alone and returned == true and v1 and recorder.finish(v2)
+  if units then
+    local value = v2
+    v2 = nil
+    return "encoded", value, units
+  end
+  local ok, value, traceback, over = complete(began, called, returned)
   local room = recorder.stop()
   facade = nil
   if ok and room >= 0 and math_type(value) then

@@ -14,6 +14,7 @@ local key_options = require "lunode.kv.custom.key_options"
 local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
+local recordings = require "lunode.kv.custom.recording"
 local reply = require "lunode.kv.custom.reply"
 local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"
@@ -56,9 +57,8 @@ end
 ---@param args string[]
 ---@param recording lunode.kv.recording?
 ---@param call integer  the number of the script's call that runs this command; 0 outside scripts
----@param is_outermost boolean?
 ---@return string kind, any value, integer cost
-local function run_handler(ctx, entry, args, recording, call, is_outermost)
+local function run_handler(ctx, entry, args, recording, call)
   local room = recording and (ctx.db.format_5 and MAX_BYTES or MAX_UNSPLIT) - recording.bytes or MAX_BYTES
   local cost, start, kind, value, step = 0, entry and entry.custom.start, nil, nil, nil
   if recording and (room <= 0 or recording.mode == "trial" and not ctx.node.writes.recordings:has_room()) then
@@ -77,7 +77,7 @@ local function run_handler(ctx, entry, args, recording, call, is_outermost)
         kind, value = "failed", errors.NEEDS_FLAG
       end
     end
-    if not recording or kind ~= "returned" and is_outermost then -- it will not be logged
+    if not recording then
       return kind, value, cost
     end
     -- An error outside a script undoes the whole unit, so members repeat its calls only for their messages.
@@ -109,6 +109,25 @@ local function missing_step(node, recording)
   return (recording[part] or node.writes.recordings and not node.lasting) and errors.NEEDS_RECORDING or TOO_LATE
 end
 
+-- Raises for a handler that has not returned, or undoes it and returns its error.
+---@param ctx lunode.kv.ctx
+---@param kind string
+---@param value any
+---@param recording lunode.kv.recording?
+---@param is_outermost boolean?
+---@return any reply
+local function fail(ctx, kind, value, recording, is_outermost)
+  if kind == "raised" and is_outermost then
+    ctx.node.executor:undo() -- raising it again would end the batch of commands, which costs more than a success
+    return reply.restore(value)
+  elseif kind == "failed" then
+    error(setmetatable({ message = value }, errors.CUSTOM_FAILURE), 0)
+  elseif kind ~= "raised" and recording then
+    ctx.db:count_change() -- its calls are not recorded, so a calling script must restart without them
+  end
+  error(kind == "exceeded" and resp.error(ENDED .. value) or reply.restore(value), 0)
+end
+
 ---@param name string  in lower case
 ---@param legacy? function  the handler, for entries that earlier versions logged without a recording
 ---@param is_outermost? boolean  for a write that is not part of another command, nor of a trial
@@ -124,7 +143,9 @@ local function runner(name, legacy, is_outermost)
       if not recording then
         return assert(legacy)(ctx, args)
       end
-      executor:note_needed(log_name)
+      if not executor.ordinal then
+        executor:note_needed(log_name)
+      end
       step = recording:find(executor.part, call)
       if not step and ctx.keeps and recording.mode == "replay" then -- see prepare_once
         step, call = recording:find(executor.part, 0), 0
@@ -136,27 +157,48 @@ local function runner(name, legacy, is_outermost)
     elseif recording and recording.mode == "replay" then
       error(missing_step(ctx.node, recording), 0)
     else
-      kind, value, cost = run_handler(ctx, registered[name], args, recording, call, is_outermost)
+      kind, value, cost = run_handler(ctx, registered[name], args, recording, call)
     end
     if call > 0 then
       ctx.node.scripts.calls.state:spend(cost)
     end
-    if kind == "returned" then
-      if handler.touched then
-        handler.touched:report(ctx.node, call > 0)
-      end
-      return reply.restore(value)
-    elseif kind == "raised" and is_outermost then
-      executor:undo() -- raising it again would end the batch of commands, which costs more than a success
-      return reply.restore(value)
-    elseif kind == "failed" then
-      error(setmetatable({ message = value }, errors.CUSTOM_FAILURE), 0)
-    elseif kind ~= "raised" and recording then
-      ctx.db:count_change() -- its calls are not recorded, so a calling script must restart without them
+    if kind ~= "returned" then
+      return fail(ctx, kind, value, recording, is_outermost)
+    elseif executor.watched then
+      handler.report(ctx.node, call > 0, not executor.ordinal and registered[name], args)
     end
-    error(kind == "exceeded" and resp.error(ENDED .. value) or reply.restore(value), 0)
+    return reply.restore(value)
   end
 end
+
+-- The short form of a write on a standalone node. It is a command by itself, so it needs no recording object: it
+-- returns its encoded units after the reply, and the executor logs them.
+---@param entry lunode.kv.entry
+---@return fun(ctx: lunode.kv.ctx, args: string[]): any, string?
+local function standalone_runner(entry)
+  local run, start = handler.run, assert(entry.custom.start)
+  return function(ctx, args)
+    local executor = ctx.node.executor
+    running_call, publishes = 0, nil
+    local kind, value, units = run(ctx, start, args, executor.live, MAX_BYTES, 0, true)
+    if kind == "returned" then
+      value, units = reply.restore(value), recordings.of_step(handler.encode(kind, value, 0, true))
+    elseif not units then
+      return fail(ctx, kind, value, executor.live, true)
+    end
+    if executor.watched then
+      handler.report(ctx.node, false, entry, args)
+    end
+    return value, units
+  end
+end
+
+-- By arity: passes the arguments without table.unpack, which is slow under the hook that counts instructions.
+local SPREAD = {
+  [2] = function(run) return function(ctx, args) return run(ctx, args[1]) end end,
+  [3] = function(run) return function(ctx, args) return run(ctx, args[1], args[2]) end end,
+  [4] = function(run) return function(ctx, args) return run(ctx, args[1], args[2], args[3]) end end,
+}
 
 -- The handler as a client's or a script's command.
 ---@param entry lunode.kv.entry
@@ -176,7 +218,7 @@ local function starter(entry)
       end
     end
     return run(ctx, table.move(args, 2, #args, 2, { args[1] })) -- the original goes into the log afterwards
-  end or run
+  end or entry.name == entry.log_name and SPREAD[options.arity] and SPREAD[options.arity](options.run) or run
 end
 
 ---Adds a custom command. Invalid arguments raise an error.
@@ -193,7 +235,7 @@ function M.command(name, options)
     entry.custom = { run = entry.run, start = entry.run and starter(entry), replaced = command.built_in(replaced) }
     local is_short = entry.short and entry.write ~= entry.reads and not (entry.arrive or entry.blocks)
     entry.run, entry.catches = entry.run and runner(entry.name, entry.run), true
-    entry.short = is_short and runner(entry.name, nil, entry.write) or nil
+    entry.short = is_short and (entry.write and standalone_runner(entry) or runner(entry.name)) or nil
     entry.form, entry.simple, entry.unparsed = SHORT_FORM, false, nil
     local reading = entry.reading
     if reading then
@@ -201,6 +243,7 @@ function M.command(name, options)
     end
     registered[entry.name], entry.declaration = entry, declaration
     declarations.add(name, declaration, entry.custom.replaced ~= nil)
+    entry.custom.alone = entry.short and declarations.of(entry)
     return entry
   end)
 end
@@ -305,7 +348,7 @@ function M.publish(ctx, send)
   ctx.script_call = 0
   if executor.is_legacy then
     return send()
-  elseif handler.active then
+  elseif handler.is_active() then
     if publishes == nil then
       publishes = not recording or recording:may_publish(part, running_call)
     end

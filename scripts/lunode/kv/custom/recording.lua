@@ -160,13 +160,16 @@ function methods:may_publish(part, call)
   return true
 end
 
+---The units of a custom command that is logged by itself.
+---@param step string
+---@return string
+function M.of_step(step)
+  return string.pack(">c6s4", ONE_STEP, step)
+end
+
 ---@return string units  those that `add` has made
 function methods:encode()
-  local unit = self[0]
-  if self.last == 0 and unit and unit[3] == 0 and not unit[5] then -- a custom command by itself
-    return string.pack(">c6s4", ONE_STEP, unit[4])
-  end
-  local list = { unit or nil }
+  local list = { self[0] or nil }
   for part = self.first, self.last do
     list[#list + 1] = self[part]
   end

@@ -4,6 +4,7 @@
 -- A call can raise after it has written, and the handler can catch that. So a call is judged when the next one begins.
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
+local getkeys = require "lunode.kv.getkeys"
 local keys = require "lunode.kv.keys"
 
 local M = {}
@@ -21,13 +22,14 @@ local CHANGES_OPENED = entries.to_set { "changed", "delete", "delete_range", "pu
 ---@field private db lunode.kv.db
 ---@field private last any[]|false|nil  the same for the latest call, if that can write
 ---@field private changes integer  db.changes before that call
+---@field private before integer  db.changes before the handler
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.touched" }
 
 ---@param db lunode.kv.db
 ---@return lunode.kv.touched
 function M.new(db)
-  return setmetatable({ db = db, last = false, changes = 0 }, metatable)
+  return setmetatable({ db = db, last = false, changes = 0, before = db.changes }, metatable)
 end
 
 ---Ends the previous call, and begins one of a command if that is given.
@@ -66,8 +68,15 @@ end
 ---Reports the keys of a handler that has succeeded.
 ---@param node lunode.kv.node
 ---@param in_script boolean  the script reports them at its end, unless it is undone
-function methods:report(node, in_script)
+---@param entry lunode.kv.entry|false|nil  on a standalone node, which also keeps writes that bypass the recording. If
+---  there were only such writes, its declared keys stand for them
+---@param args string[]
+function methods:report(node, in_script, entry, args)
   self:command()
+  if entry and not self[1] and self.db.changes > self.before and entry.touches ~= "nothing" then
+    local written = entry.touches == "keys" and getkeys.written(entry, args)
+    self[1] = { written and NAMED_KEYS or ALL_KEYS, written or {}, self.db.number }
+  end
   for _, call in ipairs(self) do
     if in_script then
       table.insert(node.scripts.calls.touched, call)

@@ -27,6 +27,7 @@ local timing = require "lunode.kv.node.timing"
 
 local clock, error_code, list, xpcall = loop.time, errors.code, dispatching.list, xpcall
 local with_traceback, BRIEF, ONE_OF = errors.with_traceback, timing.BRIEF, timing.ONE_OF
+local RECORDED = recordings.NAME
 
 local M = {}
 
@@ -65,18 +66,20 @@ M.list = dispatching.list
 
 -- What a command that writes has changed is known to the log and to those who listen, where there is more to do than to
 -- add it to the entry.
-local function settle(self, entry, value, a, b, c)
+local function settle(self, entry, value, units, a, b, c)
   local db, recording, bytes, logged, first = self.db, self.recording, 0, entry, a
   local records = db.records
   if records and self.ctx.as then
     logged, first = acl.encode(entry, a)
   end
-  if records and recording then
+  if records and (units or recording) then
     local declared = entry.custom and declarations.of(entry) or self.needed and declarations.of_names(self.needed)
       or declarations.all()
-    bytes = self.batch:add(log_commands.name_in(db.number, recordings.NAME), declared, recording:encode(),
+    bytes = self.batch:add(log_commands.name_in(db.number, RECORDED), declared, units or recording:encode(),
       logged.log_name, first, b, c)
-    self:end_recording()
+    if recording then
+      self:end_recording()
+    end
   elseif records then
     bytes = self.batch:add(log_commands.name_in(db.number, logged.log_name), first, b, c)
   end
@@ -94,7 +97,7 @@ end
 -- do in it, and no assignment of several values, as each call costs as much as a small command does itself.
 local function changer(self)
   local ctx, db, batch = self.ctx, self.db, self.batch
-  local add, begin_rows = batch.add, db.begin_rows
+  local add, begin_rows, failures_of = batch.add, db.begin_rows, db.store.failures
 
   return function(entry, handler, a, b, c)
     local collections = db.collections
@@ -104,9 +107,9 @@ local function changer(self)
     db.writing = true
     db.changed = false
     db.saved = false
-    local failures = entry.catches and db.store:failures()
-    local value = handler(ctx, a, b, c)
-    if failures and db.store:failures() ~= failures then -- a pcall has swallowed an I/O error
+    local failures = entry.catches and failures_of(db.store)
+    local value, units = handler(ctx, a, b, c) -- see standalone_runner in kv.custom
+    if failures and failures_of(db.store) ~= failures then -- a pcall has swallowed an I/O error
       error(select(2, db.store:failures()), 0)
     elseif not db.changed then
       db:finish()
@@ -120,14 +123,15 @@ local function changer(self)
       return value
     elseif self.does_more then
       if db.records or self.watched then
-        return settle(self, entry, value, a, b, c)
+        return settle(self, entry, value, entry.custom and units, a, b, c)
       end
       self.recorded = false
       db.writing = false
       ctx.seed = false
       return value
     end
-    local bytes = add(batch, entry.log_name, a, b, c)
+    local bytes = units and entry.custom and add(batch, RECORDED, entry.custom.alone, units, entry.log_name, a)
+      or add(batch, entry.log_name, a, b, c)
     db.writing = false -- not before: what raises up to here is undone
     ctx.seed = false
     self.recorded = true
