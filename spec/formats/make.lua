@@ -172,6 +172,21 @@ describe("the kept data directories", function()
       { "--load", file, "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address }, "nested")
   end)
 
+  it("are made with a log whose watches and declarations differ between keys formats 6 and 7", function()
+    local file = tmp.write(tmp.dir() .. "/derive.lua", [[
+      require("lunode.kv").command("DERIVE", { arity = 2, flags = { "write" }, keys = { 1, 1, 1 },
+        run = function(ctx, key)
+          return ctx:call("RPUSH", key .. ":derived", math.random(1 << 40))
+        end })
+    ]])
+    local address = "127.0.0.1:" .. ports.free()
+    commands.touched = "WATCH k\nDERIVE k\nMULTI\nSET unwritten 1\nEXEC\n"
+      .. "WATCH k:derived\nDERIVE k\nMULTI\nSET written 1\nEXEC\n" .. ("EVAL redis.call('DERIVE','k') 0\n"):rep(3)
+    make("touched", { "--load", file }, "touched")
+    make("touched-member",
+      { "--load", file, "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address }, "touched")
+  end)
+
   it("are made as a backup", function()
     local node, copy = lunode.kv {}, tmp.dir() .. "/copy"
     run(node, commands.stored)
