@@ -2,6 +2,7 @@
 -- a job queue with blocking pops, and published messages. Each call has a token of its own.
 
 local connections = require "spec.sim.transactions_worlds"
+local mixtures = require "spec.workloads.kv.mixtures"
 local resp = require "lunode.resp"
 
 local M = {}
@@ -117,7 +118,10 @@ function M.enumerate(run, name)
         list[#list + 1] = not in_transaction and rng:chance(0.2) and { "WATCH", NUMBERS } or nil
         list[#list + 1], in_transaction = { in_transaction and "EXEC" or "MULTI" }, not in_transaction
       end
-      list[#list + 1] = words
+      local mixture = not in_transaction and rng:chance(0.3) and rng:pick(mixtures.ALL)
+      local fits = mixture and not (mixture.is_unsharded and run.deployment.etcd)
+      local own = fits and { mixture.mix(words, NUMBERS) } or { words }
+      table.move(own, 1, #own, #list + 1, list)
     end
     list[#list + 1] = in_transaction and { "EXEC" } or nil
     ask(table.unpack(list))

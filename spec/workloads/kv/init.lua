@@ -7,10 +7,12 @@ local health = require "spec.workloads.health"
 local history = require "lunode.sim.history"
 local kv_kit = require "spec.sim.kv_kit"
 local list_append = require "spec.support.list_append"
+local mixtures = require "spec.workloads.kv.mixtures"
 local noise = require "spec.workloads.kv.noise"
 local operator = require "spec.workloads.kv.operator"
 local pipelines = require "spec.workloads.kv.pipelines"
 local server = require "spec.workloads.kv.server"
+local slot = require "lunode.slot"
 
 local SECONDS, QUIET = 7, 2 -- heavy faults let few commands through, so some come afterwards
 
@@ -88,6 +90,30 @@ local function watch_rare_paths(run)
   world:at(world.now + 0.02, watch_rare_paths, run)
 end
 
+-- Small values of these thresholds split a pipeline on purpose.
+local SPLITTING = {
+  "kv trial bytes", "kv proposal bytes", "kv queued bytes", "kv waiting commands", "kv buffered replies",
+}
+
+local function check_cost(run)
+  local world, deployment = run.world, run.deployment
+  local rng, key = world:stream "cost", "{cost}"
+  for _, name in ipairs(world.buggify and SPLITTING or {}) do
+    if world.buggify.value(name, false, true) then
+      return
+    end
+  end
+  for _, group in ipairs(deployment.groups) do
+    local leader, mixture = deployment:leader(group), rng:pick(mixtures.ALL)
+    if leader.cluster and not deployment:has_lost_data()
+      and (not leader.groups or not mixture.is_unsharded and leader.groups.ownership.served[slot.of(key)]) then
+      local place = { host = rng:pick(deployment:ids(group)), port = server.PORT, patience = 10 }
+      mixtures.check_cost(world, leader, place, mixture, key, { "NEXT", "RPUSH", key })
+      world:sometimes("the cost of a mixture is checked", true)
+    end
+  end
+end
+
 local function check(run)
   local world, deployment = run.world, run.deployment
   local function ask(words)
@@ -115,6 +141,7 @@ local function check(run)
     ask(deployment:has_lost_data() and { "SET", key, "still serves" } or { "RUN", "SET", key, "still serves" })
     assert(ask { "GET", key } == "still serves")
   end
+  check_cost(run)
   deployment:settle()
   deployment:check()
   run.health:check_lasting_fault(not deployment.etcd and deployment:ids(deployment.groups[1]) or {}, function(id)
