@@ -2782,11 +2782,14 @@ function dispatching.grammar(items, syntax_error) end
 
 ---Records and replays the calls of a custom command's handler. Built-in code runs outside the handler's limits.
 ---@class lunode.recorder
----@field start fun(facade: table, max_bytes: integer, records: boolean)  only this ctx may call from now on
+---@field start fun(facade: table, max_bytes: integer, records: boolean, metatable: table)  sets the metatable of a ctx,
+---  and only this one may call from now on
 ---@field call fun(facade: table, name: string, ...: string|number): any  the handler's ctx:call
 ---@field perform fun(facade: table, is_recorded: boolean, method: string, ...: any): ...  any call with scalars
 ---@field stop fun(): integer  the bytes that are left; negative past the limit
 ---@field encode fun(kind: string, value: any, cost: integer, with_calls: boolean): string  a step
+---@field finish fun(reply: any): string?  for a number or a string within the limit: stops, and returns the units of
+---  a recording with this one step
 ---@field replay fun(step: string): string, any, integer  repeats the calls; returns the kind, the value and the cost
 
 ---@param names lunode.resp.names  the short commands

@@ -50,8 +50,9 @@ local M = {}
 ---@field subcommands table<string, lunode.kv.entry>
 ---@field scripted boolean?  scripts may call it without further checks (kv.commands.script_runner)
 ---@field cost? function  returns the extra steps that it costs a script (kv.commands.script_costs)
----@field custom? {run: function?, start: function?, replaced: lunode.kv.entry?, is_declared: boolean?}  for a custom
----  command: its handler, the built-in command that it replaces, and whether the log has declared it (kv.custom)
+---@field custom? {run: function?, start: function?, replaced: lunode.kv.entry?, is_declared: boolean?, alone: string?}
+---  for a custom command: its handler, the built-in command that it replaces, whether the log has declared it, and the
+---  declarations with which a short message is logged (kv.custom)
 ---@field declaration? string  of a custom command (kv.custom.declarations)
 ---@field options table  the options that defined the command
 
