@@ -1,7 +1,6 @@
 #include "row_cache.h"
 
 #include "overlay.h"
-#include "pages.h"
 
 #include <assert.h>
 #include <stdlib.h>
@@ -158,9 +157,6 @@ static void pop(struct ln_row_cache *c, size_t size) {
 static void push(struct ln_row_cache *c, size_t size) {
     c->used += size;
     c->head += size;
-    /* Random reads of a large cache miss the TLB. A small one would waste most of a large page. */
-    if (c->head >= LN_LARGE_BLOCK && c->touched < LN_LARGE_BLOCK)
-        ln_want_large_pages(c->memory, (size_t)(c->ring - c->memory) + c->size);
     if (c->head > c->touched)
         c->touched = c->head;
     if (c->head == c->size)
