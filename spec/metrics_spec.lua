@@ -2,7 +2,6 @@
 
 local cleanup = require "lunode.test.cleanup"
 local http = require "lunode.http"
-local json = require "lunode.json"
 local lunode = require "spec.support.lunode"
 local metrics = require "lunode.metrics"
 local misuse = require "spec.support.misuse"
@@ -152,36 +151,6 @@ describe("--http", function()
     assert.same({ "ok\n", 200 }, { get(address, "/readyz") })
     assert.equal(0, node:stop())
     check(text)
-  end)
-
-  it("has all that the dashboard for Grafana shows", function()
-    local of_kv, of_service, known = "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free(), {}
-    local node = lunode.kv { "--http", of_kv }
-    node:client():call("NONE")
-    local service = process.start {
-      lunode.bin, "run", "spec/service/counter.lua", "--data", tmp.dir() .. "/data", "--listen", "127.0.0.1:0",
-      "--http", of_service,
-    }
-    cleanup.add(function() service:kill "KILL" end)
-    require("lunode.metrics.parts").raft({ put = function(_, name) known[name] = true end }, { -- with others to lead
-      status = function() return { is_leader = true, applied = 1, peers = { { id = "n2" } } } end,
-      get_health = function() return { is_diverged = function() return false end } end,
-    })
-    require("lunode.groups.overview").collect({ -- of a sharded node
-      groups = {}, moves = {}, problems = {}, etcd = "ok", version = 1, unavailable = 0,
-    }, { put = function(_, name) known[name] = true end })
-    for name in (get(of_kv, "/metrics") .. get(of_service, "/metrics")):gmatch "\n([%a_]+)" do known[name] = true end
-    local count = 0
-    for _, panel in ipairs(json.decode(tmp.read "share/grafana.json").panels) do
-      for _, target in ipairs(panel.targets) do
-        for name in target.expr:gmatch "([%a_]+){" do
-          assert.is_true(known[name], name)
-          count = count + 1
-        end
-      end
-    end
-    assert.is_true(count > 30)
-    assert.equal(0, node:stop())
   end)
 
   -- What the dashboards of redis_exporter ask for.

@@ -95,9 +95,7 @@ local function collect(member, writer)
     clients = clients + port.object:connections()
   end
   parts.store(writer, member.storage.handle:stats())
-  if not member.cluster then
-    parts.log(writer, member.storage.replica.log:stats())
-  end
+  parts.log(writer, (member.cluster and member.cluster:log() or member.storage.replica.log):stats())
   writer:put("lunode_node_clients", "gauge", "Open client connections", clients)
   parts.code(writer, member:report())
   peer_status.collect(member.links, writer)

@@ -304,6 +304,7 @@ local CALLS = {
 
 local function collect(member, writer)
   require("lunode.metrics.parts").store(writer, member.driver.store:stats())
+  require("lunode.metrics.parts").log(writer, member.driver:log():stats())
   local of_member, own = figures.of_member(member), figures.of_service(member)
   local prefix = of_member.service:gsub("-", "_")
   for _, calls in ipairs(CALLS) do

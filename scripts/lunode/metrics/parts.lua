@@ -41,6 +41,20 @@ function M.raft(writer, driver)
   for _, peer in ipairs(status.peers or {}) do
     writer:put("lunode_raft_peer_lag_entries", "gauge", "Replication lag of a follower, in log entries",
       math.max(0, (status.last or commit) - (peer.match or 0)), { peer = peer.id })
+    writer:put("lunode_raft_peer_healthy", "gauge",
+      "Whether a follower answers its leader, is healthy and needs no snapshot", driver:is_healthy(peer.id) and 1 or 0,
+      { peer = peer.id })
+  end
+  local config = driver:config()
+  writer:put("lunode_raft_voters", "gauge", "Voting members of the cluster", #config.voters)
+  if status.is_leader then
+    local healthy = 0
+    for _, id in ipairs(config.voters) do
+      healthy = healthy + (driver:is_healthy(id) and 1 or 0)
+    end
+    writer:put("lunode_raft_failure_tolerance", "gauge",
+      "Healthy voters that may still fail without a loss of the quorum, on the leader",
+      math.max(healthy - config.quorum, 0))
   end
 end
 

@@ -271,6 +271,17 @@ function M:is_reachable(id)
   return self:is_connected(id) and (not progress or loop.now() - progress.heard < 2 * self.options.election_timeout)
 end
 
+---Whether a member, which may be this one, could be part of a quorum that serves clients. REQUIRES: this one leads.
+---@param id string
+---@return boolean
+function M:is_healthy(id)
+  local progress = self.core and self.core.peers[id]
+  if not progress then
+    return id == self.id and self.health.handicap == 0
+  end
+  return self:is_reachable(id) and (progress.handicap or 0) == 0 and progress.state ~= "snapshot"
+end
+
 ---@param id string
 ---@return {direction: "to"|"from", queued: integer}[]  the connections with a member, and the bytes queued on each
 function M:links(id)
