@@ -286,6 +286,10 @@ static int write_list(lua_State *L, struct ln_stream *s) {
 
 static int conn_write(lua_State *L) {
     struct ln_conn *c = check_conn(L);
+    if (lua_gettop(L) > 2 && c->excess_checks < UINT8_MAX) {
+        c->excess_checks++;
+        ln_check_excess(L, 3, "conn:write", "pass the strings as a list");
+    }
     if (lua_istable(L, 2) && c->stream)
         return write_list(L, c->stream);
     size_t len = 0;
@@ -380,6 +384,8 @@ static int conn_set(lua_State *L) {
 uint16_t ln_check_port(lua_State *L, int index, const char *host) {
     if (ln_addr_is_unix(host) && lua_isnoneornil(L, index))
         return 0;
+    luaL_argcheck(L, !lua_istable(L, index), index,
+                  "number expected, got table; give the host and the port as two arguments");
     lua_Integer port = luaL_checkinteger(L, index);
     luaL_argcheck(L, port >= 0 && port <= 65535, index, "port must be from 0 to 65535");
     return (uint16_t)port;

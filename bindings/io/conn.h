@@ -52,6 +52,7 @@ struct ln_conn {
     struct ln_job end_job; /* reports that end after the reply */
     bool takes_errors;     /* there is an on_error */
     bool queue_replies;
+    uint8_t excess_checks; /* so few that conn:write(text:gsub(…)) keeps its speed */
     int64_t tap_id; /* in the records of tap.h */
 };
 

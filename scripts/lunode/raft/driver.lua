@@ -40,6 +40,7 @@ local core = require "lunode.raft.core"
 local data = require "lunode.raft.storage.data"
 local forwarding = require "lunode.raft.driver.forwarding"
 local health = require "lunode.raft.health"
+local ignored = require "lunode.ignored"
 local journals = require "lunode.raft.driver.journal"
 local loop = require "lunode.loop"
 local peers = require "lunode.raft.driver.peers"
@@ -607,6 +608,7 @@ end
 ---@param fn? fun(ok: true?, err: lunode.rpc.error?)
 ---@return true? ok, lunode.rpc.error? err  without `fn`
 function methods:change(change, fn)
+  ignored.keys("driver:change", change, { "address", "disk", "id", "kind" })
   if change.kind == "promote" and not change.disk then -- from now on all know it by the disk that this one knows
     change = { kind = "promote", id = change.id, disk = configs.is_id(change.id) and self.storage:disk_of(change.id) }
   end
