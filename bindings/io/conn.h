@@ -53,7 +53,7 @@ struct ln_conn {
     bool takes_errors;     /* there is an on_error */
     bool queue_replies;
     uint8_t excess_checks; /* so few that conn:write(text:gsub(…)) keeps its speed */
-    int64_t tap_id; /* in the records of tap.h */
+    int64_t tap_id;        /* in the records of tap.h */
 };
 
 /* The events that lead from a stream to its box, which is the stream's arg. */

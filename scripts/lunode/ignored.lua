@@ -24,12 +24,18 @@ local function is_library(frame)
   return frame and frame.source:sub(1, #LIBRARY) == LIBRARY
 end
 
-local function log(subject, text)
+---@return string?  the innermost "FILE:LINE" on the stack that is not lunode's own
+function M.position()
   local level, frame = 1, debug.getinfo(1, "Sl")
   while frame and (frame.currentline <= 0 or is_library(frame)) do
     level, frame = level + 1, debug.getinfo(level + 1, "Sl")
   end
-  local where = frame and ("%s:%d: %s"):format(frame.short_src, frame.currentline, subject) or subject
+  return frame and ("%s:%d"):format(frame.short_src, frame.currentline)
+end
+
+local function log(subject, text)
+  local position = M.position()
+  local where = position and position .. ": " .. subject or subject
   if not is_logged[where] then
     is_logged[where] = true
     logger.warn("%s: %s", where, text)

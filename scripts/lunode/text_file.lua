@@ -146,7 +146,9 @@ function M.install(script)
   local loading = {} -- the names under which the script is being loaded as a module
   package.searchers[2] = function(name)
     local path, tried = search(name, package.path, script)
-    if not path then
+    if not path and name == "lunode" then -- the next searcher would find lunode.so, which has only submodules
+      error("module 'lunode' not found: require one of its modules, such as \"lunode.task\"", 3)
+    elseif not path then
       return tried
     elseif loading[name] then
       return ("'%s' is the script, which requires itself"):format(path)

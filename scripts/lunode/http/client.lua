@@ -6,6 +6,7 @@ local ignored = require "lunode.ignored"
 local loop = require "lunode.loop"
 local options = require "lunode.rpc.options"
 local responses = require "lunode.http.response"
+local scheduler = require "lunode.task.scheduler"
 local sync = require "lunode.task.sync"
 local task = require "lunode.task"
 local urls = require "lunode.http.url"
@@ -305,6 +306,9 @@ function methods:request(method, target, given)
       callback(fetch_in_time(self, seconds, method, target, given))
     end)
     return
+  elseif not task.current() then
+    local _, err = pcall(scheduler.runner, "an HTTP request without `callback`")
+    error((ignored.position() or "http") .. ": " .. tostring(err):gsub("^%S+%.lua:%d+: ", ""), 0)
   end
   return fetch_in_time(self, seconds, method, target, given)
 end

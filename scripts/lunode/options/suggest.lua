@@ -110,11 +110,11 @@ end
 ---@param what string?     who was called, for the error
 ---@param given table
 ---@param known string[]
----@param level integer    of the function to blame
+---@param level integer    of the function to blame; 0: none
 function M.check(what, given, known, level)
-  what = what and what .. ": " or ""
+  what, level = what and what .. ": " or "", level > 0 and level + 1 or 0
   if type(given) ~= "table" then
-    error(("%soptions must be a table, got a %s"):format(what, type(given)), level + 1)
+    error(("%soptions must be a table, got a %s"):format(what, type(given)), level)
   end
   local is_known = {}
   for _, name in ipairs(known) do
@@ -122,7 +122,7 @@ function M.check(what, given, known, level)
   end
   local first = M.unknown_key(given, is_known)
   if first then
-    error(what .. M.unknown(first, known), level + 1)
+    error(what .. M.unknown(first, known), level)
   end
 end
 

@@ -104,6 +104,8 @@ local function invoke(member, name, args, request)
   return text, 200, { ["Content-Type"] = "application/json" }
 end
 
+local USE_POST = "use POST /%s with the arguments as a JSON array in the body"
+
 local function routes_of(member, allowed)
   local function get(request)
     local name, args = request.params.operation, {}
@@ -114,7 +116,7 @@ local function routes_of(member, allowed)
     if refusal then
       return refuse(refusal, 503)
     elseif writes(member, name, args) then
-      return refuse(errors.definite("EINVAL", name .. " is a write operation; use POST"), 405)
+      return refuse(errors.definite("EINVAL", name .. " is a write operation; " .. USE_POST:format(name)), 405)
     end
     local function read(count)
       return invoke(member, name, table.move(args, 1, count, 1, {}), {
@@ -160,11 +162,14 @@ local function routes_of(member, allowed)
     end,
     ["GET /:operation"] = get,
     ["GET /:operation/*arguments"] = get,
+    ["POST /:operation/*arguments"] = function(request)
+      return refuse(errors.definite("EINVAL", USE_POST:format(request.params.operation))), 405, { Allow = "GET" }
+    end,
     ["POST /:operation"] = function(request)
       local origin = request.headers.origin
       if origin and not (allowed and allowed:allows(origin)) then -- browsers send it without asking first
         return refuse(errors.definite("EINVAL",
-          "cross-origin requests are not allowed from this origin (--http-origins)"), 403)
+          "a web page may POST only if its origin is in --http-origins, even if that is this server's own"), 403)
       end
       local length = request.headers["transfer-encoding"] and math.huge or tonumber(request.headers["content-length"])
       local refusal = length and length > access.MAX_ANONYMOUS

@@ -17,6 +17,7 @@ local suggest = require "lunode.options.suggest"
 
 local decode, encode, entry_of, refuse, type = msgpack.decode, msgpack.encode, indexes.entry, schemas.refuse, type
 local operation, read, MAX_KEY = rows.current, rows.read, indexes.MAX_KEY
+local MAX_SKIP = 1 << 32 -- ids, so that the counter cannot overflow
 
 local M = {}
 
@@ -147,10 +148,14 @@ function methods:insert(record, excess)
   end
   local op = operation(self, "insert", true)
   local new, id = schemas.validate(self, record), record.id
-  if id == nil or id == msgpack.null then
-    id = op.ctx:id()
-  end
+  local is_generated, skip = id == nil or id == msgpack.null, 0
+  id = is_generated and op.ctx:id() or id
   local row, old = stored(self, op, id)
+  while is_generated and old ~= nil and skip < MAX_SKIP do -- imported records have the ids of another instance
+    op.ids, skip = op.ids + skip, 2 * skip + 1
+    id = op.ctx:id()
+    row, old = stored(self, op, id)
+  end
   return old ~= nil and refuse(self, "id", "EEXIST", "is already taken") or write(self, op, id, row, nil, new)
 end
 

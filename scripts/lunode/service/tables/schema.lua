@@ -146,7 +146,8 @@ end
 function M.fault_of(field, value)
   local kind, wanted = type(value), field.type
   if wanted == "integer" and not (kind == "number" and math.tointeger(value)) then
-    return "must be an integer, got " .. (kind == "number" and tostring(value) or "a " .. kind)
+    local text = kind == "number" and tostring(value) or "a " .. kind
+    return "must be an integer, got " .. (math.tointeger(tonumber(text)) and ("%.17g"):format(value) or text)
   elseif wanted ~= kind and wanted ~= "integer" or value ~= value then
     return ("must be a %s, got %s"):format(wanted, value ~= value and "NaN" or "a " .. kind)
   end
