@@ -6,6 +6,7 @@ local context = require "lunode.kv.node.context"
 local dispatching = require "lunode.dispatching"
 local errors = require "lunode.kv.errors"
 local getkeys = require "lunode.kv.getkeys"
+local ignored = require "lunode.ignored"
 local keys = require "lunode.kv.keys"
 local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
@@ -226,7 +227,14 @@ local function indexable(at)
   return math_type(at) and at < 0 and 0 or at
 end
 
-local set, set_expiry = db_methods.set, db_methods.set_expiry
+local set, set_expiry, delete = db_methods.set, db_methods.set_expiry, db_methods.delete
+
+function db_methods:delete(key, excess)
+  if excess ~= nil then
+    ignored.argument("db:delete", "make one call for each")
+  end
+  return delete(self, key)
+end
 
 function db_methods:set(key, text, at)
   return set(self, key, text, indexable(at))

@@ -1,0 +1,212 @@
+-- Input is used or reported: each function of the reference meets an unknown key and an extra argument, and each
+-- object a stray assignment. A new function fails here until it reports them, or is listed with the reason why not.
+-- spec/cli/repeated_options_spec.lua does the same for the options of nodes.
+
+local reference = require "spec.input.reference"
+local scripts = require "spec.input.scripts"
+local wait = require "lunode.test.wait"
+
+local function set(words)
+  local found = {}
+  for word in words:gmatch "%S+" do
+    found[word] = true
+  end
+  return found
+end
+
+-- The source of an argument, by "FUNCTION PARAMETER" or "PARAMETER". All others are "k".
+local ARGUMENTS = {
+  address = '"127.0.0.1:0"', addresses = "{ address }", args = "{}", callback = "nothing", fn = "nothing",
+  clusters = "{ a = { address } }", file = '"service.lua"', handler = "nothing", host = "host", members = "1",
+  method = '"GET"', methods = "{}", model = '"register"', objects = "{}", path = '"node.lua"', port = "port",
+  position = "1", private_key = '("k"):rep(32)', record = '{ id = "k" }', routes = "{}", seconds = "1", source = "nil",
+  target = '"/"', ttl = "5", url = "url", world = "sim.new()", ready = "nil",
+  ["http.websocket url"] = '"ws" .. url:sub(5)', ["node.peers:call id"] = "self.id",
+  ["node.peers:write id"] = "self.id", ["service.table:page name"] = "nil", ["sim.world:node name"] = '"new"',
+  ["node.self:listen name"] = false, ["node.self:bind name"] = false, ["redis.connect address"] = "address",
+}
+
+-- Fields without which a table is refused before its unknown key is seen.
+local REQUIRED = {
+  ["etcd.connect"] = "endpoints = { url },",
+  ["kv.start"] = 'dir = "kv", port = 0,',
+  ["kv.command"] = "arity = 1, run = nothing,",
+  ["process.start"] = '"true",', ["process.run"] = '"true",',
+  ["raft.driver.open"] = 'id = "a", cluster = "c", dir = "d", listen = "127.0.0.1:0",',
+  ["raft.driver:change"] = 'kind = "remove", id = "n9",',
+  ["service.define"] = 'name = "s", read = { k = nothing },',
+  ["service.start"] = 'dir = "s", listen = "127.0.0.1:0",',
+  ["sim.world:fault"] = 'kind = "reset",',
+}
+
+-- A script that visibly requires lunode.node would be run as a node.
+local function call(fn, replaced, source)
+  local list = {}
+  for _, param in ipairs(fn.params) do
+    local own = ARGUMENTS[fn.id .. " " .. param.name]
+    list[#list + 1] = param == replaced and source or own ~= false and (own or ARGUMENTS[param.name] or '"k"') or nil
+  end
+  list[#list + 1] = not replaced and source or nil
+  return (fn.is_method and 'objects["%s"]:%s(%s)' or 'require("lunode." .. "%s").%s(%s)'):format(fn.owner, fn.name,
+    table.concat(list, ", "))
+end
+
+-- A case is { owner, statement, pattern of what it must say }.
+local function check(cases)
+  local statements, failures = {}, {}
+  for _, case in ipairs(cases) do
+    case.script = scripts.with(case[1])
+    statements[case.script] = statements[case.script] or {}
+    table.insert(statements[case.script], case[2])
+    case.at = #statements[case.script]
+  end
+  local said = {}
+  for _, case in ipairs(cases) do
+    said[case.script] = said[case.script] or scripts.run(case.script, statements[case.script])
+    local text = said[case.script][case.at]
+    failures[#failures + 1] = not text:find(case[3]) and case[2] .. " says: " .. text:gsub("\n", " ") or nil
+  end
+  assert(not failures[1], table.concat(failures, "\n"))
+end
+
+local OPTIONS = set "callbacks change command definition given limits machine match options opts tls txn view"
+
+-- Objects, functions, and a description for COMMAND DOCS.
+local NO_OPTIONS = set "world nodes groups from to machine deprecated"
+
+-- These pass their nested tables to tcp_client.connect, which checks them at the first connection.
+local CONNECT_LATER = set "service.connect service.shards rpc.peer http.client http.websocket etcd.connect socket.tcp"
+
+-- Nested tables that need more than the unknown key, by "FUNCTION FIELD". false: it is refused as a whole.
+local NESTED = {
+  ["service.define arguments"] = '{ k = { { type = "string", zzz = 1 } } }',
+  ["service.define timers"] = false,
+  ["service.start tls"] = '{ zzz = 1 }, dir = "tls"', ["service.start cluster"] = "{ zzz = 1 }",
+  ["kv.start cluster"] = '{ zzz = 1 }, id = "a"', ["decoder_object:set decoder"] = false,
+  ["etcd.client:txn compare"] = '{ { key = "k", absent = true, zzz = 1 } }',
+}
+
+local function nested(fn, field)
+  local kind, source = field.type, NESTED[fn.id .. " " .. field.name]
+  if source ~= nil or CONNECT_LATER[fn.id] or NO_OPTIONS[field.name] or kind:find "fun%(" then
+    return source
+  end
+  local form = kind:find "%[%]$" and "{ %s }" or kind:find "^table<" and "{ k = %s }" or "%s"
+  return (kind:find "{" or reference.fields_of(kind)[1]) and form:format "{ zzz = 1 }"
+end
+
+it("an unknown key is reported, also in a nested table", function()
+  local cases = {}
+  for _, fn in ipairs(reference.functions) do
+    for _, param in ipairs(fn.params) do
+      local function add(fields)
+        local source = call(fn, param, ("{ %s %s }"):format(REQUIRED[fn.id] or "", fields))
+        cases[#cases + 1] = { fn.owner, ("local result, err = %s return result, err"):format(source), "zzz" }
+      end
+      if OPTIONS[param.name] and param.name ~= "machine" then -- spec/node/forwarding_spec.lua has that
+        add "zzz = nothing"
+        for _, field in ipairs(reference.fields_of(param.type)) do
+          if nested(fn, field) then
+            add(field.name .. " = " .. nested(fn, field))
+          end
+        end
+      end
+    end
+  end
+  assert.is_true(#cases > 100)
+  check(cases)
+end)
+
+-- A function's last parameter says what one more argument would have meant. After these it is no further payload: it
+-- belongs into a table or a callback, or it would be a second value for one setting.
+local FINAL = set [[… addresses b bounds callback callbacks capacity changes condition context count delay dir drift
+  enabled event expiry fn frees handler handlers help high indent index interval is_wanted j keep kind labels limit max
+  max_bytes mark mode n nocase offset on_end permits port position prefix probability protocol read ready reason seconds
+  seed signal signature since skew suffix sync term time to vote wait what block]]
+
+-- These change nothing, and their result shows what they have used.
+local QUERIES = set [[base64 json msgpack resp http decoder kv.numbers page sim.random get exists hex from_hex
+  base64url from_base64url random_bytes token keypair verify_password escape is_service is_interrupt of options_of at
+  as stream require room encode]]
+
+-- These take a diagnosis, for which `f(result, err, code)` is usual, or act on one thing in a visible way.
+local HARMLESS = set [[loop.report logger.traceback raft.driver:fail sim.history:ok sim.history:fail
+  sim.history:unknown sim.node:signal sim.etcd:end_lease repl.prompt:eval test.golden kv.ctx:notify]]
+
+it("an extra argument is reported once, wherever it could be data", function()
+  local cases = {}
+  for _, fn in ipairs(reference.functions) do
+    local last = fn.params[#fn.params]
+    if last and not (OPTIONS[last.name] or FINAL[last.name] or QUERIES[fn.owner] or QUERIES[fn.name]
+      or HARMLESS[fn.id]) or fn.id == "rpc.stream:finish" then
+      cases[#cases + 1] = { fn.owner, ("for _ = 1, 2 do pcall(function() %s end) end"):format(call(fn, nil, '"x"')),
+        "^%S+" .. fn.name .. ": an extra argument is ignored[^\n]*\n$" }
+    end
+  end
+  assert.is_true(#cases > 30)
+  check(cases)
+end)
+
+-- By the function that takes an object's options.
+local OBJECTS = {
+  ["etcd.connect"] = "etcd.client", ["http.client"] = "http.client", ["http.listen"] = "http.server",
+  ["redis.connect"] = "redis.client", ["rpc.peer"] = "rpc.peer", ["rpc.serve"] = "rpc.server",
+  ["service.connect"] = "service.client", ["tcp_client.connect"] = "conn", ["tcp_server.listen"] = "server",
+  ["store.open"] = "store_handle", ["decoder.new"] = "decoder_object", ["node.peers:listen"] = "node.peers",
+}
+
+it("an assignment of an option or of a row is reported", function()
+  local cases = {}
+  for _, fn in ipairs(reference.functions) do
+    local owner = OBJECTS[fn.id]
+    for _, field in ipairs(owner and reference.fields_of(fn.params[#fn.params].type) or {}) do
+      cases[#cases + 1] = { owner, ('objects["%s"].%s = 1'):format(owner, field.name), "." }
+    end
+    if fn.name == "delete" and fn.owner ~= "etcd.client" then
+      cases[#cases + 1] = { fn.owner, ('objects["%s"].row = 1'):format(fn.owner), "^raised" }
+    end
+  end
+  assert.is_true(#cases > 100)
+  check(cases)
+end)
+
+it("input that would go unused in its combination is reported, and correct input is not", function()
+  local connect = 'require("lunode.tcp_client").connect(host, port, { %s })'
+  check {
+    { "conn", connect:format 'decoder = "line", on_read = nothing', "^on_read: .*use on_message" },
+    { "conn", connect:format "on_message = nothing", "^on_message: .*use on_read" },
+    { "conn", connect:format 'decoder = "line", on_message = nothing', "^$" },
+    { "conn", 'assert(objects.conn:write("a", nil))', "^$" },
+    { "conn", 'for _ = 1, 500 do assert(objects.conn:write(("a"):gsub("a", "b"))) end', "^conn:write[^\n]*\n$" },
+    { "rpc", 'rpc.peer(address, { tls = { zzz = 1 } }):notify "k"', "^raised.*zzz" },
+    { "http", "http.client(url, { tls = {} })", "nothing is encrypted" },
+    { "etcd", 'objects["etcd.client"]:txn({ compare = { { key = "k", value = "v", mod_revision = 1 } } }, nothing)',
+      "'mod_revision' is ignored" },
+    { "service", 'require("lunode." .. "service").define { name = "s", write = { w = print }, '
+      .. 'timers = { w = { at = "01:00", zzz = 1 } } }', "^raised.*timers.w" },
+    { "logger", 'logger.info("got", 5)', "^logger.info: an extra argument" },
+    { "rpc.peer", 'objects["rpc.peer"].data = 1', "^$" },
+    { "rpc.peer", 'assert(objects["rpc.peer"]:notify("k", { 1, x = 2 }))', "." },
+    { "rpc.peer", 'objects["service.client"]:call("k", { 1, x = 2 })', "." },
+    { "service.context", 'ctx:effect("k", { "id", nil }, { done = "paid" })', "^ctx:effect: paid .*table.pack" },
+    { "service.context", 'ctx:send("k", { "id" }, { failed = "paid" })', "^ctx:send: paid .*table.pack" },
+    { "service.context", 'ctx:effect("k", table.pack("id", nil), { done = "paid" })', "^$" },
+    { "service.context", 'ctx:effect("k", { "id", "coupon" }, { done = "paid", failed = "k" })', "^$" },
+    { "service.context", 'ctx:after(1, "k", { 1, x = 2 })', "the key 'x' is ignored" },
+    { "service.node", 'node:call("k", { 1, x = 2 })', "the key 'x' is ignored" },
+  }
+end)
+
+it("an argument after a nil reaches a scheduled call", function()
+  local _, process = scripts.run(scripts.with "service.context", { 'ctx:after(0, "paid", { "id", nil, "r", nil })' })
+  wait.till(function() return process:stderr():find "paid: .*\n" end, 60)
+  assert.matches("paid: r\n", process:stderr())
+end)
+
+sim_it("a simulated node shows the warning in its output", { seeds = { 1 } }, function(world)
+  local node = world:node("a", function()
+    require("lunode.tcp_client").connect("a", 1, {}):write("head", "body")
+  end)
+  world:run(1)
+  assert.matches("api_spec.lua:%d+: conn:write: an extra argument", node:output "stderr")
+end)
