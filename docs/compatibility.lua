@@ -149,7 +149,7 @@ local GENERAL = [[
   defaults to 1gb, whereas Redis has no limit.
 - **Transactions.** The connection is closed at 512 MiB of queued commands. In a cluster, the limit is 16 MiB.
 - **WATCH** uses the declared keys of commands: a command that changes anything counts as changing all keys that it
-  may write (both keys of `LMPOP 2 a b`).
+  may write (both keys of `LMPOP 2 a b`). For a script or a custom command, that applies to each of its calls.
 - **Keyspace notifications.** Each node, including every member of a cluster, notifies its own subscribers when it
   runs the command. The `expired` event is sent when the key is deleted.
 - **Disconnects.** A client that closes only its sending side has disconnected: a cluster member may run its last
@@ -165,7 +165,9 @@ local GENERAL = [[
   tracking at once. In Redis, only the loss of a channel or of the user does.
 - **SCAN**, HSCAN, SSCAN and ZSCAN use stateless 64-bit cursors, and return keys in a different order than Redis.
 - **CLIENT TRACKING** sends invalidations at the end of an event loop iteration, after its replies. In a cluster, each
-  member tracks the reads of its own clients.
+  member tracks the reads of its own clients. On a shard, the reply to a forwarded write waits for its invalidations,
+  which takes another round trip; after a second, all keys are invalidated instead. In a pipeline, an invalidation can
+  arrive twice.
 - **Protected mode** works as in Redis: without a password, clients from other machines are refused. `lunode kv
   --protected no` disables it.]]
 

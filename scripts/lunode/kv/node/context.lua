@@ -12,7 +12,7 @@ local ERROR, STATUS = ("-+"):byte(1, 2) -- how such replies begin
 ---@class lunode.kv.ctx
 ---@field node lunode.kv.node
 ---@field db lunode.kv.db
----@field session lunode.kv.session?  the client's session; nil for a write command that comes from the log
+---@field session lunode.kv.session?  the client's session; nil for a write in a cluster or from the log
 ---@field now integer  milliseconds since the epoch; for a write command, the time of its log entry
 ---@field notifies table<string, boolean>|false  the enabled classes of keyspace events; false if there are none
 ---@field word string?  a subcommand's name as it was sent, while it runs
@@ -184,7 +184,7 @@ function methods:must_be_portable()
   return self.db.writing and self.node.writes.is_replicated
 end
 
----Returns the client's RESP version.
+---Returns the client's RESP version; 2 if there is no `session`.
 ---@return 2|3
 function methods:protocol()
   local session = self.session
