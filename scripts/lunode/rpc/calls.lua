@@ -12,6 +12,8 @@ local msgpack = require "lunode.msgpack"
 local scheduler = require "lunode.task.scheduler"
 local suggest = require "lunode.options.suggest"
 
+local next, type = next, type
+
 local M = {}
 
 local MAX_SPARSE = 255 -- the highest position that counts after a nil
@@ -71,12 +73,13 @@ end
 -- ---------------------------------------------------------------- what callers give
 
 ---Raises at the caller's caller.
-function M.check_method(name, args, what)
+---@param level? integer  to raise at instead
+function M.check_method(name, args, what, level)
   if type(name) ~= "string" or name == "" then
-    error(("%s: expected a method name, got %s"):format(what, tostring(name)), 3)
+    error(("%s: expected a method name, got %s"):format(what, tostring(name)), level or 3)
   elseif args ~= nil and (type(args) ~= "table" or #args == 0 and next(args) ~= nil and not args.n) then
     local kind = type(args) == "table" and "map" or type(args)
-    error(("%s: arguments must be a list, such as {1, 2}, got a %s"):format(what, kind), 3)
+    error(("%s: arguments must be a list, such as {1, 2}, got a %s"):format(what, kind), level or 3)
   end
 end
 
@@ -105,22 +108,27 @@ function M.params(args)
   return msgpack.array(table.move(args, 1, args.n, 1, { n = args.n }))
 end
 
----As `params`, for a notification: no reply would say that a list with a hole or a name was sent as a map.
----@param args table?
+---`check_method` and `params` for a notification: no reply would say that a list with a hole was sent as a map.
+---@param name any
+---@param args any
+---@param what string
 ---@return table
-function M.notification_params(args)
-  if args == nil or args.n ~= nil then
-    return M.params(args)
-  end
-  local count = 0
-  for key in next, args do
-    count = count + 1
-    if key ~= count then
-      count = M.count(args)
-      return msgpack.array(table.move(args, 1, count, 1, { n = count }))
+function M.notification_params(name, args, what)
+  if type(args) == "table" and type(name) == "string" and name ~= "" then
+    local last
+    for i = 1, #args do
+      if args[i] == nil then
+        break
+      end
+      last = i
+    end
+    if args.n == nil and next(args, last) == nil then
+      return args
     end
   end
-  return args
+  M.check_method(name, args, what, 4)
+  local count = args and args.n == nil and M.count(args)
+  return M.params(count and table.move(args, 1, count, 1, { n = count }) or args)
 end
 
 local function check_options(opts, what)

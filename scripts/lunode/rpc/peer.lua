@@ -319,8 +319,7 @@ function methods:notify(name, args, excess)
   if excess ~= nil then
     ignored.argument("peer:notify", "put all arguments in the list")
   end
-  calls.check_method(name, args, "peer:notify")
-  local params = calls.notification_params(args)
+  local params = calls.notification_params(name, args, "peer:notify")
   if not self.user_timeout then
     expect_acknowledgements(self)
   end

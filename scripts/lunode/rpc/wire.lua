@@ -275,8 +275,7 @@ function methods:notify(name, args, excess)
   if excess ~= nil then
     ignored.argument("connection:notify", "put all arguments in the list")
   end
-  calls.check_method(name, args, "connection:notify")
-  return self:submit_notification(name, calls.notification_params(args))
+  return self:submit_notification(name, calls.notification_params(name, args, "connection:notify"))
 end
 
 ---@param can_wait? boolean  as for send_call
@@ -292,7 +291,8 @@ function methods:submit_notification(name, params, can_wait)
   if can_wait and self.awaits_limit and greeting.is_too_early(self, #M.encode_notification(name, params)) then
     return nil, greeting.TOO_EARLY
   end
-  local ok, err, code = self:send_notification(name, params)
+  notification[2], notification[3] = name, params
+  local ok, err, code = send(self, notification)
   if not ok then
     return nil, errors.definite(code, ("%s was not sent: %s"):format(name, err))
   end
