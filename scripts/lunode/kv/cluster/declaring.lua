@@ -95,7 +95,7 @@ function methods:needed_by(entry, args)
 end
 
 ---@param entry lunode.kv.entry
----@param args string[]?  may be omitted for a custom command or a script
+---@param args table?  may be omitted for a custom command or a script
 ---@return string|false declarations  false if it needs none
 ---@return boolean? is_recorded  it is a custom command or names one, and so waits for a recording
 function methods:of(entry, args)
@@ -103,6 +103,8 @@ function methods:of(entry, args)
     return declarations.of(entry), true
   elseif not (declarations.any() and log_commands.may_record(entry)) then
     return false
+  elseif args and args.bytes and not (args.nests or args.is_barrier) and self.db.format_7 then
+    return false -- a transaction of built-in data commands, as kv.path.transactions has noted while it queued them
   end
   local needed = self:needed_by(entry, args)
   needed = entry.name == "once" and with_keys_of_once(needed, assert(args)) or needed
