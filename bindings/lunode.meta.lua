@@ -2536,8 +2536,8 @@ function ranks_nodes:load(rows) end
 ---Records that a member that is not a node was added, removed or moved.
 ---@param command integer  identifies the command for `rollback`; changes of earlier commands can no longer be undone
 ---@param member any       a string or a view
----@param old string|number|nil  the previous score, encoded or not
----@param new string|number|nil  the new score
+---@param old? string|number  the previous score, encoded or not
+---@param new? string|number  the new score
 function ranks_nodes:move(command, member, old, new) end
 
 ---Adds to the span that contains `key`. Does nothing if the key is before all nodes.
