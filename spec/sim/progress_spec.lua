@@ -16,9 +16,10 @@ local function started(guard, options)
     data[key] = not refusal and value or data[key]
     return data[key], refusal and { definite = true } or nil
   end
-  local workload = world:cluster(path, 3):workload("register", options)
+  local cluster = world:cluster(path, 3)
+  local workload = cluster:workload("register", options)
   world:run(2)
-  return workload, world
+  return workload, world, cluster
 end
 
 describe("a workload", function()
@@ -32,6 +33,7 @@ describe("a workload", function()
     assert.matches('of "k1" succeeded', warning(function(world, _, key) return world.now > 1 and key == "k1" end))
     assert.matches("through n1", warning(function(world, id) return world.now > 1 and id == "n1" end))
     assert.matches("through n2.*timed out", warning(function(_, id) return id == "n2" and "hangs" end))
+    assert.matches("through n2.*timed out", warning(function(_, id) return id == "n2" and "hangs" or id == "n3" end))
   end)
 
   it("accepts followers that refuse writes, and a lock that expires", function()
@@ -47,6 +49,42 @@ describe("a workload", function()
     end
     run { { "n1" }, { "n2" }, { "n3" } }
     assert.error_matches(function() run { { "n1" }, { "n2" } } end, "within 3 s although a majority is connected")
+  end)
+
+  it("excuses held links, slow disks and half of a new list of members, but not a terminated member", function()
+    local function is_excused(fault, members)
+      local _, world, cluster = started(function(world) return world.now > 2 end, { progress = 3 })
+      assert(cluster:reload(nil, { members = members }))
+      world:fault(fault)
+      local ok, err = pcall(world.run, world, 5)
+      return ok or not assert(err:find "although a majority", err)
+    end
+    assert.is_true(is_excused { kind = "hold", from = { "n1", "n2" }, to = { "n2", "n3" } })
+    assert.is_true(is_excused { kind = "disk_latency" })
+    assert.is_true(is_excused { kind = "latency", nodes = "n1", latency = 0.1 })
+    assert.is_true(is_excused({ kind = "kill", nodes = { "n3", "n4" } }, { "n1", "n2", "n3", "n4" }))
+    assert.is_false(is_excused({ kind = "kill", nodes = "n3" }, { "n1", "n2", "n3", "n4" }))
+    assert.is_false(is_excused { kind = "terminate", nodes = "n3" })
+  end)
+
+  it("allows the full time for progress after each restart", function()
+    local _, world = started(function(world) return world.now > 2 end, { progress = 3 })
+    for _ = 1, 3 do
+      world:restart "n1"
+      world:run(2)
+    end
+    assert.error_matches(function() world:run(2) end, "although a majority")
+  end)
+
+  it("is judged by the writes after the faults, even if it was stopped before", function()
+    local function check(guard)
+      local workload, world = started(guard)
+      workload:stop()
+      world:run(2)
+      workload:check()
+    end
+    check(function(world) return world.now < 3 end)
+    assert.error_matches(function() check(function(world) return world.now > 3 end) end, "write does not succeed")
   end)
 
   it("checks the result of a call that outlasts the final reads of the other clients", function()
@@ -95,7 +133,7 @@ describe("world:explore", function()
     local function most_down(limit)
       local most = 0
       for seed = 1, 40 do
-        local world = explored(seed, { max_down = limit, also = { "disk_rollback", "terminate" } })
+        local world = explored(seed, { max_down = limit, also = { "disk_rollback", "terminate", "host_lost" } })
         world:always("count", function()
           local down = 0
           for _, node in ipairs(world.nodes) do
@@ -139,6 +177,14 @@ it("a model that modifies its state is refused", function()
   end, "has modified its state in push")
 end)
 
+it("sim_it refuses malformed seeds and patterns", function()
+  for _, options in ipairs {
+    { seeds = { 1, nil, 3 } }, { world = { seed = "a" } }, { allow = { "[a" } }, { allow = { a = "b" } },
+  } do
+    assert.error_matches(function() sim_it("a", options, type) end, "sim_it: .* must be")
+  end
+end)
+
 describe("warnings", function()
   kit.prepare()
   local SPEC = [[sim_it("a", { %s }, function(world)
@@ -161,5 +207,20 @@ describe("warnings", function()
     kit.fails(SPEC:format "seeds = { 4711, 7 }", "--seed 7 --strict", "0 passed", { "--strict" })
     kit.fails(SPEC:format "strict = true, world = { seed = 8 }", "has warnings: no seed reached: never", "0 passed")
     kit.passes(SPEC:format 'strict = true, allow = { "never" }', "1 passed")
+  end)
+
+  it("fail a strict directed test only if one of its steps is not reached", function()
+    kit.fails([[for _, last in ipairs { "save", "renamed" } do
+      sim_it(last, { seeds = { 1, 2 }, strict = true, world = { keep = {} } }, function(world)
+        for _, message in ipairs { "save", last } do world:when({ message = message }, type) end
+        world:sometimes("never", false)
+        world:node("a", function()
+          require("lunode.udp").bind("0.0.0.0", 1, { on_message = type }):send("save", "127.1.0.1", 1)
+        end)
+        world:explore { kinds = { "kill" } }
+        world:run(10)
+        assert.equal(1, world:get("a").boot)
+      end)
+    end]], 'for the message "renamed"', "1 passed, 1 failed")
   end)
 end)

@@ -18,6 +18,20 @@ it("a message's kind does not depend on its values", function()
   assert.is_nil(decoded.kind(encode { "ping" }))
 end)
 
+it("world:when finds a message to a service by its operation, after the given time", function()
+  local world, matched_at = require("lunode.sim").new(), nil
+  world:node("a", function()
+    local socket = assert(require("lunode.udp").bind("0.0.0.0", 1, { on_message = type }))
+    for at, name in ipairs { "add", "total", "add" } do
+      local call = msgpack.encode { 0, at, "service.call", { name, { "key" } } }
+      require("lunode.loop").timer(at, function() socket:send(call, "127.1.0.1", 1) end)
+    end
+  end)
+  world:when({ message = "add", after = 1.5 }, function(record) matched_at = record.t end)
+  world:run(4)
+  assert.near(3, matched_at, 0.1)
+end)
+
 describe("a search of calm seeds", function()
   kit.prepare()
 

@@ -1,11 +1,12 @@
 -- The option `progress` of a workload: writes must succeed while a majority of the members is up and connected.
 
+local collections = require "lunode.collections"
 local fields = require "lunode.sim.fields"
 
 local M = {}
 
 local INTERVAL = 0.1 -- seconds
--- The states of nodes and links show all that these do. Any other fault excuses the cluster while it lasts.
+-- The states of nodes and links show all that these do. Any other fault of a link or a running node is an excuse.
 local VISIBLE = fields.set "crash kill pause split bridge isolate one_way hold"
 
 local function are_connected(net, a, b)
@@ -13,51 +14,76 @@ local function are_connected(net, a, b)
   return there.cuts + there.holds + back.cuts + back.holds == 0
 end
 
--- Returns the names of a majority whose members reach each other and the clients. The search is greedy from each
--- member; if it misses a majority, it only demands less.
-local function find_majority(world, members, clients)
-  for first = 1, #members do
+local function is_majority(names, ids)
+  local count = 0
+  for _, id in ipairs(ids) do
+    count = count + (collections.index_of(names, id) and 1 or 0)
+  end
+  return count > #ids / 2
+end
+
+-- Returns the names of members that reach each other and the clients. They are a majority of both lists, because the
+-- clients know only the old one. The search is greedy from each member; if it misses a majority, it only demands less.
+local function find_majority(world, old_ids, ids, clients)
+  for first = 1, #ids do
     local group, names = table.move(clients, 1, #clients, 1, {}), {}
-    for i = first, first + #members - 1 do
-      local node = members[(i - 1) % #members + 1]
+    for i = first, first + #ids - 1 do
+      local node = world:get(ids[(i - 1) % #ids + 1])
       local fits = node.state == "up"
       for _, other in ipairs(group) do
         fits = fits and other.state == "up" and are_connected(world.net, node, other)
       end
       group[#group + 1], names[#names + 1] = fits and node or nil, fits and node.name or nil
     end
-    if #names > #members / 2 then
+    if is_majority(names, ids) and is_majority(names, old_ids) then
       return table.concat(names, ", ")
     end
   end
 end
 
 local function is_excused(world)
-  for _, list in ipairs { world.faults, world.net.active } do
-    for _, fault in ipairs(list) do
-      if not VISIBLE[fault.kind] then
+  for _, fault in ipairs(world.faults) do
+    for _, node in ipairs(VISIBLE[fault.kind] and {} or fault.nodes) do
+      if node.state == "up" then
         return true
       end
+    end
+  end
+  for _, fault in ipairs(world.net.active) do
+    if not VISIBLE[fault.kind] then
+      return true
     end
   end
   return world.net.extra_latency and world.now < world.calm_at
 end
 
+-- A restart by the test is no fault, and may be over between two looks.
+local function count_disturbances(world, ids)
+  local count = world.counts.faults
+  for _, id in ipairs(ids) do
+    count = count + world:get(id).boot
+  end
+  return count
+end
+
 ---Fails the run after `seconds` with the same majority, without a new fault and without a successful write.
 ---@param world lunode.sim.world
+---@param cluster lunode.sim.cluster
 ---@param plan table  of the workload
 ---@param seconds number
-function M.require(world, plan, seconds)
-  local members, clients = plan.members, plan.clients
+function M.require(world, cluster, plan, seconds)
+  local old_ids = cluster.ids
   local warning = ("no fault left a majority connected for the %g s of `progress`"):format(seconds)
-  local majority, faults, stable_since = nil, 0, world.now
+  local majority, disturbances, stable_since = nil, 0, world.now
   local function look()
     if plan.is_stopped then
       return
     end
-    local found = not (plan.pause and plan.is_stormy() or is_excused(world)) and find_majority(world, members, clients)
-    if not found or found ~= majority or faults ~= world.counts.faults then
-      majority, faults, stable_since = found, world.counts.faults, world.now
+    local found = not (plan.pause and plan.is_stormy() or is_excused(world))
+      and find_majority(world, old_ids, cluster.ids, plan.clients)
+    local count = count_disturbances(world, cluster.ids)
+    if not found or found ~= majority or count ~= disturbances then
+      majority, disturbances, stable_since = found, count, world.now
     elseif world.now > math.max(stable_since, plan.written_at) + seconds then
       error(("%s does not succeed within %g s although a majority is connected\nthe majority: %s; the last error: %s")
         :format(plan.model.write, seconds, majority, tostring(plan.errors[plan.model.write] or "none")), 0)

@@ -140,13 +140,18 @@ function methods:sometimes(name, condition)
   end
 end
 
+-- A transcript may have another name for a message, such as the operation of a call to a service.
+local function is_message(data, name)
+  return data and (decoded.kind(data) == name or (decoded.text(data) or ""):match "^[^ ;]+" == name)
+end
+
 local function matches(match, record)
   for name, value in pairs(match) do
     if IS_COMPARED[name] and record[name] ~= value then
       return false
     end
   end
-  return record.t >= (match.after or 0) and (not match.message or decoded.kind(record.data or "") == match.message)
+  return record.t >= (match.after or 0) and (not match.message or is_message(record.data, match.message))
     and (not match.text or traces.describe(record):find(match.text) ~= nil)
 end
 
@@ -177,6 +182,7 @@ function methods:when(match, fn)
   end
   local seen, caller = self.log:subscribe(), debug.getinfo(2, "Sl") or {}
   local warning = ("no event matched the world:when at %s:%s"):format(caller.short_src, caller.currentline)
+    .. (match.message and (" for the message %q"):format(match.message) or "") -- a loop or a helper has several
   self.exercised[warning] = self.exercised[warning] or false
   table.insert(self.checks, function()
     for _, record in ipairs(seen) do

@@ -240,6 +240,7 @@ local function has_read_all(plan)
 end
 
 -- Writes each key, and through each member. It follows the final reads, because it would hide lost writes from them.
+-- Returns whether the first write has succeeded.
 local function probe_writes(world, plan, is_wanted)
   plan.probes = {}
   for i, key in ipairs(is_wanted and plan.keys or {}) do
@@ -256,7 +257,9 @@ local function probe_writes(world, plan, is_wanted)
       break
     end
   end
+  local first = plan.probes[1]
   plan.probes = {}
+  return first and first.error == false
 end
 
 local function await_calls(world, plan)
@@ -290,10 +293,10 @@ function methods:check(limits)
   end
   world.is_unchecked = false
   world:eventually("the faults end", function() return true end)
-  local written, least = plan.written, world.now + 1
-  local writes = plan.is_stopped and written > 0
+  local written, least, was_stopped = plan.written, world.now + 1, plan.is_stopped
+  local writes = was_stopped
     or world:run_until(function() return plan.written > written and world.now >= least end, RECOVERY)
-  plan.is_stopped = true
+  plan.is_stopped, plan.keys[1] = true, plan.keys[1] or "k1"
   plan.unread = collections.set_of(writes and plan.keys or {})
   for i, address in ipairs(plan.addresses) do
     plan.visits[i] = { address = address, is_done = not writes }
@@ -303,7 +306,10 @@ function methods:check(limits)
     before = plan.reads
     reads = world:run_until(function() return has_read_all(plan) end, RECOVERY)
   until reads or before == plan.reads
-  probe_writes(world, plan, writes and reads and plan.is_whole() and plan.clients[1].state == "up")
+  local can_probe = writes and reads and plan.is_whole() and plan.clients[1].state == "up"
+  if not probe_writes(world, plan, can_probe) and was_stopped then -- it has no other writes after the faults
+    writes = not can_probe and (written > 0 or not reads)
+  end
   if reads then -- a slow call can outlast the other clients' reads, and its result may be wrong too
     await_calls(world, plan)
   end
@@ -323,13 +329,13 @@ function methods:check(limits)
 end
 
 ---@param world lunode.sim.world
----@param addresses string[]
+---@param cluster lunode.sim.cluster
 ---@param model string
 ---@param options lunode.sim.workload_options
 ---@return lunode.sim.workload
-function M.start(world, addresses, model, options)
+function M.start(world, cluster, model, options)
   fields.check("cluster:workload", options, OPTIONS, 3)
-  local count, protocol = options.clients or 3, options.protocol or "rpc"
+  local addresses, count, protocol = cluster.addresses, options.clients or 3, options.protocol or "rpc"
   if not MODELS[model] then
     error(("cluster:workload: the model must be register, counter, set or list, got %s"):format(tostring(model)), 3)
   elseif math.type(count) ~= "integer" or count < 1 or count > 100 then
@@ -356,7 +362,7 @@ function M.start(world, addresses, model, options)
   plan.members, plan.clients, plan.will_check = members, clients, options.check ~= false
   world.is_unchecked = plan.will_check
   if options.progress then
-    progress.require(world, plan, options.progress)
+    progress.require(world, cluster, plan, options.progress)
   end
   return setmetatable({ world = world, model = model, plan = plan, history = plan.history }, metatable)
 end

@@ -119,17 +119,18 @@ local function summary(result, kind, name, cpu)
   }
 end
 
-local function check_warnings(self, warnings)
+local function check_warnings(self, warnings, only)
   local left = {}
   for _, warning in ipairs((self.options.strict or options_of_run.strict) and warnings or {}) do
     local is_allowed = decide.undecided_passes and warning:find "histories were undecided$"
+      or only and not warning:find(only)
     for _, pattern in ipairs(self.options.allow or {}) do
       is_allowed = is_allowed or warning:find(pattern)
     end
     left[#left + 1] = not is_allowed and warning or nil
   end
   if left[1] then
-    error("a strict test has warnings: " .. table.concat(left, "\n"), 0)
+    require("busted").fail("a strict test has warnings: " .. table.concat(left, "\n"), 0)
   end
 end
 
@@ -366,8 +367,8 @@ local function run_all(self, name)
     run_seed(self, name, seed_at(index))
   end
   local warnings = self.tally:warnings("", name)
-  if not (run.seed or run.keep or (self.options.world or {}).keep) then -- a replay need not reach everything
-    check_warnings(self, warnings)
+  if not (run.seed or run.keep) then -- a replay need not reach everything, and a directed test only its steps
+    check_warnings(self, warnings, (self.options.world or {}).keep and "no event matched")
   end
   for _, warning in ipairs(channel.is_open() and {} or warnings) do -- under the busted command
     io.stderr:write(("\nwarning: %s: %s\n"):format(name, warning))
@@ -391,6 +392,25 @@ local function search(self, name, share)
   end
 end
 
+local function is_integer(value)
+  return math.type(value) == "integer"
+end
+
+local function is_pattern(value)
+  return type(value) == "string" and pcall(string.find, value, value)
+end
+
+local function is_list_of(list, is_valid)
+  local count = 0
+  for _ in pairs(type(list) == "table" and list or {}) do
+    count = count + 1
+    if not is_valid(list[count]) then
+      return false
+    end
+  end
+  return type(list) == "table"
+end
+
 local function check(name, options, fn)
   if type(name) ~= "string" then
     error(("sim_it: expected a name, got a %s"):format(type(name)), 4)
@@ -401,12 +421,9 @@ local function check(name, options, fn)
   end
   fields.check("sim_it", options, fields.set "seeds full world strict allow", 4)
   local is_list = type(options.seeds) == "table" and options.seeds[1] ~= nil
-  for _, seed in ipairs(is_list and options.seeds or {}) do
-    if math.type(seed) ~= "integer" then
-      error(("sim_it: a list of seeds must have integers, got %s"):format(tostring(seed)), 4)
-    end
-  end
-  if type(options.strict or false) ~= "boolean" or type(options.allow or {}) ~= "table" then
+  if is_list and not is_list_of(options.seeds, is_integer) or not is_integer((options.world or {}).seed or 1) then
+    error("sim_it: each seed must be an integer", 4)
+  elseif type(options.strict or false) ~= "boolean" or not is_list_of(options.allow or {}, is_pattern) then
     error("sim_it: strict must be a boolean, and allow a list of Lua patterns", 4)
   end
   for _, key in ipairs { "full", not is_list and "seeds" or nil } do
