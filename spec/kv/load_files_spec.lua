@@ -77,6 +77,27 @@ for _, kind in ipairs { "standalone node", "member" } do
       assert.equal("5", node:client():call("GET", "k"))
     end)
 
+    it("keeps the text of a module that was not required before a refused reload", function()
+      local text = KV .. [[kv.command("STEP", { arity = 1, run = function()
+        package.loaded.step = nil
+        return (require "step")
+      end })]]
+      assert.equal(0, (reload(text, 2)))
+      assert.matches("module step:1:", select(2, reload(text, "return")))
+      assert.equal(1, (reload("error 'a typo'", 3)))
+      assert.same({ 2, 3 }, { client:call "STEP", (client:call "STEP") })
+    end)
+
+    it("changes a declaration only if it succeeds, and then aborts transactions", function()
+      local changed = HIT:gsub("arity = 2, flags", "arity = 3, flags")
+      assert.equal(1, (reload(changed .. "error 'a typo'", 1)))
+      assert.equal(2, client:call("EVAL", "return redis.call('HIT', 'k')", "0"))
+      client:call "MULTI"
+      client:call("HIT", "k")
+      assert.equal(0, (reload(changed, 1)))
+      assert.matches("^EXECABORT", client:call("EXEC").err)
+    end)
+
     it("makes no unlogged write in a transaction that has admitted a command as a read", function()
       assert.equal(0, (reload(HIT .. NEW, 1)))
       client:call "MULTI"

@@ -142,6 +142,20 @@ for _, kind in ipairs { "snapshot", "store" } do
       assert.equal("29898 29898 29898", summary())
     end)
 
+    it("is refused on a member that gets a higher version with a snapshot", function()
+      write(kind, "entry.version", "version = 2")
+      assert(cluster:reload())
+      world:run(1)
+      cluster:stop "n3"
+      deposit()
+      restart "n3"
+      inside("n1", function(raft) raft:get_admin():change({ kind = "rebuild", id = "n3" }, function() end) end)
+      assert.equal("197 197 197", summary())
+      cluster:stop "n3"
+      write(kind, 1)
+      assert.error_matches(function() restart "n3" end, "cannot be lowered")
+    end)
+
     it("gets a higher version once all members have it, and never a lower one again", function()
       write(kind, "entry.version", "version = 2")
       for _, id in ipairs(cluster.ids) do
@@ -169,6 +183,55 @@ end
 
 describe("a snapshot machine", function()
   before_each(function() start "snapshot" end)
+
+  describe("whose `apply` requires a module", function()
+    local function module(text)
+      tmp.write(path:gsub("node.lua$", "fee.lua"), text)
+    end
+    before_each(function()
+      module "return 2"
+      write("snapshot", "require 'fee'")
+      assert(cluster:reload())
+    end)
+
+    it("keeps its old text after a reload that finds a syntax error in it", function()
+      module "return return"
+      assert.matches("module fee:1:", select(2, cluster:reload()))
+      deposit()
+      module "return 2"
+      assert(cluster:reload())
+      assert.equal("197 197 197", summary())
+    end)
+
+    it("is reported if it replays entries with another text of it", function()
+      deposit()
+      world:crash "n3"
+      module "return 3"
+      restart "n3"
+      assert.equal("197pending 197pending 196mixed", summary())
+    end)
+  end)
+
+  it("stays reported if every member has applied the entries again", function()
+    for _, id in ipairs(cluster.ids) do
+      world:crash(id)
+    end
+    write("snapshot", 2)
+    for _, id in ipairs(cluster.ids) do
+      world:restart(id)
+    end
+    world:run(20)
+    assert.equal("98mixed 98mixed 98mixed", summary())
+  end)
+
+  it("drops the rows of a failed move", function()
+    cluster:stop "n3"
+    write("store", 1, "restore = function() set(5) rows:commit(true) error 'a typo' end")
+    assert.error_matches(function() restart "n3" end, "a typo")
+    write("store", 1, "restore = function(pieces) set(get() + tonumber(pieces())) end")
+    restart "n3"
+    assert.equal(99, cluster:get "n3".state.get())
+  end)
 
   it("moves into a store in a rolling restart", function()
     write("store", 1, "version = 2")

@@ -1,11 +1,13 @@
 -- Loads the --load files, and loads them again for `lunode reload`. They share the process's globals and modules, but
 -- each load has its own resources (node/resources), so a reload ends the timers and tasks of the previous one.
 -- luacheck: globals package _G
+local collections = require "lunode.collections"
 local command = require "lunode.kv.command"
 local custom = require "lunode.kv.custom"
 local declarations = require "lunode.kv.custom.declarations"
 local file_io = require "lunode.file_io"
 local hash = require "lunode.hash"
+local late_modules = require "lunode.node.late_modules"
 local scripts = require "lunode.node.script"
 local secrets = require "lunode.secrets"
 local sorted = require "lunode.sorted"
@@ -19,8 +21,8 @@ local MAX_FILE = 1 << 30 -- bytes
 ---@field paths string[]
 ---@field resources lunode.node.resources
 ---@field modules table<string, any>  the Lua modules that they have required, other than lunode's
----@field digest integer  of the files that have run so far
----@field id string?  the same, when the top levels had run
+---@field texts table<string, string>  of all modules that were read
+---@field id string?  a hash of the files, and of the modules that they have required or name
 
 local running ---@type lunode.kv.loaded_files?
 local rejection ---@type string?
@@ -37,12 +39,18 @@ local function read(path)
   return text_file.unmark(text, path)
 end
 
+local function search(name)
+  return not (package.loaded[name] or package.preload[name] or name:find "^lunode%f[%z.]")
+    and package.searchpath(name, package.path) or nil
+end
+
 local function run(code)
-  local env, is_own = secrets.output_functions(), {}
-  local function compile(path)
-    local text, err = read(path)
+  local env, is_own, sources, digest, late, late_paths = secrets.output_functions(), {}, {}, 0, {}, {}
+  local function compile(path, text, err)
     local chunk, fault = text_file.compile(text or error(err, 0), path, nil, env)
-    code.digest = hash.of(code.digest, text)
+    if not code.id then
+      sources[#sources + 1], digest = text, hash.of(digest, text)
+    end
     return chunk or error(fault, 0)
   end
   local modules = setmetatable({}, { -- the files can use package.loaded, and share it with the console
@@ -50,15 +58,28 @@ local function run(code)
     __newindex = function(_, name, value) package.loaded[name], code.modules[name] = value, value end,
   })
   env.require = scripts.loader({ modules = modules, resources = code.resources }, function(name)
-    local path = not (package.loaded[name] or package.preload[name] or name:find "^lunode%f[%z.]")
-      and package.searchpath(name, package.path) or nil
-    is_own[name] = path
-    return path and compile(path), path
+    local text, err = not package.loaded[name] and late[name] or nil, nil
+    local path = text and late_paths[name] or search(name)
+    if path and not text then
+      text, err = read(path)
+    end
+    -- A file that clears package.loaded and requires the module again expects it to be read again.
+    is_own[name], code.texts[name], late[name] = path, text, nil
+    return path and compile(path, text, err), path
   end)
   setmetatable(env, { __index = _G, __newindex = _G })
   for _, path in ipairs(code.paths) do
-    compile(path)(path)
+    compile(path, read(path))(path)
   end
+  local previous = running and running.texts or {}
+  local late_id
+  late, late_id = late_modules.read(sources, function(name)
+    late_paths[name] = search(name)
+    return late_paths[name] and read(late_paths[name])
+  end, previous)
+  collections.merge(code.texts, late)
+  code.id = ("%016x"):format(digest + (late_id or 0))
+  return late_modules.check(late, previous, "bt")
 end
 
 local function set_modules(code, are_loaded)
@@ -74,18 +95,18 @@ end
 function M.load(paths, check, seconds)
   local old = running and running.resources
   local set = require("lunode.node.resources").new(old) -- a node without files does not load these modules
-  local code = { paths = paths, resources = set, modules = {}, digest = 0 }
+  local code = { paths = paths, resources = set, modules = {}, texts = {} }
   set.is_loading, set.is_whole, set.predecessors = true, true, { old }
   set_modules(running, false)
-  local ok, failure = require("lunode.node.custom.code").call(seconds, run, tostring, code)
-  local err = not ok and failure or check and check()
+  local _, failure = require("lunode.node.custom.code").call(seconds, run, tostring, code)
+  local err = failure or check and check()
   if err then
     set:discard()
     set_modules(code, false)
     set_modules(running, true)
     return err
   end
-  running, code.id = code, ("%016x"):format(code.digest)
+  running = code
   set:was_loaded "kv"
   set:take_over()
 end

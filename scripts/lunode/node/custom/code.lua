@@ -1,7 +1,9 @@
 -- Loads the script of a custom node with node/script, and checks what it returns.
 
 local blame = require "lunode.blame"
+local collections = require "lunode.collections"
 local hash = require "lunode.hash"
+local late_modules = require "lunode.node.late_modules"
 local logger = require "lunode.logger"
 local ownership = require "lunode.node.ownership"
 local resources = require "lunode.node.resources"
@@ -18,7 +20,11 @@ local AFTER_SIGNAL = 1 -- seconds of CPU time
 
 ---@class lunode.node.custom.code: lunode.node.script  the caller calls `was_loaded` or `discard` on its resources
 ---@field name string
----@field digest integer  of the script, and of the modules that it has required so far
+---@field digest integer  of the script, and of the modules that it has required or names when `start` returns
+---@field texts table<string, string>  of all modules that were read
+---@field late table<string, string>  of those that were not required yet
+---@field sources string[]  the texts that have run by the end of `start`
+---@field find fun(name: string): string?
 ---@field settings lunode.node.setting[]
 ---@field start fun(self: lunode.node.self)
 ---@field stop? fun(self: lunode.node.self)
@@ -65,10 +71,17 @@ function M.load(path, read, running, limit)
     return nil, find
   end
   local opened, traceback = resources.new(running and running.resources), nil
-  local code = { file = path, resources = opened, modules = {}, digest = hash.of(0, text) }
+  local code = {
+    file = path, resources = opened, modules = {}, digest = hash.of(0, text), texts = {}, sources = { text },
+    late = {}, find = find,
+  }
   local function find_module(name)
-    local source = find(name)
-    code.digest = code.digest + (source and hash.of(0, name, source) or 0) -- in any order
+    local source = code.late[name] or find(name)
+    if source and opened.is_loading then
+      code.sources[#code.sources + 1] = source
+      code.digest = code.digest + hash.of(0, name, source) -- in any order
+    end
+    code.texts[name], code.late[name] = source, nil -- if it fails, the next `require` reads the file
     return source
   end
   opened.is_loading, opened.is_whole, opened.predecessors = true, true, { running and running.resources }
@@ -84,6 +97,20 @@ function M.load(path, read, running, limit)
   opened:discard()
   return nil, ok and path .. " returns no node; end it with `return node.define { … }`"
     or scripts.explain(code, result, traceback)
+end
+
+---Reads the modules that the code may require later. REQUIRES: `start` has returned, because it may write them.
+---@param code lunode.node.custom.code
+---@param running? lunode.node.custom.code
+---@return string? err
+function M.read_late(code, running)
+  local previous = running and running.texts or {}
+  local late, id = late_modules.read(code.sources, function(name)
+    return not code.texts[name] and code.find(name) or nil
+  end, previous)
+  collections.merge(code.texts, late)
+  code.late, code.digest = late, code.digest + (id or 0)
+  return late_modules.check(late, previous, "t")
 end
 
 return M

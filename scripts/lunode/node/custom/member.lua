@@ -45,7 +45,7 @@ local POLL = 0.01 -- seconds
 ---@field ids string[]
 ---@field is_member table<string, string|true>
 ---@field code lunode.node.custom.code?  once its `start` has succeeded
----@field code_id string?  of that code, and of the modules that it had required by then
+---@field code_id string?  of that code and its modules
 ---@field rejection string?  why the last reload has failed
 ---@field values table<string, any>?  of the settings
 ---@field store lunode.node.store
@@ -322,7 +322,7 @@ local function run(self, code)
   local shape = ok and shape_of(staged)
   err = not ok and failure or membership.fault(self, self.is_member)
   exit_code = ok and err and EXIT_USAGE or nil
-  err = err or (self.code and check_shape or open_links)(self, shape)
+  err = err or codes.read_late(code, self.code) or (self.code and check_shape or open_links)(self, shape)
   if err then
     self.values, self.ports = old_values, old_ports
     restore_machine(self)

@@ -5,6 +5,7 @@ local blame = require "lunode.blame"
 local collections = require "lunode.collections"
 local globals = require "lunode.service.code.globals"
 local hash = require "lunode.hash"
+local late_modules = require "lunode.node.late_modules"
 local limit = require "lunode.limit"
 local msgpack = require "lunode.msgpack"
 local resources = require "lunode.node.resources"
@@ -47,34 +48,15 @@ local function is_replaced(name)
   return luasec and luasec.is_installed
 end
 
--- Reads the modules that the code names but has not loaded, so that a later change of their files needs a deploy.
 local function read_late(code, others)
-  local parts, late, seen = msgpack.decode(code.packed), {}, {}
-  local add
-  local function scan(text)
-    for name in text:gmatch "require[%s(,]*[\"']([%w_./-]+)[\"']" do
-      add(name)
-    end
+  local parts = msgpack.decode(code.packed)
+  local sources, is_bundled = { parts[2] }, {}
+  for i, script in ipairs(parts[3]) do
+    sources[i + 1], is_bundled[script[1]] = script[2], true
   end
-  function add(name)
-    if not seen[name] then
-      seen[name], late[name] = true, code.find(name)
-      scan(late[name] or "")
-    end
-  end
-  for _, script in ipairs(parts[3]) do
-    seen[script[1]] = true
-  end
-  for _, script in ipairs { parts, table.unpack(parts[3]) } do
-    scan(script[2])
-  end
-  code.late, code.late_id = late, nil
-  for _, name in ipairs(sorted.keys(late)) do
-    code.late_id = hash.of(code.late_id or 0, name, late[name])
-  end
-  for _, name in ipairs(sorted.keys(others)) do
-    add(name)
-  end
+  code.late, code.late_id = late_modules.read(sources, function(name)
+    return not is_bundled[name] and code.find(name) or nil
+  end, others)
 end
 
 -- Runs the texts. `find` gives those that are not among them yet.
@@ -235,11 +217,7 @@ function M.prepare(found, source, current)
     code.spare.settings = values
   end
   read_late(code, current.late)
-  for _, name in ipairs(sorted.keys(code.late)) do
-    if not err and current.late[name] and code.late[name] ~= current.late[name] then
-      err = select(2, load(code.late[name]:gsub("^#[^\n]*", ""), "=module " .. name, "t"))
-    end
-  end
+  err = err or late_modules.check(code.late, current.late, "t")
   if err then
     return nil, err
   end
