@@ -90,6 +90,25 @@ describe("a rejected deploy", function()
     end)
   end
 
+  sim_it("includes the files that the others had not read when the coordinator's failed", { seeds = 1 }, function(world)
+    local cluster = start(world, "").install "version = 2"
+    cluster.files.n3 = "error 'no'"
+    assert.equal(1, cluster:deploy("n3").exit)
+    world:kill "n3"
+    world:restart "n1"
+    world:restart "n2"
+    assert.same({ 1, "rejected" }, cluster.state())
+  end)
+
+  sim_it("is not certain if the coordinator's file does not load and a majority is down", { seeds = 1 }, function(world)
+    local cluster = start(world, "").install "version = 2"
+    cluster.files.n3 = "error 'no'"
+    world:kill "n1"
+    world:kill "n2"
+    world:run(1)
+    assert.equal(3, cluster:deploy("n3").exit)
+  end)
+
   for _, exit in ipairs { 1, 3 } do
     sim_it("ends the timers of its top level after exit code " .. exit, { seeds = 1 }, function(world)
       local cluster = start(world, "")

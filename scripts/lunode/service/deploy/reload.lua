@@ -75,7 +75,8 @@ local function round(self, step, with_released)
     for name in pairs(answer and answer.modules or {}) do -- into a set
       self.request.modules[name] = true
     end
-    local err = answer and (answer.err or answer.id ~= code.id and ("a different %s is on disk"):format(code.file))
+    local err = answer and (answer.err
+      or code and answer.id ~= code.id and ("a different %s is on disk"):format(code.file))
     objection = objection or err and ("%s: %s"):format(id, err) or nil
   end
   return objection, asked
@@ -164,19 +165,37 @@ local function reject_all(self, message)
   return is_committed
 end
 
+-- The first objection may come before the other members have read their files. Unless their code is rejected too, it
+-- takes over when they restart.
+local function survey(self, deadline)
+  while not self.offer and loop.now() <= deadline do
+    local is_complete = true
+    for _, id in ipairs(select(2, round(self, "prepare", false))) do
+      is_complete = is_complete and self.answers.prepare[id] ~= nil
+    end
+    if is_complete then
+      return
+    end
+    task.sleep(AGAIN)
+  end
+end
+
 ---@return lunode.rpc.error
 local function abort(self, message, seconds)
   local upgrades, machine, code = self.upgrades, self.upgrades.machine, self.code
   local failure = { id = code and code.id, version = code and code.definition.version, message = message }
-  local deadline, old = loop.now() + math.min(seconds, MAX_ABORT), machine.code_id
+  local old = machine.code_id
+  survey(self, loop.now() + math.min(seconds, MAX_ABORT))
+  local deadline = loop.now() + math.min(seconds, MAX_ABORT)
   for _, id in ipairs(upgrades.driver:config().ids) do
     upgrades:ask(id, "abort", self.token, failure)
   end
   local has_effect = failure.id == old and next(self.released) -- a member of 0.4.0 has taken its settings
   while not has_effect and machine.code_id == old and loop.now() <= deadline do
-    if reject_all(self, message) then
+    local is_rejected = reject_all(self, message)
+    if is_rejected and (code or has_majority(upgrades)) then -- an absent majority may have files that load
       return errors.definite("ECODE", message)
-    elseif is_released(self, upgrades.driver:leader() or "") then
+    elseif is_rejected or is_released(self, upgrades.driver:leader() or "") then
       break
     end
     task.sleep(AGAIN)
