@@ -98,6 +98,15 @@ for _, kind in ipairs { "standalone node", "member" } do
       assert.matches("^EXECABORT", client:call("EXEC").err)
     end)
 
+    it("warns of the rules for a renamed command, and does nothing in a dry run", function()
+      client:call("ACL", "SETUSER", "u", "+@write", "-hit", "+select|0", "+app|ticks")
+      local renamed = HIT:gsub("HIT", "BUMP")
+      write(renamed, 1)
+      assert.equal(1, (lunode.run { "reload", "--dry-run", node.dir }))
+      assert.equal(2, client:call("HIT", "k"))
+      assert.matches("^0 .*warning: .*: %-hit of the user u\n$", table.concat({ reload(renamed, 1) }, " "))
+    end)
+
     it("makes no unlogged write in a transaction that has admitted a command as a read", function()
       assert.equal(0, (reload(HIT .. NEW, 1)))
       client:call "MULTI"

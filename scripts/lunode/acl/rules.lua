@@ -428,4 +428,23 @@ function M.sorted(users, default)
   return list
 end
 
+local MAX_LISTED = 20
+
+---Lists the first rules that name no command, for a warning.
+---@param users lunode.acl.user[]
+---@param is_known fun(name: string): boolean?
+---@return string?
+function M.unknown(users, is_known)
+  local list = {}
+  for _, user in ipairs(users) do
+    for _, selector in ipairs(user.selectors) do
+      for _, rule in ipairs(selector.rules) do
+        list[#list + 1] = not (rule.name:find "^@" or is_known(rule.name)) and #list < MAX_LISTED
+          and ("%s%s of the user %s"):format(rule.allow and "+" or "-", rule.name, user.name) or nil
+      end
+    end
+  end
+  return list[1] and table.concat(list, ", ")
+end
+
 return M

@@ -328,7 +328,11 @@ local function console(node)
       return nil, err
     end
     logger.info "the --load files were reloaded"
-    return { name = "its --load files", member = node.cluster and node.cluster.id or "the node" }
+    local warning = files.warning(node)
+    if warning then
+      logger.warn("%s", warning)
+    end
+    return { name = "its --load files", member = node.cluster and node.cluster.id or "the node", warning = warning }
   end
   return {
     node = node,

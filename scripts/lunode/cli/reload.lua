@@ -82,7 +82,7 @@ local function ask(path, on_interrupt, call)
 end
 
 local function warn(result)
-  for _, warning in ipairs(result.warnings or { result.warning }) do -- a member of 0.4.0 sends one string
+  for _, warning in ipairs(result.warnings or { result.warning }) do -- kv and a member of 0.4.0 send one string
     files.complain("warning: " .. warning)
   end
 end
@@ -112,12 +112,12 @@ local function reload(path, on_interrupt)
     return files.complain(("the new code is not confirmed, and may still take over: %s"):format(err), EXIT_UNKNOWN)
   elseif not result then
     return files.complain(("the old code stays: %s"):format(err))
-  elseif result.member then
-    print(("%s runs the new code of %s"):format(result.member, result.name))
-    return 0
   end
   warn(result)
-  if result.serve_failure then
+  if result.member then
+    print(("%s runs the new code of %s"):format(result.member, result.name))
+    return 0
+  elseif result.serve_failure then
     return files.complain(("the new code runs, but its serve has failed on %s"):format(result.serve_failure),
       EXIT_SERVE)
   end

@@ -1,6 +1,7 @@
 -- Loads the --load files, and loads them again for `lunode reload`. They share the process's globals and modules, but
 -- each load has its own resources (node/resources), so a reload ends the timers and tasks of the previous one.
 -- luacheck: globals package _G
+local acl_check = require "lunode.kv.acl_check"
 local collections = require "lunode.collections"
 local command = require "lunode.kv.command"
 local custom = require "lunode.kv.custom"
@@ -8,6 +9,7 @@ local declarations = require "lunode.kv.custom.declarations"
 local file_io = require "lunode.file_io"
 local hash = require "lunode.hash"
 local late_modules = require "lunode.node.late_modules"
+local rules = require "lunode.acl.rules"
 local scripts = require "lunode.node.script"
 local secrets = require "lunode.secrets"
 local sorted = require "lunode.sorted"
@@ -161,6 +163,18 @@ function M.reload(node, seconds)
   local err = reload(node, running.paths, seconds)
   rejection = err and secrets.redact(err:match "^[^\n]*")
   return err
+end
+
+---Names the users' rules whose commands are gone: a denial does not follow a renamed command.
+---@param node lunode.kv.node
+---@return string?
+function M.warning(node)
+  local list = rules.unknown(node.acl.users:list(), function(name)
+    local container = name:match "^[^|]*" -- "select|0" names an argument
+    return acl_check.is_command(acl_check.has_subcommands(container) and name or container)
+  end)
+  return list and "these rules name no command, so they have no effect, and the node does not start with them in its "
+    .. "ACL file: " .. list
 end
 
 ---@return lunode.code_report

@@ -9,6 +9,7 @@ local migration = require "lunode.service.state.migration"
 local migrators = require "lunode.service.deploy.migrator"
 local msgpack = require "lunode.msgpack"
 local rows = require "lunode.service.state.rows"
+local rules = require "lunode.acl.rules"
 local schemas = require "lunode.service.tables.schema"
 local steps = require "lunode.service.state.steps"
 local suggest = require "lunode.options.suggest"
@@ -18,7 +19,6 @@ local write_set = require "lunode.service.state.write_set"
 local M = {}
 
 local MAX_SAMPLED, MAX_SAMPLED_BYTES = 1000, 1 << 20 -- of a table, without returning to the loop
-local MAX_RULES = 20
 
 -- The source of a function without its layout, so that it compares equal after it has moved.
 local function source_of(code, fn)
@@ -118,17 +118,9 @@ end
 ---@param definition lunode.service
 ---@return string?
 function M.users(machine, definition)
-  local known, list = users.names(definition), {}
-  for _, user in ipairs(machine.users:list()) do
-    for _, selector in ipairs(user.selectors) do
-      for _, rule in ipairs(selector.rules) do
-        list[#list + 1] = not (known[rule.name] or rule.name:find "^@") and #list < MAX_RULES
-          and ("%s%s of the user %s"):format(rule.allow and "+" or "-", rule.name, user.name) or nil
-      end
-    end
-  end
-  return list[1] and ("these rules have no effect, because %s has no such operation: %s"):format(definition.name,
-    table.concat(list, ", "))
+  local known = users.names(definition)
+  local list = rules.unknown(machine.users:list(), function(name) return known[name] end)
+  return list and ("these rules have no effect, because %s has no such operation: %s"):format(definition.name, list)
 end
 
 -- Rules also depend on an operation's category and on its `keys`.
