@@ -188,6 +188,22 @@ describe("the data of a custom node", function()
     stop(member)
   end)
 
+  it("keeps the version of a state machine in a backup of format 2", function()
+    assert(os.execute(("tar -xzf spec/formats/custom/machine/format-2/backup.tar.gz -C %q"):format(dir)))
+    local address = "127.0.0.1:" .. ports.free()
+    for _, name in ipairs { "out", "out+" } do
+      says(0, "restored", "restore", name, name .. "-data")
+      local member = start("self.state.raft = self:replicate { version = 3, apply = error, snapshot = function() "
+        .. "return self.state.s end, restore = function(pieces) self.state.s = pieces() end }",
+        "--data", name .. "-data", "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address)
+      says(0, '"a2"', "attach", name .. "-data", "-e",
+        "while not self.state.raft:read() do require('lunode.task').sleep(0.01) end "
+        .. "return self.state.s .. self.state.raft:applied_version()")
+      says(0, "backed up", "backup", name .. "-data", name .. "+")
+      stop(member)
+    end
+  end)
+
   it("opens a member with a stored version and a record of its code", function()
     assert(os.execute(("tar -xzf spec/formats/custom/machine/code-1/member.tar.gz -C %q"):format(dir)))
     local member = start("self.state.raft = self:replicate { version = 3, apply = error, snapshot = function() "

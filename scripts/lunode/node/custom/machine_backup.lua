@@ -8,22 +8,25 @@ local stores = require "lunode.store"
 
 local M = {}
 
-local FORMAT = 1
+local WITHOUT_VERSION, FORMAT = 1, 2 -- 0.4.0 can restore the first
 local HEADER, ROW, ROWS_END = "machine", "machine/", "machine0"
 
 ---@param own lunode.snapshot  of the member's store
 ---@param state lunode.snapshot?  of a store-backed machine
 ---@param pieces string[]?  of any other machine
 ---@param index integer  of the last applied entry
+---@param version integer  of that entry
 ---@return table snapshot  as much of one as lunode.node.backup uses
-function M.combine(own, state, pieces, index)
+function M.combine(own, state, pieces, index, version)
   local function scan()
     for row, value in own:scan "" do
       if row ~= "members" then
         coroutine.yield(row, value)
       end
     end
-    coroutine.yield(HEADER, msgpack.encode { FORMAT, index, state and "store" or "snapshot" })
+    coroutine.yield(HEADER, msgpack.encode {
+      version > 1 and FORMAT or WITHOUT_VERSION, index, state and "store" or "snapshot", version > 1 and version or nil,
+    })
     for n, piece in ipairs(pieces or {}) do
       coroutine.yield(ROW .. (">I4"):pack(n), piece)
     end
@@ -45,7 +48,7 @@ function M.combine(own, state, pieces, index)
 end
 
 local function bootstrap(own, rows, header, options)
-  if header[1] ~= FORMAT then
+  if header[1] ~= FORMAT and header[1] ~= WITHOUT_VERSION then
     return nil, "the backup was written by a newer release of lunode; upgrade this one"
   elseif not options.machine[header[3] == "store" and "attach" or "restore"] then
     return nil, "the backup has another kind of state machine; run the script that it was made with"
@@ -58,7 +61,7 @@ local function bootstrap(own, rows, header, options)
   end
   local ok, failure = adopt.run {
     rows = rows, log = log, dir = options.dir, index = math.max(header[2], 1), cluster = options.cluster,
-    id = options.id, address = options.init[options.id],
+    id = options.id, address = options.init[options.id], version = header[4],
     pieces = header[3] ~= "store" and function() return (select(2, scan())) end or nil,
     state = function()
       local row, value = scan()

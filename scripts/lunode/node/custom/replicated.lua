@@ -212,7 +212,7 @@ end
 ---@param own lunode.store_handle
 ---@param fn lunode.node.copies.on_snapshot
 function methods:capture(own, fn)
-  local driver, index = self.driver, self.driver:status().applied
+  local driver, index, version = self.driver, self.driver:status().applied, self.driver:applied_version()
   if driver:is_within_entry() then
     return fn(nil, "the state machine is in the middle of an entry; try again", "EINVAL")
   end
@@ -225,7 +225,7 @@ function methods:capture(own, fn)
       rows:close()
       return fn(nil, failure, cause)
     end
-    fn(machine_backup.combine(rows, state, pieces, index))
+    fn(machine_backup.combine(rows, state, pieces, index, version))
   end
   local function on_pieces(pieces, failure)
     finish(nil, pieces, failure and "snapshot failed: " .. failure)

@@ -20,6 +20,7 @@ local BATCH = buggify.value("raft adoption batch", 4 << 20, 100) -- bytes that g
 ---@field log lunode.log_handle     of the directory, with nothing behind `index` that counts
 ---@field dir string
 ---@field index integer             of the last entry in it, from 1
+---@field version? integer          of that entry (default 1)
 ---@field cluster string
 ---@field id string
 ---@field address string
@@ -82,7 +83,7 @@ local function found(options)
   founding.found_alone(rows, {
     cluster = options.cluster, id = options.id, address = options.address, index = options.index,
     time = math.floor(loop.time() * 1000), data = not options.pieces and DATA or nil,
-    name = options.pieces and "restored", chunks = chunks,
+    name = options.pieces and "restored", chunks = chunks, version = options.version,
   })
   rows:advance(options.index + 1)
   return rows:commit(true)

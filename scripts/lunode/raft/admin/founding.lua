@@ -104,7 +104,7 @@ end
 ---cluster's number is drawn: a state that is brought back must not meet members of the cluster that it had before.
 ---@param rows lunode.store_handle
 ---@param o table  `cluster`, `id`, `address` and `time`; `index`: the last entry in the state; `data`: its directory,
----  or else `name` and `chunks` of its snapshot
+---  or else `name` and `chunks` of its snapshot; `version`: that of the state machine, if it has one
 function M.found_alone(rows, o)
   local function number()
     return ("%016x"):format(loop.random(math.mininteger, math.maxinteger))
@@ -119,7 +119,7 @@ function M.found_alone(rows, o)
   rows:put("founded", msgpack.encode(msgpack.map { [o.id] = disk }))
   rows:put("snapshot", msgpack.encode {
     name = o.name or "", index = o.index, term = 0, config = config(disk), time = o.time,
-    chunks = o.chunks or 0, data = o.data,
+    chunks = o.chunks or 0, data = o.data, version = o.version,
   })
 end
 
