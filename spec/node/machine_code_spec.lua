@@ -142,18 +142,21 @@ for _, kind in ipairs { "snapshot", "store" } do
       assert.equal("29898 29898 29898", summary())
     end)
 
-    it("is refused on a member that gets a higher version with a snapshot", function()
+    it("stops a member that receives a snapshot of a higher version", function()
       write(kind, "entry.version", "version = 2")
       assert(cluster:reload())
       world:run(1)
       cluster:stop "n3"
       deposit()
-      restart "n3"
-      inside("n1", function(raft) raft:get_admin():change({ kind = "rebuild", id = "n3" }, function() end) end)
-      assert.equal("197 197 197", summary())
-      cluster:stop "n3"
+      for _, id in ipairs { "n1", "n1", "n2", "n2" } do -- the first call saves the state
+        inside(id, function(raft) raft.state:drop_log(raft.applied) end)
+      end
       write(kind, 1)
-      assert.error_matches(function() restart "n3" end, "cannot be lowered")
+      restart "n3"
+      assert.equal(1, world:get "n3".exit_code)
+      write(kind, "entry.version", "version = 2")
+      restart "n3"
+      assert.equal("197 197 197", summary())
     end)
 
     it("gets a higher version once all members have it, and never a lower one again", function()
