@@ -76,6 +76,13 @@ describe("a workload", function()
     assert.error_matches(function() world:run(2) end, "although a majority")
   end)
 
+  it("leaves its last write time to reach all replicas", function()
+    local written_at
+    local workload, world = started(function(world) written_at = world.now end)
+    workload:check()
+    assert.is_true(world.now > written_at + 0.1)
+  end)
+
   it("is judged by the writes after the faults, even if it was stopped before", function()
     local function check(guard)
       local workload, world = started(guard)

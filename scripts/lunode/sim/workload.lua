@@ -17,7 +17,7 @@ local PER_KEY, UNKNOWN_WRITE = 40, 6 -- in operations
 local SUSPECT = 2 * UNKNOWN_WRITE -- fewer failed writes of a key may be chance
 local CLIENTS_PER_KEY = 6 -- it is also exponential in concurrent writes
 local OPEN_WRITES = 4 -- of one key by impatient clients, for the same reason
-local RECOVERY, SETTLE, READ_ONLY = 60, 3, 0.3 -- virtual seconds
+local RECOVERY, SETTLE, READ_ONLY, SPREAD = 60, 3, 0.3, 0.1 -- virtual seconds
 
 -- By model: the operation that writes, and the Redis commands for it and for a read.
 local MODELS = {
@@ -301,14 +301,19 @@ function methods:check(limits)
   for i, address in ipairs(plan.addresses) do
     plan.visits[i] = { address = address, is_done = not writes }
   end
+  local reads_began = world.now
   local reads, before
   repeat -- many keys take a slow system more than one period
     before = plan.reads
     reads = world:run_until(function() return has_read_all(plan) end, RECOVERY)
   until reads or before == plan.reads
+  local read_time = world.now - reads_began
   local can_probe = writes and reads and plan.is_whole() and plan.clients[1].state == "up"
   if not probe_writes(world, plan, can_probe) and was_stopped then -- it has no other writes after the faults
     writes = not can_probe and (written > 0 or not reads)
+  end
+  if can_probe then -- the test may compare replicas next, so these writes get as long to spread as the earlier ones
+    world:run(math.max(read_time, SPREAD))
   end
   if reads then -- a slow call can outlast the other clients' reads, and its result may be wrong too
     await_calls(world, plan)
