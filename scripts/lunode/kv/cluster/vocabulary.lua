@@ -21,6 +21,7 @@ local NOT_UPGRADED = "ERR '%s' needs all members of the cluster at a version aft
 
 ---@class lunode.kv.vocabulary
 ---@field facts lunode.raft.facts
+---@field uses_format_7 boolean  a command of that format has been accepted
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.kv.vocabulary" }
 
@@ -36,6 +37,7 @@ function M.new(member)
     member = member,
     facts = facts.new(member, "commands", names),
     known = {}, -- entries of commands that all know, as keys: what was found out
+    uses_format_7 = false,
     registered = command.registered, -- when all were told last
   }, metatable)
 end
@@ -110,7 +112,8 @@ function methods:refusal(entry)
   if self.known[entry] then
     return nil
   elseif entry.options.gated == 7 then -- an older member that reports the name has a custom command
-    return not self:has_format_7() and resp.error(NOT_UPGRADED:format(entry.name)) or nil
+    self.uses_format_7 = self.uses_format_7 or self:has_format_7()
+    return not self.uses_format_7 and resp.error(NOT_UPGRADED:format(entry.name)) or nil
   end
   local name = name_of(entry)
   for _, id in ipairs(self.member:config().ids) do

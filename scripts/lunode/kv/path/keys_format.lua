@@ -1,7 +1,8 @@
 -- The log commands that switch the keys to formats 4 to 7 (kv.keys).
 --
 -- Entries of a standalone node carry no format, so the log itself must say where the switch happened: a replay then
--- gives earlier entries their original outcome. Members of a cluster switch by the format of an entry instead.
+-- gives earlier entries their original outcome. Members of a cluster switch by the format of an entry, or by this
+-- command if a client needs format 7 before the leader uses it.
 local batch = require "lunode.batch"
 local log_commands = require "lunode.kv.log_commands"
 
