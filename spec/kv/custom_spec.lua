@@ -471,6 +471,21 @@ for _, sync in ipairs { "no", "always" } do
       assert_replays(node)
     end)
 
+    it("does not take the place of a built-in command that was logged before it was added", function()
+      local custom = require "lunode.kv.custom"
+      local before = require("lunode.collections").merge({}, custom.commands())
+      local undeclare = require("lunode.kv.custom.declarations").savepoint()
+      finally(function()
+        custom.set_commands(before)
+        undeclare()
+      end)
+      call({ "MSET", "a", "1", "b", "1", "c", "1", "d", "1" }, { "DELEX", "a" }, { "ONCE", "id", "DELEX", "b" },
+        { "MULTI" }, { "DELEX", "c" }, { "EXEC" }, { "EVAL", "redis.call('DELEX', 'd') redis.call('INCR', 'n')", "0" })
+      define("DELEX", never)
+      define("INCR", never, { arity = 2 })
+      assert_replays(node)
+    end)
+
     it("still runs its handler for an entry that an earlier version logged", function()
       local function old(ctx, key)
         ctx.db.store:put("\xFFold", key)

@@ -146,6 +146,8 @@ local function step(node, request, bytes, position, logged_name, first, ...)
     run_recorded(node, request, database, bytes, position, own, recordings.unwrap(first, ...))
   else
     local args = own or type(first) == "table" and first or { first, ... }
+    -- Custom commands are logged with a recording, so one that was added since must not replace a built-in command.
+    local _ <close> = not (request or node.writes.recordings) and node.db.format_6 and custom.pin ""
     local entry = log_commands.find(name, args[1])
     if node.writes.recordings and log_commands.may_record(entry) and not node.executor.is_legacy then
       run_recorded(node, request, database, bytes, position, args, "", "", name)
