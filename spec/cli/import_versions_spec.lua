@@ -199,6 +199,9 @@ describe("lunode import", function()
         return running:stdout():find "has all" or not running:is_alive()
       end, 60)
       run(501, 5000)
+      for _, key in ipairs(source:call("KEYS", "h*")) do -- no field may expire between the reads of a comparison
+        source:call("HEXPIRE", key, 900, "GT", "FIELDS", 2, "c", "d")
+      end
       running:kill "INT"
       assert.equal(0, running:wait(60), running:stderr())
       for _, key in ipairs(source:call("KEYS", "h*")) do -- the way back
