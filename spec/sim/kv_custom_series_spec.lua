@@ -41,12 +41,17 @@ local function prepare(state)
   local function add(name, run)
     kv.command(name, { arity = -2, flags = { "write" }, keys = { 1, 1, 1 }, run = run })
   end
+  state.add = add
   add("NEXT", function(ctx, key)
     return ctx:call("RPUSH", key, ctx:call("LLEN", key) + 1)
   end)
   add("UNDO", function(ctx, ...)
     ctx:call(...)
     error(resp.error "UNDONE", 0)
+  end)
+  add("BOTH", function(ctx, key, ...)
+    ctx:call("DEL", key)
+    return ctx:call(...)
   end)
   add("WHO", function(ctx)
     return ("%s/%d"):format(ctx.session and "client", ctx:protocol())
@@ -103,6 +108,48 @@ describe("custom commands", function()
     end)
   end
 
+  sim_it("are predicted exactly by a trial, which leaves no trace", ONE, function(world)
+    local cluster, _, place = start(world)
+    local SCRIPT = "redis.call('RPUSH','k',redis.call('LLEN','k')+1)"
+    local sha = require("lunode.script").sha1(SCRIPT)
+    for _, pipeline in ipairs {
+      "WATCH w; INCR w; MULTI; NEXT k; EXEC",
+      "WATCH w; UNDO INCR w; NEXT k; MULTI; NEXT k; EXEC",
+      "WATCH w; UNDO INCR w",
+      "MULTI; SELECT 1; NEXT k; SELECT 0; EXEC",
+      "SWAPDB 0 1; NEXT k",
+      ("EVALSHA %s 0; SCRIPT LOAD %s; EVALSHA %s 0"):format(sha, SCRIPT, sha),
+    } do
+      local commands = {}
+      for text in ("FLUSHALL; NEXT k; " .. pipeline .. "; NEXT k; LRANGE k 0 -1"):gmatch "[^;]+" do
+        commands[#commands + 1] = {}
+        for word in text:gmatch "%S+" do
+          table.insert(commands[#commands], word)
+        end
+      end
+      local list = table.remove(kv_kit.ask_at(world, place, table.unpack(commands)))
+      for i = 1, math.max(#list, 2) do
+        assert.equal(tostring(i), list[i], pipeline)
+      end
+    end
+    cluster:agree()
+  end)
+
+  sim_it("reach a script that has run before they were added", ONE, function(world)
+    local cluster, _, place = start(world)
+    local function call_twice(name) -- the second call refers to the stored declarations
+      local script = { "EVAL", "return redis.call(ARGV[1], 'k')", "0", name }
+      kv_kit.ask_at(world, place, script)
+      world:run(0.5)
+      return kv_kit.ask_at(world, place, script)[1]
+    end
+    assert.equal(2, call_twice "NEXT")
+    for _, name in ipairs(cluster.names) do
+      cluster.states[name].add("LATER", function() return 7 end)
+    end
+    assert.equal(7, call_twice "LATER")
+  end)
+
   sim_it("take about two round trips for clients that each wait for their reply", NEAR, function(world)
     local cluster = start(world)
     local place = { host = cluster:leader(), port = 6380, patience = 10 }
@@ -145,6 +192,9 @@ describe("custom commands", function()
       assert.is_false(breaks(world, place, "{k}", words), words[3])
     end
     assert.is_false(breaks(world, place, "{k}", { "UNDO", "INCR", "{k}" }))
+    assert.is_false(breaks(world, place, "{k}", { "BOTH", "{k}+", "SETNX", "{k}", "2" }))
+    assert.is_false(breaks(world, place, "none", { "BOTH", "none", "EXPIRE", "none", "9" }))
+    assert.is_false(breaks(world, place, "none", { "EVAL", "redis.call('EXPIRE', 'none', 9)", "0" }))
     cluster:agree()
   end)
 

@@ -188,7 +188,7 @@ function M.new(node)
       caller, changes, opened = entry, db.changes, db.collections.opened_count
       expired = db.expired + db.expired_fields
       value = executor:run(entry, handler, a, b, c)
-      if executor.watched and db.changes > changes then
+      if executor.watched and db.changes > changes and (db.changed or not db.format_7) then
         self.touched[#self.touched + 1] = { entry, list(a, b, c), db.number }
       end
     else

@@ -37,7 +37,7 @@ end
 ---@param args string[]?
 function methods:command(entry, args)
   local db = self.db
-  if self.last and db.changes > self.changes then
+  if self.last and db.changed and db.changes > self.changes then -- `changes` also counts some attempts
     self[#self + 1] = self.last
   end
   self.last, self.changes = entry and entry.write and { entry, args, db.number }, db.changes
@@ -73,7 +73,7 @@ end
 ---@param args string[]
 function methods:report(node, in_script, entry, args)
   self:command()
-  if entry and not self[1] and self.db.changes > self.before and entry.touches ~= "nothing" then
+  if entry and not self[1] and self.db.changed and self.db.changes > self.before and entry.touches ~= "nothing" then
     local written = entry.touches == "keys" and getkeys.written(entry, args)
     self[1] = { written and NAMED_KEYS or ALL_KEYS, written or {}, self.db.number }
   end
