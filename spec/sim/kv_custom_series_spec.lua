@@ -115,13 +115,13 @@ describe("custom commands", function()
     for _, pipeline in ipairs {
       "WATCH w; INCR w; MULTI; NEXT k; EXEC",
       "WATCH w; UNDO INCR w; NEXT k; MULTI; NEXT k; EXEC",
-      "WATCH w; UNDO INCR w",
-      "MULTI; SELECT 1; NEXT k; SELECT 0; EXEC",
+      "MULTI; NEXT k; EXEC; UNDO INCR w",
+      "MULTI; SELECT 1; NEXT k; SELECT 0; NEXT k; EXEC",
       "SWAPDB 0 1; NEXT k",
       ("EVALSHA %s 0; SCRIPT LOAD %s; EVALSHA %s 0"):format(sha, SCRIPT, sha),
     } do
       local commands = {}
-      for text in ("FLUSHALL; NEXT k; " .. pipeline .. "; NEXT k; LRANGE k 0 -1"):gmatch "[^;]+" do
+      for text in ("FLUSHALL; WATCH v; NEXT k; " .. pipeline .. "; NEXT k; LRANGE k 0 -1"):gmatch "[^;]+" do
         commands[#commands + 1] = {}
         for word in text:gmatch "%S+" do
           table.insert(commands[#commands], word)
