@@ -3292,8 +3292,9 @@ function probe.watch_line(file, line, fn) end
 ---Reports callbacks that hold the loop for 100 ms. Only the first call in a process has an effect.
 ---@param fn fun(state: "running"|"exiting"|"ended", milliseconds: integer, stack: string, has_script: boolean)
 ---@param is_json? boolean  the format of the lines that it writes itself while Lua cannot run
+---@param may_exit? boolean  end the process if a callback delays SIGTERM or SIGINT
 ---@return string? err
-function probe.watch_stalls(fn, is_json) end
+function probe.watch_stalls(fn, is_json, may_exit) end
 
 -- ---------------------------------------------------------------- lunode.runner
 

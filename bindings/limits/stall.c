@@ -44,7 +44,7 @@ static struct {
     clockid_t clock;
     char syscall_path[64];
     sem_t stop;
-    bool is_json, exits;
+    bool is_json, may_exit, exits;
     atomic_int held, next, due_at; /* milliseconds into the stall */
     atomic_bool must_exit;
 } watch;
@@ -196,7 +196,7 @@ static void *run_watch(void *arg) {
         if (signals == 0 || now >= deadline || (signals > 1 && held - signalled >= AFTER_SECOND)) {
             signalled = held;
             deadline = 0;
-            watch.must_exit = signals > 0;
+            watch.must_exit = signals > 0 && watch.may_exit;
         }
         if (held < FIRST)
             continue;
@@ -221,7 +221,7 @@ static int stop_watch(lua_State *L) {
 
 int ln_stall_watch(lua_State *L) {
     luaL_checktype(L, 1, LUA_TFUNCTION);
-    bool is_json = lua_toboolean(L, 2);
+    bool is_json = lua_toboolean(L, 2), may_exit = lua_toboolean(L, 3);
     lua_State *main = ln_lua_main(L);
     if (!atomic_compare_exchange_strong(&watch.pid, &(int){0}, getpid()))
         return 0;
@@ -230,6 +230,7 @@ int ln_stall_watch(lua_State *L) {
     ln_probe_listen(L, &watch, 1);
     watch.main = main;
     watch.is_json = is_json;
+    watch.may_exit = may_exit;
     watch.running = &ln_running;
     watch.loop_thread = pthread_self();
     (void)pthread_getcpuclockid(watch.loop_thread, &watch.clock);

@@ -43,10 +43,10 @@ local KINDS = {
     assert(os.execute "mkdir data" and require("lunode.repl").listen "data/console.sock")]] },
 }
 
-local function start(kind)
+local function start(kind, env)
   local node = { dir = tmp.dir(), address = "127.0.0.1:" .. ports.free(), http = "127.0.0.1:" .. ports.free() }
   tmp.write(node.dir .. "/app.lua", COMMON .. kind.script)
-  local words = { lunode.bin, cwd = node.dir, table.unpack(kind) }
+  local words = { lunode.bin, cwd = node.dir, env = env, table.unpack(kind) }
   table.move({ "--data", "data", "--listen", node.address, "--http", node.http }, 1, 6, #words + 1, words)
   node.process = process.start(words)
   function node.eval(code, ...)
@@ -143,6 +143,17 @@ describe("the stall log", function()
       assert.equal(code, (node.process:wait(60)))
       tmp.write(node.dir .. "/go", "")
     end
+  end)
+
+  it("lets a callback finish with LUNODE_STALL_EXIT=no", function()
+    local node = start(KINDS.script, { LUNODE_STALL_EXIT = "no" })
+    hang(node, "shell")
+    node.logs "in a C function"
+    node.process:kill "TERM"
+    node.process:kill "INT"
+    node.logs "in a C function.*in a C function"
+    tmp.write(node.dir .. "/go", "")
+    assert.equal(0, (node.process:wait(60)))
   end)
 
   it("counts the time after SIGINT even if the callback gets no processor", function()

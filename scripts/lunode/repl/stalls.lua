@@ -51,7 +51,7 @@ end
 ---@param log_format? string
 function M.start(log_format)
   M.prepare()
-  local err = probe.watch_stalls(on_stall, log_format == "json")
+  local err = probe.watch_stalls(on_stall, log_format == "json", os.getenv "LUNODE_STALL_EXIT" ~= "no")
   if err then
     logger.warn("cannot start the stall log: %s", err)
   end
