@@ -104,7 +104,8 @@ end
 function M.backup(source, copies, ...)
   local time, driver = now_ms(), source.driver
   local is_stale = driver ~= nil and not readiness.confirm(driver, CONFIRM)
-  if driver and is_stale and driver.applied == 0 then -- it has lost its state, or has it only in its log
+  -- It has lost its state, or has it only in its log. Before the first election there is no state to lose.
+  if driver and is_stale and driver.applied == 0 and driver:term() > 0 then
     error({ code = "ENOLEADER", message = "this member has applied no entry and cannot catch up with a leader, so the "
       .. "copy would be empty; back up another member, or start the others" }, 0)
   end
