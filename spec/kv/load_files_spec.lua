@@ -28,6 +28,20 @@ describe("a --load file", function()
     assert.equal(7, node:client():call "NEW")
   end)
 
+  it("gets a module from a searcher that it has put first, as LuaRocks does", function()
+    local dir = tmp.dir()
+    tmp.write(dir .. "/rock.lua", 'return "file"')
+    tmp.write(dir .. "/own.lua", 'return "old"')
+    local app = tmp.write(dir .. "/app.lua", ("package.path = %q .. package.path "):format(dir .. "/?.lua;") .. KV .. [[
+      table.insert(package.searchers, 1, function(name) return name == "rock" and function() return "searcher" end end)
+      kv.command("FROM", { arity = 1, run = function() return { require "rock", (require "own") } end })]])
+    local node = lunode.kv { "--load", app }
+    assert.same({ "searcher", "old" }, (node:client():call "FROM"))
+    tmp.write(dir .. "/own.lua", 'return "new"')
+    assert.equal(0, (lunode.run { "reload", node.dir }))
+    assert.same({ "searcher", "new" }, (node:client():call "FROM"))
+  end)
+
   it("is aborted if it loops at a reload", function()
     local path = tmp.write(tmp.dir() .. "/app.lua", KV .. NEW)
     local node = lunode.kv { "--load", path }

@@ -18,6 +18,7 @@ local text_file = require "lunode.text_file"
 local M = {}
 
 local MAX_FILE = 1 << 30 -- bytes
+local SEARCHERS = rawget(package, "searchers") or {} -- a simulated node has none
 
 ---@class lunode.kv.loaded_files
 ---@field paths string[]
@@ -28,6 +29,7 @@ local MAX_FILE = 1 << 30 -- bytes
 
 local running ---@type lunode.kv.loaded_files?
 local rejection ---@type string?
+local file_searcher ---@type function?  the searcher for package.path, noted before any file has run
 
 -- The first load may read a pipe. A node that serves must not wait for one.
 local function read(path)
@@ -41,8 +43,21 @@ local function read(path)
   return text_file.unmark(text, path)
 end
 
+-- Whether `require` finds a module before it tries package.path: in package.preload, or through a searcher that a file
+-- has added, as LuaRocks does to choose a version. Such a module is not reloaded.
+local function is_found_earlier(name)
+  for _, searcher in ipairs(SEARCHERS) do
+    if searcher == file_searcher then
+      break
+    elseif type((searcher(name))) == "function" then
+      return true
+    end
+  end
+  return false
+end
+
 local function search(name)
-  return not (package.loaded[name] or package.preload[name] or name:find "^lunode%f[%z.]")
+  return not (package.loaded[name] or name:find "^lunode%f[%z.]" or is_found_earlier(name))
     and package.searchpath(name, package.path) or nil
 end
 
@@ -99,6 +114,7 @@ function M.load(paths, check, seconds)
   local set = require("lunode.node.resources").new(old) -- a node without files does not load these modules
   local code = { paths = paths, resources = set, modules = {}, texts = {} }
   set.is_loading, set.is_whole, set.predecessors = true, true, { old }
+  file_searcher = file_searcher or SEARCHERS[2]
   set_modules(running, false)
   local _, failure = require("lunode.node.custom.code").call(seconds, run, tostring, code)
   local err = failure or check and check()
