@@ -92,8 +92,14 @@ for _, kind in ipairs { "kv", "service", "custom" } do
         count = count + 1
         check(read("", word, a, word, b))
         check(read(("%s = %q\n%s = %q"):format(key, a, key, b)))
-        assert.matches(option.repeats and "is in the table twice" or "is given more than once",
-          (select(2, read(("return { %s = %q, %s = %q }"):format(key, a, key, b)))))
+        local settings, said = read(("return { %s = %q, %s = %q }"):format(key, a, key, b))
+        if key == "rename_command" then
+          assert.is_nil(settings)
+          assert.matches("is in the table twice", said)
+        else
+          assert.same(option.parse(b), settings[option.setting or key], word)
+          assert.matches("is given more than once", said)
+        end
         assert.equal("", (select(2, read("", word, a, word, a))))
       end
     end

@@ -23,6 +23,7 @@ local M = {}
 ---@field hidden? boolean  not in the list of `help`, which names it otherwise
 ---@field is_lenient? boolean  `parse` also gets the booleans and floats of a config file, as text
 ---@field repeats? boolean  its value is a list or a map, to which each use in the same place adds
+---@field protects? boolean  each of its values is a protection, so losing one is an error
 ---@field flag? boolean  takes no value: the option alone means "yes". Its values are those of `yes_no`
 
 M.EXIT_FAILURE = 1
@@ -283,7 +284,7 @@ local function read_config(list, path, loaded, is_lenient)
     local option = known[type(entry.key) == "string" and M.config_key(entry.key)] -- `["log-level"]` in a table, too
     if option then
       local where, earlier = entry.where .. ": " .. entry.key, found[option.name]
-      if entry.is_duplicate and option.repeats then
+      if entry.is_duplicate and option.protects then
         refuse(M.EXIT_USAGE, "%s is in the table twice, and Lua keeps only the last; join the values with a comma",
           where)
       end
