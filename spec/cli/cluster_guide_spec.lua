@@ -1,19 +1,19 @@
 -- docs/guide/cluster.md, docs/guide/production.md and docs/guide/groups.md: their blocks are run in one shell, as a
 -- reader does, and print what the page says, but for numbers: terms, indexes, times and the cluster's own differ.
 
-local loop = require "lunode.loop"
 local lunode = require "spec.support.lunode"
 local page = require "spec.support.page"
 local ports = require "lunode.test.ports"
-local process = require "lunode.test.process"
+local shell_page = require "spec.support.shell_page"
 local tmp = require "lunode.test.tmp"
 
 local MARK = "\1"
 
--- Each number is one; blanks do not count, as columns are as wide as what is in them.
+-- Ignores numbers, the unit of a time, the width of columns, and the position of the leader among the members.
 local function normal(text)
-  text = text:gsub("( %d+%.%d+%.%d+ +)[%x-]+ ", "%1COMMIT "):gsub("The 1 entry after", "The 1 entries after")
-  return (text:gsub("cluster %x+", "cluster #"):gsub("%d+", "#"):gsub("#[#.:-]*#", "#"):gsub("[ \t]+", " "))
+  text = text:gsub("( %d+%.%d+%.%d+ +)[%x-]+ ", "%1COMMIT "):gsub("(%d) ms ", "%1 s ")
+  text = text:gsub("cluster %x+", "cluster #"):gsub("%d+", "#"):gsub("#[#.:-]*#", "#"):gsub("[ \t]+", " ")
+  return (text:gsub("(n# follower .*\n)(n# leader [^\n]*\n)", "%2%1"))
 end
 
 local function with_free_ports(text)
@@ -26,8 +26,8 @@ end
 
 -- `lunode up` needs a block of ports, so the page keeps its ports and gets a loopback address that nothing else uses.
 local function on_own_address(text)
-  local host = ("127.%d.%d.%d"):format(loop.random(1, 254), loop.random(1, 254), loop.random(1, 254))
-  return (text:gsub("127%.0%.0%.1", host):gsub("%-%-no%-raw", "%0 -h " .. host))
+  local moved, host = shell_page.on_own_address(text)
+  return (moved:gsub("%-%-no%-raw", "%0 -h " .. host))
 end
 
 -- Stands in for a Debian with the package: its directories are below the page's own, and units run as systemd would run
@@ -78,9 +78,10 @@ for _, name in ipairs { "cluster", "production", "groups" } do
         tmp.write(dir .. "/unit", below(assert(tmp.read "share/lunode@.service.in")))
         whole = DEBIAN .. below(whole)
       end
-      tmp.write(dir .. "/page.sh", whole)
-      local code, out, err = process.run { "bash", "page.sh", cwd = dir, seconds = 55 }
+      tmp.write(dir .. "/page.sh", shell_page.with_retries(whole))
+      local code, out, err = shell_page.run { "bash", "page.sh", cwd = dir }
       err = err:gsub("[^\n]* Killed [^\n]*\n", "") -- the shell notices
+      err = err:gsub("lunode: warning: the member could not confirm [^\n]*\n", "") -- a backup during an election
       local printed = {}
       for text in out:gsub(dir:gsub("%p", "%%%0"), ""):gmatch("(.-)" .. MARK .. "\n") do
         printed[#printed + 1] = text

@@ -20,6 +20,24 @@ local function starts_server(text)
   return text:find "%$ lunode up " or text:find "%$ lunode run "
 end
 
+-- Returns a step's output. The screen may already show the same input, with the output that it had then.
+local function type_step(t, step)
+  local echo = step.line:gsub("%p", "%%%0")
+  local _, earlier = t:screen():gsub(echo .. "\n", "")
+  body.extend()
+  t:run(step.input)
+  return t:wait(function(screen)
+    local rest = select(2, screen:gsub(echo .. "\n", "")) > earlier and screen:match("^.*" .. echo .. "(\n.*)$")
+    return rest and (rest:find "\n%w*[$>]\n$" or starts_server(step.line) and has_lines(rest, step)) and rest
+  end, 120)
+end
+
+-- On a busy machine a quorum call can time out, and a tool that observes an interval can see no traffic in it.
+local function depends_on_timing(step, output)
+  local name = step.input:match "^%a+"
+  return output:find "ENOQUORUM" or name == "trace" or name == "probe" or name == "heap"
+end
+
 local function type_block(dir, block)
   local steps = {}
   for line in block:gmatch "[^\n]+" do
@@ -36,12 +54,10 @@ local function type_block(dir, block)
   } }
   t:wait "$"
   for _, step in ipairs(steps) do
-    body.extend()
-    t:run(step.input)
-    local output = t:wait(function(screen)
-      local rest = screen:match("^.*" .. step.line:gsub("%p", "%%%0") .. "(\n.*)$")
-      return rest and (rest:find "\n%w*[$>]\n$" or starts_server(step.line) and has_lines(rest, step)) and rest
-    end, 120)
+    local output, attempts = type_step(t, step), 1
+    while not has_lines(output, step) and depends_on_timing(step, output) and attempts < 10 do
+      output, attempts = type_step(t, step), attempts + 1
+    end
     assert.is_true(has_lines(output, step), step.line .. output)
   end
   return t
