@@ -18,7 +18,7 @@ local REPEATABLE = {
   "lunode cluster status", "lunode cluster groups", "lunode cluster verify", "lunode cluster rebuild",
   "lunode cluster remove ", "lunode cluster backup", "redis%-cli [^\n]* [gs]et greeting", "curl [^\n]*/readyz",
   "lunode repl %-e 'peer%b():add%(", "lunode repl %-e 'peer%b():read%(", "lunode repl %-e 'peer%b():balance%(",
-  "lunode attach [^\n]*:quorum%(",
+  "lunode attach [^\n]*:quorum%(", "openssl s_client",
 }
 
 -- The exit code is 0 for an error reply in redis-cli, and for a status in which a member has missed an election.
