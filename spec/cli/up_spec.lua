@@ -86,6 +86,18 @@ describe("lunode up", function()
     here.start("shop.lua", "--", "--region", "eu")
   end)
 
+  it("has a directory that the commands for one member's data refuse, naming a member's", function()
+    local here = workspace()
+    here.start("--members", "1")
+    for _, words in ipairs {
+      { "backup", "cluster", "copy" }, { "backup", "--continuous", "cluster", "copy" }, { "check", "cluster" },
+      { "dump", "cluster" }, { "cluster", "recover", "cluster" },
+    } do
+      assert.same({ 1, "", "lunode: cluster belongs to `lunode up`; give the directory of a member, such as "
+        .. "cluster/n1\n" }, { lunode.run { cwd = here.dir, table.unpack(words) } })
+    end
+  end)
+
   it("prints commands that a shell accepts, whatever the name of the directory", function()
     local here = workspace()
     tmp.write(here.dir .. "/idle.lua", 'return require("lunode.node").define { name = "idle", start = function() end }')

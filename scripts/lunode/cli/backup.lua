@@ -5,6 +5,7 @@ local copy = require "lunode.cli.copy"
 local custom_data = require "lunode.cli.custom_data"
 local files = require "lunode.cli.files"
 local interruptible = require "lunode.cli.interruptible"
+local layouts = require "lunode.cli.up_layout"
 local loop = require "lunode.loop"
 local ownership = require "lunode.cli.ownership"
 local readable = require "lunode.cli.readable"
@@ -194,7 +195,7 @@ function M.main(words)
   local names, given = arguments.read(words, { continuous = arguments.FLAG, keep = arguments.TEXT })
   arguments.expect(words, #names, "DATA and OUT are", given.continuous and 1 or 2, 2)
   return interruptible.run(function(on_interrupt)
-    return run(names[1], names[2], on_interrupt, given)
+    return names[2] and layouts.refuse(names[1]) or run(names[1], names[2], on_interrupt, given)
   end)
 end
 

@@ -6,6 +6,7 @@ local codes = require "lunode.codes"
 local dial_options = require "lunode.cli.dial_options"
 local files = require "lunode.cli.files"
 local groups = require "lunode.cli.groups"
+local layouts = require "lunode.cli.up_layout"
 local loop = require "lunode.loop"
 local options = require "lunode.options.parser"
 local suggest = require "lunode.options.suggest"
@@ -138,8 +139,7 @@ local function ask_console(node, timeout, command, ...)
 end
 
 local function consoles_in(dir)
-  local layouts, nodes = require "lunode.cli.up_layout", {}
-  local layout = files.exists(dir .. "/cluster.json") and layouts.read(dir)
+  local layout, nodes = layouts.find(dir), {}
   for i, node in ipairs(layout and layouts.nodes(layout) or { {} }) do
     local own = node.id and dir .. "/" .. node.id or dir
     nodes[i] = { address = own, console = own:match "^unix:(.+)$" or own .. "/console.sock" }
@@ -344,7 +344,7 @@ function verbs.rebuild(names, given)
 end
 
 function verbs.recover(names, given)
-  return require("lunode.cli.cluster_recover").run(names[2], given.yes)
+  return layouts.refuse(names[2]) or require("lunode.cli.cluster_recover").run(names[2], given.yes)
 end
 
 -- Words behind the verb, at least and at most, and what they are.

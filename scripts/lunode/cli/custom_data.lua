@@ -6,9 +6,11 @@ local files = require "lunode.cli.files"
 local format = require "lunode.node.custom.store_format"
 local inspect = require "lunode.repl.inspect"
 local interruptible = require "lunode.cli.interruptible"
+local layouts = require "lunode.cli.up_layout"
 local readable = require "lunode.cli.readable"
 local replica = require "lunode.replica"
 local store = require "lunode.store"
+local task = require "lunode.task"
 
 local M = {}
 
@@ -62,7 +64,7 @@ end
 function M.each_store(dir, fn)
   local path, raft = M.parts(dir)
   if not path then
-    return fn(dir)
+    return task.run(layouts.refuse, dir) or fn(dir)
   elseif raft or not (store.inspect(path) or {}).locked then
     local code = fn(path, raft and path or dir)
     return raft and code ~= files.EXIT_INTERRUPTED and math.max(code, fn(raft)) or code

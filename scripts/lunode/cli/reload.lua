@@ -145,12 +145,9 @@ function M.main(words)
     return files.complain(("the old code stays: %s fails"):format(given.spec))
   end
   return interruptible.run(function(on_interrupt)
-    local layout = files.exists(names[1] .. "/cluster.json") and layouts.read(names[1])
-    if not layout then
-      return run(names[1]:match "^unix:(.+)$" or names[1] .. "/console.sock", on_interrupt)
-    elseif not layout.custom then
-      return files.complain(("%s belongs to `lunode up`; give the directory of a member, such as %s/n1")
-        :format(names[1], names[1]))
+    local layout = layouts.find(names[1])
+    if not (layout and layout.custom) then
+      return layouts.refuse(names[1]) or run(names[1]:match "^unix:(.+)$" or names[1] .. "/console.sock", on_interrupt)
     end
     local code
     for _, node in ipairs(layouts.nodes(layout)) do

@@ -155,6 +155,22 @@ function M.read(dir)
   return layout, not layout and ("%s is corrupt or from a newer release; choose another --data"):format(path) or nil
 end
 
+---The layout of a directory, if it belongs to `lunode up`. Runs in a task.
+---@param dir string
+---@return lunode.cli.up.layout?
+function M.find(dir)
+  return files.exists(dir .. "/" .. MANIFEST) and M.read(dir) or nil
+end
+
+---Prints an error if a command for one member's data was given the directory of the whole cluster. Runs in a task.
+---@param dir string
+---@return integer? code  nil for any other directory
+function M.refuse(dir)
+  if M.find(dir) and not files.exists(dir .. "/store") then -- a custom node accepts any directory as its own
+    return files.complain(("%s belongs to `lunode up`; give the directory of a member, such as %s/n1"):format(dir, dir))
+  end
+end
+
 ---@param stored any  a decoded manifest
 ---@return lunode.cli.up.layout?
 function M.check(stored)
