@@ -191,6 +191,7 @@ it("a browser shows the numbers of a service's panel with all their digits", fun
   for _, text in ipairs { "19.99", "0.004", "1,234,567", "0.3", "9,007,199,254,740,992", "9007199254740993" } do
     assert.matches(">" .. text .. "</td>", dom, 1, true)
   end
+  assert.matches('<h2 hidden="">Service</h2>', dom, 1, true) -- it has no charts, and the panel has its own heading
 end)
 
 it("the page fits a phone, also with a wide table of members", function()

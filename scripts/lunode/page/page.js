@@ -192,6 +192,7 @@ function draw() {
   const shown = samples.filter(sample => sample[0] >= now - span);
   const from = Math.max(now - span, Math.min(shown.length ? shown[0][0] : now, now - 60)); // no room for what is not there
   for (const chart of charts) chart.draw(shown, from, now);
+  $("#own h2").hidden = !$("#own .charts > :not([hidden])"); // each table has a heading of its own
 }
 
 function take_history(history) {
