@@ -67,6 +67,20 @@ describe("world:explore", function()
     end
   end)
 
+  it("fires a requested kind in one of each two seeds, also if no event triggers it", function()
+    for first = 1, 39, 2 do
+      local boots = 0
+      for seed = first, first + 1 do
+        local world = sim.new { seed = seed }
+        local idle = world:node("a", function() require("lunode.loop").timer(100, print) end)
+        world:explore { duration = 2, kinds = { "crash" } }
+        world:run(2)
+        boots = boots + idle.boot
+      end
+      assert.is_true(boots > 2)
+    end
+  end)
+
   it("replays a seed, and applies only the entries in keep", function()
     for seed = 1, 6 do
       local whole = explored { seed = seed }

@@ -66,6 +66,7 @@ local TAKES_DOWN = fields.set("crash kill pause terminate host_lost disk_lost di
   .. "disk_eio disk_enospc read_error")
 local STORMY_SEEDS = 7 -- the first ones: most tests run only a few seeds, and storms find simple bugs sooner
 local CHASE, CHASE_LATER = 0.45, 0.15 -- of the stormy seeds; after the first ones, tactics and futures depose leaders
+local NOT_FIRED = "the requested fault %s did not fire"
 local CALM_SHARES = { latencies = 0, late_timers = 0, split_writes = 0 } -- of the conditions
 local AT_ONCE = fields.set "reset half_open bit_rot reload idle_reload host_lost"
 -- Each needs time for recovery.
@@ -150,7 +151,7 @@ end
 
 local function note_request(plan, kind, has_fired)
   if plan.requested[kind] ~= nil then
-    local exercised, warning = plan.world.exercised, ("the requested fault %s did not fire"):format(kind)
+    local exercised, warning = plan.world.exercised, NOT_FIRED:format(kind)
     exercised[warning] = exercised[warning] or has_fired
   end
 end
@@ -309,6 +310,12 @@ local function add_requested(plan, waiting)
     elseif plan.requested[kind] and not drawn[kind] then
       local at = plan.from + span * rng:between(0.2, 0.9)
       add_fault(plan, { kind = kind, several = 0 }, at, span * rng:spread(0.01, 0.2))
+    elseif plan.requested[kind] then -- its series may wait for an event that never comes
+      plan.world:at(plan.from + span * 0.9, function()
+        if not plan.world.exercised[NOT_FIRED:format(kind)] then
+          add_fault(plan, { kind = kind, several = 0 }, plan.world.now, span * rng:spread(0.01, 0.1))
+        end
+      end)
     end
   end
 end
