@@ -66,6 +66,29 @@ describe("a search of calm seeds", function()
   end)
 end)
 
+it("a calm seed releases a held message right after another has overtaken it", function()
+  local gaps = {}
+  for seed = 8, 100 do
+    local world = require("lunode.sim").new { seed = seed }
+    for i, name in ipairs { "a", "b", "c" } do
+      world:node(name, function()
+        local loop, last = require "lunode.loop", 0
+        local socket = assert(require("lunode.udp").bind("0.0.0.0", 1, { on_message = function(_, data)
+          if world.strategy == "overtake" and tonumber(data:sub(5)) < last - 0.02 then
+            gaps[#gaps + 1] = world.now - last
+          end
+          last = math.max(last, tonumber(data:sub(5)))
+        end }))
+        loop.timer(i * 0.1, function() return i > 1 and socket:send("put " .. world.now, "127.1.0.1", 1) end, 0.2)
+      end)
+    end
+    world:explore { duration = 4, kinds = { "latency" } }
+    world:run(4)
+  end
+  table.sort(gaps)
+  assert.is_true(gaps[#gaps // 3] < 0.006) -- the other holds have reached their limit
+end)
+
 it("calm seeds leave the connections between other nodes alone", function()
   for seed = 15, 21 do
     local world = require("lunode.sim").new { seed = seed }

@@ -15,6 +15,7 @@ local TAKEOVER = 0.3 -- seconds for which a new leader has not acted as one
 ---@field deposed lunode.sim.node?
 ---@field private plan lunode.sim.plan
 ---@field private kinds table<string, table>  by name: the last message, the broadcasts, and who waits for the next
+---@field private held table[]  the messages that wait to be overtaken
 ---@field private leading table  one of the kinds
 local methods = {}
 local metatable = { __index = methods }
@@ -23,7 +24,7 @@ local metatable = { __index = methods }
 ---@return lunode.sim.message_watch
 function M.watch(plan)
   local leading = { broadcasts = 0, changes = 0, broadcaster = plan.victim }
-  return setmetatable({ plan = plan, kinds = {}, leading = leading }, metatable)
+  return setmetatable({ plan = plan, kinds = {}, held = {}, leading = leading }, metatable)
 end
 
 ---@return lunode.sim.node
@@ -64,6 +65,26 @@ function methods:await_from(node, name, ends, fn)
   table.insert(self.kinds[name].waiting, { left = 1, from = node, fn = fn, ends = ends })
 end
 
+---Calls `fn` when nodes other than `from` have sent `to` n messages of this kind.
+---@param from lunode.sim.node
+---@param to lunode.sim.node
+---@param name string
+---@param n integer
+---@param fn fun()
+function methods:await_overtaking(from, to, name, n, fn)
+  table.insert(self.held, { from = from, to = to, name = name, left = n, fn = fn })
+end
+
+local function count_overtaking(self, node, to, name)
+  for i = #self.held, 1, -1 do
+    local held = self.held[i]
+    held.left = held.left - (held.to == to and held.name == name and held.from ~= node and 1 or 0)
+    if held.left == 0 then
+      table.remove(self.held, i).fn()
+    end
+  end
+end
+
 local function on_broadcast(self, kind, node, at)
   local is_new = kind.broadcaster ~= node and at > (kind.broadcast_at[node] or -math.huge) + TAKEOVER
   kind.changes = kind.changes + (kind.broadcaster ~= node and 1 or 0)
@@ -91,6 +112,7 @@ function methods:on_send(node, at, data, to)
   if not name then
     return
   end
+  count_overtaking(self, node, to, name)
   local kind = self.kinds[name] or { broadcasts = 0, changes = 0, broadcast_at = {}, waiting = {} }
   if kind.at == at and kind.from == node then
     return kind.to ~= to and name ~= "reply" and on_broadcast(self, kind, node, at) or nil

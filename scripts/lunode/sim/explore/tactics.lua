@@ -52,6 +52,12 @@ function attempts:inject(options, delay)
   end
 end
 
+function attempts:stop()
+  for _, fault in ipairs(self.faults) do
+    fault:stop()
+  end
+end
+
 function attempts:hold(from, to, duration, delay)
   local kind = self.plan.allowed.latency and "hold" or "one_way"
   local text = ("messages from %s to %s are %s"):format(swarm.names(from), swarm.names(to),
@@ -112,9 +118,30 @@ end
 
 local tactics = {}
 
--- A message is late on one link or on all, mostly until timeouts have fired.
+-- A message is held until others of its kind have overtaken it, so it arrives in the middle of a later exchange.
+function tactics.overtake(plan, rng, watch)
+  local world, longest, busy = plan.world, rng:spread(0.1, 0.8), {}
+  at_messages(plan, watch, "hold", longest / 4, 0, function(attempt, from, to, message)
+    if busy[to] and world.now < busy[to].ends then -- a second hold would stop the messages that are to overtake
+      return
+    end
+    local hold = { ends = world.now + longest }
+    busy[to] = hold
+    attempt:hold({ from }, { to }, longest)
+    watch:await_overtaking(from, to, message, attempt.rng:pick { 1, 1, 2, 4, 8 }, function()
+      hold.ends = world.now + attempt.rng:spread(0.0003, 0.005) -- the last is still in flight
+      world:at(hold.ends, attempt.stop, attempt)
+    end)
+  end)
+end
+
+-- A message is late on one link or on all, until timeouts have fired.
 function tactics.delay(plan, rng, watch)
-  local longest = rng:chance(0.2) and rng:spread(0.1, 0.8) or rng:between(0.8, 1.5)
+  if rng:chance(0.2) then
+    plan.world.strategy = "overtake"
+    return tactics.overtake(plan, rng, watch)
+  end
+  local longest = rng:between(0.8, 1.5)
   at_messages(plan, watch, "hold", longest / 3, 0, function(attempt, from, to)
     local late = attempt.rng:chance(0.8) and { to } or attempt:others(from)
     attempt:hold({ from }, late, longest * attempt.rng:between(0.6, 1))
@@ -166,8 +193,8 @@ function tactics.depose(plan, rng, watch)
     list[i] = new_attempt(plan, "hold")
   end
   local function move(leader)
-    for _, fault in ipairs(list[count] and list[count].faults or {}) do
-      fault:stop()
+    if list[count] then
+      list[count]:stop()
     end
     count = count + 1
     local attempt, side, previous = list[count], { leader }, watch.deposed
