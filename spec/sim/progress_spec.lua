@@ -23,8 +23,11 @@ local function started(guard, options)
 end
 
 describe("a workload", function()
-  local function warning(guard)
+  local function warning(guard, fault)
     local workload, world = started(guard)
+    if fault then
+      world:fault(fault)
+    end
     workload:check()
     return world.warnings.writes
   end
@@ -39,6 +42,31 @@ describe("a workload", function()
   it("accepts followers that refuse writes, and a lock that expires", function()
     assert.is_nil(warning(function(_, id) return id ~= "n2" end))
     assert.is_nil(warning(function(world, _, key) return world.now < 30 and key == "k1" end))
+  end)
+
+  it("tells members that have become read-only from former leaders", function()
+    assert.matches("through n2", warning(function(world, id) return world.now > 2 and id ~= "n1" end))
+    assert.is_nil(warning(function(world, id)
+      return id ~= ("n%d"):format(math.min(world.now, 2) // 0.1 % 3 + 1)
+    end))
+  end)
+
+  it("writes the keys and through the other members while one stays down, but not during a partition", function()
+    local function is_locked(world, _, key) return world.now > 2 and key == "k1" end
+    for _, kind in ipairs { "host_lost", "kill", "pause" } do
+      local fault = { kind = kind, nodes = "n3" }
+      assert.matches('of "k1" succeeded', warning(is_locked, fault))
+      assert.matches("through n1", warning(function(world, id) return world.now > 2 and id == "n1" end, fault))
+      assert.is_nil(warning(function(world, id) return world.now > 2 and id == "n3" end, fault))
+    end
+    assert.is_nil(warning(is_locked, { kind = "isolate", nodes = "n3" }))
+  end)
+
+  it("lets a removed member refuse writes", function()
+    local workload, world, cluster = started(function(world, id) return world.now > 2 and id == "n3" end)
+    assert(cluster:reload(nil, { members = { "n1", "n2" } }))
+    workload:check()
+    assert.is_nil(world.warnings.writes)
   end)
 
   it("requires progress only while a majority is connected", function()
@@ -60,6 +88,7 @@ describe("a workload", function()
       return ok or not assert(err:find "although a majority", err)
     end
     assert.is_true(is_excused { kind = "hold", from = { "n1", "n2" }, to = { "n2", "n3" } })
+    assert.is_true(is_excused { kind = "split", groups = { { "n1", "n2" }, { "client1", "client2", "client3" } } })
     assert.is_true(is_excused { kind = "disk_latency" })
     assert.is_true(is_excused { kind = "latency", nodes = "n1", latency = 0.1 })
     assert.is_true(is_excused({ kind = "kill", nodes = { "n3", "n4" } }, { "n1", "n2", "n3", "n4" }))
@@ -67,10 +96,12 @@ describe("a workload", function()
     assert.is_false(is_excused { kind = "terminate", nodes = "n3" })
   end)
 
-  it("allows the full time for progress after each restart", function()
+  it("allows the full time for progress after each restart or fault", function()
     local _, world = started(function(world) return world.now > 2 end, { progress = 3 })
     for _ = 1, 3 do
       world:restart "n1"
+      world:run(2)
+      world:fault { kind = "clock_jump", nodes = "n1", seconds = 1 }
       world:run(2)
     end
     assert.error_matches(function() world:run(2) end, "although a majority")
@@ -103,6 +134,13 @@ describe("a workload", function()
     assert.is_nil(world.unchecked_histories[workload.history])
   end)
 
+  it("ends its clients when it is stopped and needs no check", function()
+    local workload, world = started(function() end, { check = false })
+    workload:stop()
+    world:run(1)
+    assert.not_equal("up", world:get("client1").state)
+  end)
+
   it("can be stopped, and then checked", function()
     local workload, world = started(function() end, { progress = 1 })
     workload:stop()
@@ -111,6 +149,57 @@ describe("a workload", function()
     assert.equal(count, #workload.history.operations)
     workload:check()
     assert.is_true(#workload.history.operations > count)
+  end)
+end)
+
+describe("world:workload", function()
+  local function of_service(world, progress)
+    local path = tmp.write(tmp.dir() .. "/a.lua", [[return require("lunode.service").define { name = "a",
+      write = { write = function(ctx, key, value) ctx.store:put(key, value) end },
+      read = { read = function(ctx, key) return ctx.store:get(key) end },
+    }]])
+    return world:workload(require("lunode.service").simulate(world, path), "register", { progress = progress })
+  end
+
+  local function of_kv(world, progress)
+    for i = 1, 3 do
+      world:node("n" .. i, function(id)
+        local init = { n1 = "n1:7001", n2 = "n2:7001", n3 = "n3:7001" }
+        assert(require("lunode.kv").start {
+          id = id, host = "0.0.0.0", port = 7000, dir = "data",
+          cluster = { listen = "0.0.0.0:7001", address = init[id], init = init },
+        })
+      end, { "n" .. i })
+    end
+    return world:workload({ "n1:7000", "n2:7000", "n3:7000" }, "list", { protocol = "redis", progress = progress })
+  end
+
+  for name, start in pairs { ["a service"] = of_service, kv = of_kv } do
+    sim_it("drives, stops and checks " .. name, { seeds = { 1 }, strict = true }, function(world)
+      local workload = start(world, 3)
+      world:run(1)
+      world:partition { { "n1" }, { "n2" }, bridge = "n3", duration = 3.5 }
+      world:run(3.5)
+      workload:stop()
+      local count = #workload.history.operations
+      world:run(0.5)
+      assert.equal(count, #workload.history.operations)
+      workload:check()
+    end)
+
+    it("fails if the first election of " .. name .. " takes longer than `progress`", function()
+      local world = sim.new()
+      start(world, 0.05)
+      assert.error_matches(function() world:run(1) end, "although a majority is connected")
+    end)
+  end
+
+  it("refuses malformed addresses", function()
+    local world = sim.new()
+    world:node("a", function() end)
+    for _, addresses in ipairs { "a:1", {}, { "a" }, { 1 }, { "b:1" }, { "a:1", "a:2" } } do
+      assert.error_matches(function() world:workload(addresses, "set") end, "world:workload: ")
+    end
   end)
 end)
 
@@ -213,6 +302,7 @@ describe("warnings", function()
     kit.fails(SPEC:format "strict = true", "lunode test --seed 7 ", "0 passed")
     kit.fails(SPEC:format "seeds = { 4711, 7 }", "--seed 7 --strict", "0 passed", { "--strict" })
     kit.fails(SPEC:format "strict = true, world = { seed = 8 }", "has warnings: no seed reached: never", "0 passed")
+    kit.passes(SPEC:format "strict = true", "1 passed", { "--seed", "1" })
     kit.passes(SPEC:format 'strict = true, allow = { "never" }', "1 passed")
   end)
 

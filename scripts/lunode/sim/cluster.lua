@@ -209,7 +209,7 @@ end
 ---@param options? lunode.sim.workload_options
 ---@return lunode.sim.workload
 function methods:workload(model, options)
-  return (workloads.start(self.world, self, model, options or {}))
+  return (workloads.start(self.world, self, model, options or {}, "cluster:workload"))
 end
 
 ---@param world lunode.sim.world

@@ -68,11 +68,10 @@ end
 
 ---Fails the run after `seconds` with the same majority, without a new fault and without a successful write.
 ---@param world lunode.sim.world
----@param cluster lunode.sim.cluster
 ---@param plan table  of the workload
 ---@param seconds number
-function M.require(world, cluster, plan, seconds)
-  local old_ids = cluster.ids
+function M.require(world, plan, seconds)
+  local cluster, old_ids = plan.cluster, plan.cluster.ids
   local warning = ("no fault left a majority connected for the %g s of `progress`"):format(seconds)
   local majority, disturbances, stable_since = nil, 0, world.now
   local function look()

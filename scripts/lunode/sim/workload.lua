@@ -17,6 +17,7 @@ local PER_KEY, UNKNOWN_WRITE = 40, 6 -- in operations
 local SUSPECT = 2 * UNKNOWN_WRITE -- fewer failed writes of a key may be chance
 local CLIENTS_PER_KEY = 6 -- it is also exponential in concurrent writes
 local OPEN_WRITES = 4 -- of one key by impatient clients, for the same reason
+local SWITCHES = 4 -- between members in consecutive successful writes of a key; fewer may be changes of leader
 local RECOVERY, SETTLE, READ_ONLY, SPREAD = 60, 3, 0.3, 0.1 -- virtual seconds
 
 -- By model: the operation that writes, and the Redis commands for it and for a read.
@@ -45,7 +46,8 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.workload" }
 
 local function node_at(world, address)
-  return world.by_address[address:match "^[^:]*"]
+  local host = address:match "^[^:]*"
+  return world.by_address[host] or world.by_name[host]
 end
 
 ---Whether a member has ended although neither the test nor a fault of its disk has made it.
@@ -71,12 +73,26 @@ local function new_plan(world, addresses, model, protocol, clients)
     reads = 0, -- pipelines of final reads that have succeeded
     visits = {}, -- of those reads to each member: {address, client, is_done, error}
     probes = nil, -- the final writes: {key, address, error}; the error is false after a success
+    shared_keys = {}, -- by address: the last key of which that member and others accepted writes in turn
     is_stopped = false, is_idle = {}, -- by client: whether its last call has ended since
     written_at = -math.huge, last_written = nil, -- the time and the key of the last successful write
     open_writes = {}, readers = {}, -- of impatient clients
   }
   local lanes, serial = {}, 0 -- each group of clients has its own key for each position in a pipeline
   local failures = {} -- by key: writes that failed while it was readable, in operations
+  local streaks = {} -- by key: the address after each switch since its last failed write, and `ended_at`
+
+  -- Concurrent writes do not count, because an old leader's replies can arrive among those of the new one.
+  local function extend_streak(key, address, began)
+    local streak = streaks[key] or { ended_at = began }
+    if began >= streak.ended_at and address ~= streak[#streak] then
+      streak[#streak + 1], streak.ended_at = address, world.now
+    end
+    for _, member in ipairs(#streak > SWITCHES and streak or {}) do
+      plan.shared_keys[member] = key
+    end
+    return streak
+  end
 
   function plan.now()
     return world.now
@@ -136,7 +152,8 @@ local function new_plan(world, addresses, model, protocol, clients)
       reader.loop:call(plan.readers[1], member)
     end
   end
-  function plan.count_write(lane, key, address, err)
+  function plan.count_write(lane, key, address, began, err)
+    streaks[key] = not err and extend_streak(key, address, began) or nil
     if not (err and plan.is_stormy()) then
       local warning = ("the writes through %s timed out"):format(node_at(world, address).name)
       world.exercised[warning] = world.exercised[warning] or not is_timeout(err)
@@ -171,7 +188,7 @@ local function new_plan(world, addresses, model, protocol, clients)
       end
     end
   end
-  -- A member may refuse writes, as a follower does, unless most members accept them.
+  -- A member may refuse writes, as a follower does, unless most members accept them or it has shared a key.
   function plan.is_due(probe)
     if not (probe.error and probe.address and plan.probes[1]) then
       return probe.error ~= false and plan.probes[1] ~= nil
@@ -180,7 +197,7 @@ local function new_plan(world, addresses, model, protocol, clients)
     for _, other in ipairs(plan.probes) do
       accepted = accepted + (other.address and other.error == false and 1 or 0)
     end
-    return accepted > #addresses / 2 or is_timeout(probe.error)
+    return accepted > #addresses / 2 or plan.shared_keys[probe.address] or is_timeout(probe.error)
   end
   -- One client makes them all, because concurrent writes may refuse each other.
   function plan.next_probe(number)
@@ -239,6 +256,18 @@ local function has_read_all(plan)
   return not next(plan.unread)
 end
 
+-- Whether a fault affects more than the nodes that are down.
+local function is_disturbed(world)
+  for _, fault in ipairs(world.faults) do
+    for _, node in ipairs(fault.nodes) do
+      if node.state == "up" then
+        return true
+      end
+    end
+  end
+  return world.net.active[1] ~= nil
+end
+
 -- Writes each key, and through each member. It follows the final reads, because it would hide lost writes from them.
 -- Returns whether the first write has succeeded.
 local function probe_writes(world, plan, is_wanted)
@@ -247,7 +276,9 @@ local function probe_writes(world, plan, is_wanted)
     plan.probes[i] = { key = key }
   end
   for _, address in ipairs(plan.probes[1] and plan.addresses or {}) do
-    table.insert(plan.probes, { key = plan.keys[#plan.keys], address = address })
+    if plan.is_reachable(address) and collections.index_of(plan.cluster.addresses, address) then
+      table.insert(plan.probes, { key = plan.shared_keys[address] or plan.keys[#plan.keys], address = address })
+    end
   end
   for probe in plan.next_probe, 1 do
     if not world:run_until(function() return not plan.is_due(probe) end, RECOVERY) then
@@ -308,7 +339,7 @@ function methods:check(limits)
     reads = world:run_until(function() return has_read_all(plan) end, RECOVERY)
   until reads or before == plan.reads
   local read_time = world.now - reads_began
-  local can_probe = writes and reads and plan.is_whole() and plan.clients[1].state == "up"
+  local can_probe = writes and reads and not is_disturbed(world) and plan.clients[1].state == "up"
   if not probe_writes(world, plan, can_probe) and was_stopped then -- it has no other writes after the faults
     writes = not can_probe and (written > 0 or not reads)
   end
@@ -333,24 +364,46 @@ function methods:check(limits)
   end
 end
 
+---Returns the cluster that consists of the nodes at these addresses.
 ---@param world lunode.sim.world
----@param cluster lunode.sim.cluster
+---@param addresses string[]
+---@return { ids: string[], addresses: string[] }
+function M.cluster_at(world, addresses)
+  if type(addresses) ~= "table" or not addresses[1] then
+    error('world:workload: expected a list of addresses, such as { "n1:7000", "n2:7000" }', 3)
+  end
+  local cluster = { ids = {}, addresses = {} }
+  for i, address in ipairs(addresses) do
+    local node = type(address) == "string" and address:find "^[^:]+:%d+$" and node_at(world, address)
+    if not node then
+      error(("world:workload: %s is not the HOST:PORT of a node in this world"):format(tostring(address)), 3)
+    elseif collections.index_of(cluster.ids, node.name) then
+      error(("world:workload: %s is listed twice; give one address for each member"):format(node.name), 3)
+    end
+    cluster.ids[i], cluster.addresses[i] = node.name, address
+  end
+  return cluster
+end
+
+---@param world lunode.sim.world
+---@param cluster { ids: string[], addresses: string[] }  a reload may replace both lists
 ---@param model string
 ---@param options lunode.sim.workload_options
+---@param what string  the caller's name, for errors
 ---@return lunode.sim.workload
-function M.start(world, cluster, model, options)
-  fields.check("cluster:workload", options, OPTIONS, 3)
+function M.start(world, cluster, model, options, what)
+  fields.check(what, options, OPTIONS, 3)
   local addresses, count, protocol = cluster.addresses, options.clients or 3, options.protocol or "rpc"
   if not MODELS[model] then
-    error(("cluster:workload: the model must be register, counter, set or list, got %s"):format(tostring(model)), 3)
+    error(("%s: the model must be register, counter, set or list, got %s"):format(what, tostring(model)), 3)
   elseif math.type(count) ~= "integer" or count < 1 or count > 100 then
-    error("cluster:workload: clients must be an integer from 1 to 100", 3)
+    error(what .. ": clients must be an integer from 1 to 100", 3)
   elseif protocol ~= "rpc" and protocol ~= "redis" and type(protocol) ~= "function" then
-    error('cluster:workload: protocol must be "rpc", "redis" or a function', 3)
+    error(what .. ': protocol must be "rpc", "redis" or a function', 3)
   elseif options.progress ~= nil and not (type(options.progress) == "number" and options.progress > 0) then
-    error("cluster:workload: progress must be a positive number of seconds", 3)
+    error(what .. ": progress must be a positive number of seconds", 3)
   elseif world.by_name.client1 then
-    error("cluster:workload: a world can have one workload, and no other node named client1", 3)
+    error(what .. ": a world can have one workload, and no other node named client1", 3)
   end
   local plan = new_plan(world, addresses, model, protocol, count)
   world.traffic.port = type(protocol) == "string" and math.tointeger(addresses[1]:match "%d+$") or nil
@@ -364,10 +417,10 @@ function M.start(world, cluster, model, options)
   for i, address in ipairs(addresses) do
     members[i] = node_at(world, address)
   end
-  plan.members, plan.clients, plan.will_check = members, clients, options.check ~= false
+  plan.cluster, plan.members, plan.clients, plan.will_check = cluster, members, clients, options.check ~= false
   world.is_unchecked = plan.will_check
   if options.progress then
-    progress.require(world, cluster, plan, options.progress)
+    progress.require(world, plan, options.progress)
   end
   return setmetatable({ world = world, model = model, plan = plan, history = plan.history }, metatable)
 end

@@ -67,13 +67,13 @@ return function(plan, number)
       value = value .. ("."):rep(traffic.value_size - #value)
     end
     connections[address] = connections[address] or connect(address, TIMEOUT)
-    local own = is_new and connect(address, TIMEOUT)
+    local own, began = is_new and connect(address, TIMEOUT), plan.now()
     local err = attempt(lane, own or connections[address], address, is_write and model.write or "read", key, value)
     if own then
       own:close()
     end
     if is_write then
-      plan.count_write(shared_lane, key, address, err)
+      plan.count_write(shared_lane, key, address, began, err)
     else
       plan.is_readable[key] = not err
     end
@@ -117,7 +117,7 @@ return function(plan, number)
       local err = call_member(member, key, may_write and value_of(serial, random) or nil)
       if may_write then
         plan.open_writes[serial] = nil
-        plan.count_write(lane, key, plan.addresses[member], err)
+        plan.count_write(lane, key, plan.addresses[member], began, err)
       end
       if may_write and not err and plan.now() > began + SLOW then -- it has met a fault, and may be lost
         return in_parallel(#plan.addresses, function(other) return avoided_until[other] or call_member(other, key) end)
@@ -132,8 +132,10 @@ return function(plan, number)
     local tries = 0
     while plan.is_due(probe) do
       local address, value = probe.address or plan.addresses[at], value_of(plan.next_serial(), loop.random)
-      connections[address] = connections[address] or connect(address, FINAL_TIMEOUT)
-      probe.error = attempt(1, connections[address], address, model.write, probe.key, value) or false
+      if plan.is_reachable(address) then
+        connections[address] = connections[address] or connect(address, FINAL_TIMEOUT)
+        probe.error = attempt(1, connections[address], address, model.write, probe.key, value) or false
+      end
       if plan.is_due(probe) then
         at, tries = at % #plan.addresses + 1, tries + 1
         task.sleep(math.min(tries // #plan.addresses * TICK, 1))

@@ -282,6 +282,16 @@ function methods:cluster(path, members, options)
   return cluster
 end
 
+---As `cluster:workload`, for any other members, such as those of `service.simulate` or nodes that call `kv.start`.
+---@param addresses string[]  each member's address for clients, such as "n1:7000"
+---@param model "register"|"counter"|"set"|"list"
+---@param options? lunode.sim.workload_options
+---@return lunode.sim.workload
+function methods:workload(addresses, model, options)
+  local workloads = require "lunode.sim.workload"
+  return (workloads.start(self, workloads.cluster_at(self, addresses), model, options or {}, "world:workload"))
+end
+
 ---Returns a node, given its name, its address or the node itself.
 ---@param which lunode.sim.node|string
 ---@return lunode.sim.node
