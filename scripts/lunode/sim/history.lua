@@ -286,7 +286,7 @@ end
 -- The report of a failed seed shows the transcript around this operation's end.
 local function mark_violation(self, text, op, needles)
   if self.world and op then
-    self.world.violation = { text = text, at = op.returned_at or op.called_at, needles = needles or {} }
+    self.world.violation = { text = text, op = op, at = op.returned_at or op.called_at, needles = needles or {} }
   end
 end
 

@@ -107,6 +107,11 @@ local function encode_record(record, index, room)
   ))
 end
 
+local function is_result(record, violation)
+  local op = violation.op
+  return record.t <= violation.at and record.kind == op.status and record.node == tostring(op.process)
+end
+
 local function encode_trace(world, options)
   local index, names = numbering(world.nodes)
   local records, content, violation = {}, 0, nil
@@ -114,7 +119,7 @@ local function encode_trace(world, options)
     local room = content < ALL_CONTENT and CONTENT or LITTLE_CONTENT
     content = content + math.min(room, record.data and #record.data or 0)
     records[i] = encode_record(record, index, room)
-    violation = world.violation and record.t <= world.violation.at and i - 1 or violation
+    violation = world.violation and is_result(record, world.violation) and i - 1 or violation
   end
   return object(table.pack(
     "seed", ("%d"):format(world.seed),

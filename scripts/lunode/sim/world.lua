@@ -138,7 +138,7 @@ function M.new(options)
     counts = { faults = 0, succeeded = 0, before_faults = nil, until_calm = 0 },
     traffic = {},
     timed_out_at = nil, -- when run_until last gave up
-    violation = nil, -- {text, at, needles}: where a history's check has failed
+    violation = nil, -- {text, op, at, needles}: where a history's check has failed
     log = traces.new(options.trace or 20000),
     net = nil,
     replicas = options.compare ~= false and replicas.new() or nil,
