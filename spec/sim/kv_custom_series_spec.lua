@@ -192,6 +192,8 @@ describe("custom commands", function()
       assert.is_false(breaks(world, place, "{k}", words), words[3])
     end
     assert.is_false(breaks(world, place, "{k}", { "UNDO", "INCR", "{k}" }))
+    assert.same({ "1" }, kv_kit.ask_at(world, place, { "WATCH", "{k}+" }, { "SELECT", "1" },
+      { "DERIVE", "{k}", "short" }, { "MULTI" }, { "GET", "{k}+" }, { "EXEC" })[6])
     assert.is_false(breaks(world, place, "{k}", { "BOTH", "{k}+", "SETNX", "{k}", "2" }))
     assert.is_false(breaks(world, place, "none", { "BOTH", "none", "EXPIRE", "none", "9" }))
     assert.is_false(breaks(world, place, "none", { "EVAL", "redis.call('EXPIRE', 'none', 9)", "0" }))
@@ -255,4 +257,34 @@ describe("custom commands", function()
     assert.same({ "next" }, { logged:match "next", logged:match "unused" })
     cluster:agree()
   end)
+end)
+
+describe("a write that changes no key", function()
+  local LOAD = { "FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() end)" }
+  local COMMANDS = {
+    { "SCRIPT", "LOAD", "return 1" }, { "SCRIPT", "FLUSH" }, LOAD, { "FUNCTION", "DELETE", "lib" }, LOAD,
+    { "FUNCTION", "FLUSH" },
+  }
+  for format, outcome in pairs { [6] = "breaks every watch", [7] = "breaks no watch" } do
+    sim_it(("%s in entries of format %d"):format(outcome, format), ONE, function(world)
+      local cluster, leader, place = start(world, format)
+      for _, words in ipairs(COMMANDS) do
+        assert.equal(format == 6, breaks(world, place, "{k}", words), words[1] .. " " .. words[2])
+      end
+      kv_kit.ask_at(world, place, { "ONCE", "id", "INCR", "n" })
+      for _, words in ipairs { { "once_forget", tostring(1 << 50) }, { "member", "n1", "n1:6380" } } do
+        local submit = leader.writes.submit
+        function leader.writes:submit(request)
+          submit(self, request)
+          if request.entry.name == "watch" then
+            self.submit = submit
+            self:internal(table.unpack(words))
+          end
+        end
+        local at_leader = { host = cluster:leader(), port = 6380, patience = 10 }
+        assert.equal(format == 6, breaks(world, at_leader, "{k}", { "PING" }), words[1])
+      end
+      cluster:agree()
+    end)
+  end
 end)

@@ -5,6 +5,9 @@ local getkeys = require "lunode.kv.getkeys"
 
 local M = {}
 
+-- By log name. Before keys format 7 these commands break every watch, and such entries must keep their outcome.
+local CHANGES_NO_KEY = { script = true, ["function"] = true, ["\0member"] = true, ["\0once_forget"] = true }
+
 ---@class lunode.kv.change_listener
 ---@field count integer  who listens; 0: there is nothing to tell
 ---@field touch fun(self, key: string, session: lunode.kv.session?, database: integer)  a key has changed, by a
@@ -71,8 +74,8 @@ function methods:touch(entry, args, database)
   local session = self.node.ctx.session
   database = database or self.node.db.number
   local inner = entry.name == "once" and self.node.db.format_6 and command.inside_once(args)
-  if (inner or entry).custom and self.node.db.format_7 then
-    return -- see kv.custom.touched
+  if ((inner or entry).custom or CHANGES_NO_KEY[entry.log_name]) and self.node.db.format_7 then
+    return -- kv.custom.touched reports the keys of a custom command
   end
   local written = entry.touches == "keys" and not (inner and inner.custom and inner.touches == "all")
     and getkeys.written(entry, args)
