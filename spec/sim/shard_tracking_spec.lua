@@ -27,7 +27,8 @@ local function observe(world, node, seen)
     return write(self, bytes)
   end
   function node.channels:push(target, bytes)
-    local key = resp.decode(bytes)[2][1]
+    local keys = resp.decode(bytes)[2]
+    local key = keys == resp.null and "all" or keys[1]
     seen.keys[key] = seen.keys[key] or world.now
     return push(self, target, bytes)
   end
@@ -36,9 +37,10 @@ end
 for _, cross_slot in ipairs { false, true } do
   sim_it("a shard invalidates no later than it answers the client's write; cross-slot " .. tostring(cross_slot),
     { seeds = 1 }, function(world)
-      local moving, outbox, seen = kit.start(world, { g1 = 2, g2 = 1, g3 = 1 }, { cross_slot = cross_slot }), {}, {}
+      local moving, outbox, seen = kit.start(world, { g1 = 3, g2 = 1, g3 = 1 }, { cross_slot = cross_slot }), {}, {}
       local host = moving.groups.g1:leader() == "g1-1" and "g1-2" or "g1-1"
       world:fault { kind = "disk_latency", nodes = { "g3-1" }, seconds = 0.02 }
+      world:fault { kind = "disk_latency", nodes = { host }, seconds = 0.005 } -- it applies after its leader answers
       world:node("cache", function()
         local connection = require("lunode.tcp_client").connect(host, 6380, { on_read = function() end })
         require("lunode.loop").timer(0.01, function()
@@ -65,5 +67,12 @@ for _, cross_slot in ipairs { false, true } do
           assert(seen.keys[case[1]] <= seen.replies[case.reply or #seen.replies], name)
         end
       end
+
+      for _, feed in pairs(moving.groups.g1:is_up(host).router.feeds.feeds) do
+        feed.link.say = function() end -- as on a stalled connection, no PING is answered
+      end
+      send { { "DEL", THERE } }
+      moving:run(1)
+      assert(seen.keys.all <= seen.replies[1])
     end)
 end
