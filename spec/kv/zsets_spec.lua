@@ -341,7 +341,7 @@ describe("a pop behind others, whose member was read ahead", function()
   local function popped(command)
     client:call("DEL", "z")
     for i = 1, 40 do
-      client:call("ZADD", "z", i, "m" .. i)
+      client:call("ZADD", "z", i, i == 15 and ("m"):rep(50000) or "m" .. i) -- a packed set would read nothing ahead
     end
     for _ = 1, 4 do
       client:call(command, "z")
