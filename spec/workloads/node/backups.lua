@@ -27,12 +27,12 @@ function M.make(run)
 end
 
 -- The main chunk of a node that runs from a backup, as the only member of a new cluster.
-local function restored(given, machine, found)
+local function restored(given, settings, found)
   require("lunode.logger").sink = function() end
   local member = assert(require("lunode.node.custom.member").start {
     file = given.file, read = given.read, id = given.id, dir = ".", listen = "127.0.0.1:7000", on_failure = error,
     cluster = { listen = "127.0.0.1:7001", init = { [given.id] = "127.0.0.1:7001" } },
-    settings = require("lunode.node.settings").given({ machine = machine }, function() end),
+    settings = require("lunode.node.settings").given(settings, function() end),
   })
   require("lunode.task").spawn(function()
     local peer <close> = require("lunode.rpc").peer "127.0.0.1:7000"
@@ -50,7 +50,7 @@ function M.check(run, journal)
   local world = run.world
   for number, backup in ipairs(run.backups) do
     local found = {}
-    local node = world:node("restored" .. number, restored, { run.cluster.configs[backup.id], run.machine, found })
+    local node = world:node("restored" .. number, restored, { run.cluster.configs[backup.id], run.settings, found })
     node.disk:restore { { name = "./store", journal = backup.journal, records = backup.journal.records, corrupt = {} } }
     assert(world:run_until(function() return found.store end, 30), "a restored backup does not start")
     for i = 1, backup.marks do
