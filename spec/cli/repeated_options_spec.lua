@@ -108,17 +108,22 @@ for _, kind in ipairs { "kv", "service", "custom" } do
 end
 
 describe("a list", function()
-  it("is replaced where joining would allow more than was meant", function()
-    local read = reader(options_of "service")
+  it("of origins is replaced, because joining would allow more than an override means to", function()
+    local settings, said = reader(options_of "service")("", "--http-origins", "http://a", "--http-origins", "http://b")
+    assert.same({ "http://b" }, settings.http_origins)
+    assert.matches("more than once", said)
+  end)
+
+  it("is replaced where the later value is an override", function()
+    local read = reader(options_of "kv")
     for _, case in ipairs {
-      { "more than once", "", "--http-origins", "*", "--http-origins", "http://b" },
-      { "more than once", 'http_origins = "http://a"\nif true then http_origins = "http://b" end' },
-      { "replaces the whole list", 'http_origins = "http://a"', "--http-origins", "http://b" },
-      { "^$", 'http_origins = "http://a"\nhttp_origins = http_origins and "http://b"' },
-      { "^$", 'if false then return { http_origins = "*" } else return { http_origins = "http://b" } end' },
+      { "more than once", 'load = "a"\nif true then load = "b" end' },
+      { "replaces the whole list", 'load = "a"', "--load", "b" },
+      { "^$", 'load = "a"\nload = load and "b"' },
+      { "^$", 'if false then return { load = "a" } else return { load = "b" } end' },
     } do
       local settings, said = read(table.unpack(case, 2))
-      assert.same({ "http://b" }, settings.http_origins)
+      assert.same({ "b" }, settings.load)
       assert.matches(case[1], said)
     end
   end)

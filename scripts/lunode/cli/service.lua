@@ -68,7 +68,6 @@ local OWN = {
       local origins = text == "*" and text or options.names(text)
       return origins and pcall(cors.new, { origins = origins }) and origins or nil
     end,
-    repeats = true,
   },
   {
     name = "watch",

@@ -253,7 +253,7 @@ local function add_use(option, earlier, text, where, replaces)
   local value = parse_value(option, text, where)
   if not earlier or earlier.text == text then
     return earlier or { value, text = text }
-  elseif option.repeats and not replaces and type(earlier[1]) == "table" and type(value) == "table" then
+  elseif option.repeats and not replaces then
     return { combine(earlier[1], value), text = text, warning = earlier.warning }
   end
   return { value, text = text, warning = M.REPEATED:format(where) }
