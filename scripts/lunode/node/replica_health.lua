@@ -42,7 +42,9 @@ function M.new(replica, full)
   end)
   return health, function()
     health:tick()
-    return replica.closed or scrub_log()
+    if not replica.closed then
+      scrub_log()
+    end
   end
 end
 

@@ -151,7 +151,7 @@ function methods:report()
   for _, id in ipairs(driver:config().ids) do
     local told = self:fact_of(id)
     local first = told and overlap(own, told.previous)
-    if first then
+    if told and first then
       report.deploy, report.reason = "mixed", ("%s may have applied entries %d to %d with other code (%s) of the same "
         .. "version; if `apply` has changed, the members' states may differ: compare them, and use `lunode cluster "
         .. "rebuild`"):format(id, first, told.previous.last, told.previous.id)
