@@ -31,7 +31,8 @@ local function ask(world, address, commands)
 end
 
 describe(SCRIPT, function()
-  sim_it("is linearizable, keeps a pipeline's order and expires keys", common.options(2, 200), function(world)
+  local options = common.options(2, 200, "cluster:reload skipped", "a fault interrupted cluster:reload")
+  sim_it("is linearizable, keeps a pipeline's order and expires keys", options, function(world)
     local cluster, reads, wrong = world:cluster(SCRIPT, 3), {}, nil
     local workload = cluster:workload("register", {
       protocol = function(address, name, key, value)
