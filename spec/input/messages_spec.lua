@@ -14,14 +14,14 @@ for source, message in pairs {
   ['local s = require("lunode.service").define { name = "s", read = { k = print }, tables = { t = { x = 1 } } }'] =
     "service.define: tables.t: unknown option 'x'",
 } do
-  it("a script is told: " .. message, function()
+  it("a script gets the error: " .. message, function()
     local dir = tmp.dir()
     tmp.write(dir .. "/user.lua", source)
     assert.matches("user.lua:1: " .. message, (select(3, lunode.run { "run", "user.lua", cwd = dir })))
   end)
 end
 
-it("a config file with # is told how to write a comment", function()
+it("the error for # in a config file says how to write a comment", function()
   local path = tmp.write(tmp.dir() .. "/config.lua", 'data = "d"\n# note')
   assert.matches(":2: .*a comment starts with %-%-", (select(2, require("lunode.options.config").load(path))))
 end)

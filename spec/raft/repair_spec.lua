@@ -213,7 +213,7 @@ end)
 
 describe("the owner of a bare driver", function()
   for _, how in ipairs { "deleted_log", "flipped_state" } do
-    sim_it("is told to upgrade the voters that ignore a repair of a " .. how:gsub("_", " "), SEEDS, function(world)
+    sim_it("advises upgrading the voters that ignore a repair of a " .. how:gsub("_", " "), SEEDS, function(world)
       local cluster, odd = start(world, {})
       for _, name in ipairs(cluster:others(odd)) do
         cluster:is_up(name):get_admin().answer = function() end

@@ -468,7 +468,6 @@ end
 
 -- Coroutines whose tasks have ended, for `start`: growing a new stack costs more than most short tasks do.
 local spare, MAX_SPARE = {}, 256
-M.spare = spare
 
 local function reusable_body()
   body(yield())

@@ -60,7 +60,7 @@ local function check_saved(run)
   end
 end
 
--- Reading a snapshot takes so little time that an action seldom meets it by chance.
+-- Reading a snapshot takes so little time that an action seldom coincides with it.
 local function await_snapshot(run, id)
   local member = run.machine == "snapshot" and run.cluster:get(id)
   if member then

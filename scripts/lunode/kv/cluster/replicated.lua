@@ -436,7 +436,7 @@ local function stop_regathering(self)
 end
 
 -- Clients that have just been answered tend to call again. If those that have waited meanwhile left at once, the two
--- groups would take turns for good, and each call would take four round trips instead of two.
+-- groups would alternate indefinitely, and each call would take four round trips instead of two.
 local function regather(self, answered)
   stop_regathering(self)
   local clients = answered.clients + (self.filling and self.filling.clients or 0)
