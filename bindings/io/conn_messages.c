@@ -287,6 +287,9 @@ static int answer_error(lua_State *L) {
 int ln_conn_reply_error(lua_State *L) {
     struct ln_conn *c = ln_conn_check(L);
     lua_settop(L, 2);
+    /* No callback follows on_close. As in RPC, an error object is a reply, and a string a bug. */
+    if (!c->stream && c->takes_errors && lua_istable(L, 2))
+        return 0;
     if (c->stream && c->takes_errors) {
         lua_pushcfunction(L, answer_error);
         lua_insert(L, 1);

@@ -150,6 +150,31 @@ local function contract(world)
     kit.till(world, function() return state == "done" end, "the handler's end")
   end)
 
+  it("drops only the error objects that on_error would have answered after its connection has closed", function()
+    local function is_reported(err, on_error, batch)
+      local go, handling, reported = task.event(), nil, false
+      local previous = world.loop.on_error(function() reported = true end)
+      local client, _, seen = serve(function()
+        handling = task.current()
+        go:wait()
+        error(err)
+      end, { on_error = on_error }, batch)
+      client:write "a\nb\n"
+      kit.till(world, function() return handling end, "a message")
+      seen.conn:abort()
+      kit.till(world, function() return seen.code end, "the end")
+      go:resolve()
+      kit.till(world, function() return handling:status() == "done" end, "the handler's end")
+      world.loop.on_error(previous)
+      return reported
+    end
+    for _, options in ipairs { {}, { batch = 100 } } do
+      assert.is_false(is_reported({ code = "EUNKNOWN" }, error, options.batch))
+      assert.is_true(is_reported({ code = "EUNKNOWN" }, nil, options.batch))
+      assert.is_true(is_reported("a bug", error, options.batch))
+    end
+  end)
+
   describe("with batches", function()
     local function echo_all(_, messages)
       task.yield()

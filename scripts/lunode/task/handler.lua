@@ -86,7 +86,8 @@ end
 
 ---Returns an `on_message` callback that runs `fn(conn, …)` in a task, so that it can wait. Its result is the reply, and
 ---its errors go to `on_error`. The connection's next message is delivered when `fn` has returned. If the connection
----closes meanwhile, `fn` continues and its result is dropped.
+---closes meanwhile, `fn` continues and its result is dropped. So is an error table that `on_error` would have
+---answered, such as that of a failed proposal; any other error then goes to loop.on_error.
 ---
 ---With `batch`, the call is `fn(conn, messages)`. The list has the complete messages that the connection has read, and
 ---never waits for more. With the decoder "resp", each is a list of the command's name and arguments. `fn` returns a
