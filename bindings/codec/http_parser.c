@@ -119,6 +119,21 @@ static int on_name_end(llhttp_t *http) {
     return 0;
 }
 
+/* llhttp 9 reads a folded line only in its lenient mode, which also accepts control characters. So
+ * that mode lasts only to the end of the value, and they are refused here. */
+static int allow_folding(llhttp_t *http, const char *at, size_t len) {
+    for (size_t i = 0; i < len; i++)
+        if (((unsigned char)at[i] < ' ' && at[i] != '\t') || at[i] == '\x7F')
+            return fail(parser_of(http), -EPROTO, "a control character in a header field");
+    llhttp_set_lenient_headers(http, 1);
+    return 0;
+}
+
+static int on_value_end(llhttp_t *http) {
+    llhttp_set_lenient_headers(http, 0);
+    return 0;
+}
+
 static int on_value(llhttp_t *http, const char *at, size_t len) {
     struct parser *p = parser_of(http);
     if (p->in_body)
@@ -126,6 +141,9 @@ static int on_value(llhttp_t *http, const char *at, size_t len) {
     /* A client must accept folding (RFC 9112, section 5.2). The piece starts with its indent. */
     if (!p->in_value && http->type == HTTP_REQUEST)
         return fail(p, -EPROTO, "obsolete line folding in a header field");
+    if (LLHTTP_VERSION_MAJOR >= 9 && http->type == HTTP_RESPONSE &&
+        allow_folding(http, at, len) != 0)
+        return HPE_USER;
     last_field(p)->end += len;
     p->in_value = at + len == p->end;
     return note(p, at, len);
@@ -187,6 +205,7 @@ static const llhttp_settings_t settings = {
     .on_header_field = on_name,
     .on_header_field_complete = on_name_end,
     .on_header_value = on_value,
+    .on_header_value_complete = on_value_end,
     .on_chunk_extension_name = on_beside,
     .on_chunk_extension_value = on_beside,
     .on_headers_complete = on_head,

@@ -25,6 +25,14 @@ describe("a folded header", function()
       assert.equal("a b", select(2, parser:next()).headers.note)
     end
   end)
+
+  it("does not make a malformed response acceptable", function()
+    for _, rest in ipairs { "b\0c", "b\127", "b\nA: c", "b\rc", "b\r\nContent-Length : 0", "b\r\nA: \1" } do
+      local parser <close> = http_parser.new "response"
+      parser:feed("HTTP/1.1 200 OK\r\nNote: a\r\n " .. rest .. "\r\n\r\n")
+      assert.equal("EPROTO", select(3, parser:next()), rest)
+    end
+  end)
 end)
 
 describe("a date", function()
