@@ -96,7 +96,7 @@ function M.load(path, other_format, has_words)
   end
   if not chunk then
     local has_place = syntax:find("^[^:]+:%d+: ")
-    local advice = syntax:find "near '#'$" and "; a comment starts with --" or EXAMPLE
+    local advice = (syntax:find "near '#'$" and "; a comment starts with --" or "") .. EXAMPLE
     return nil, has_place and syntax .. advice or path .. ": " .. syntax, text
   end
 
