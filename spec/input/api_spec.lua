@@ -23,6 +23,7 @@ local ARGUMENTS = {
   target = '"/"', ttl = "5", url = "url", world = "sim.new()", ready = "nil",
   ["http.websocket url"] = '"ws" .. url:sub(5)', ["node.peers:call id"] = "self.id",
   ["node.peers:write id"] = "self.id", ["service.table:page name"] = "nil", ["sim.world:node name"] = '"new"',
+  ["sim.world:workload addresses"] = '{ "k:7000" }',
   ["node.self:listen name"] = false, ["node.self:bind name"] = false, ["redis.connect address"] = "address",
 }
 
