@@ -386,7 +386,7 @@ local function enter(own_ctx, executor)
   ctx = own_ctx
   outer_session = own_ctx.session
   own_ctx.session = nil -- no reply may depend on the client
-  is_checked = watched or executor.groups
+  is_checked = executor:needs_every_call()
   changes_before = db.changes
   may_have_written = false
   changed = watched and db.format_7 and db.writing and touched.new(db)
