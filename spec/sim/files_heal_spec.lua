@@ -129,6 +129,26 @@ for _, kind in ipairs { "kv", "service" } do
       assert.equal("vprecious!", (cluster:get(cluster:roles(), "k")))
     end)
 
+    sim_it("heals with an empty log, as a crash during its repair leaves it", SEEDS, function(world)
+      local cluster = kit.start(world, kind)
+      local leader, odd = cluster:roles()
+      assert(cluster:append(leader, "k", "precious"))
+      world:run(0.2)
+      cluster:reopen(odd, function() -- the repair moves the snapshot up to the checkpoint
+        flip(cluster, odd, "precious")
+      end)
+      assert_all_have(cluster, "vprecious")
+      cluster:inside(odd, function(node, load)
+        assert(node.cluster.storage:set_outdated "its log is being replaced")
+        node.cluster:close()
+        assert(load("lunode.raft.guarded_log").open("data/log", {}, "replaced")):close()
+        return true
+      end)
+      world:kill(odd)
+      world:restart(odd)
+      assert_all_have(cluster, "vprecious")
+    end)
+
     sim_it("finds damage in its log while it runs, and deletes the segment", SEEDS, function(world)
       local cluster = kit.start(world, kind)
       assert(cluster:append(cluster:roles(), "k", "precious"))

@@ -246,6 +246,13 @@ end
 -- crash came before the log had followed.
 local function align(self, dir)
   local snapshot, handle = self.snapshot, self.log
+  -- A crash in `replace_log` can leave the new log without a hard state. Set it as for a log that is lost entirely.
+  if self.metadata.rows.outdated and handle:state() < snapshot.term then
+    local ok, err, code = handle:set_state(math.max(snapshot.term, snapshot.current_term or 0), self.identity.id)
+    if not ok then
+      return nil, err, code
+    end
+  end
   if handle:first() > snapshot.index + 1 then
     return nil, ("the log in %s starts at entry %d, but the snapshot ends at %d: one of them has lost data"):format(dir,
       handle:first(), snapshot.index), "ECORRUPT"
