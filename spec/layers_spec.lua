@@ -62,7 +62,9 @@ describe("the layers", function()
 end)
 
 -- The same within kv/. The other files at its top (the registry, the keys' grammar, users) form the lowest layer.
-local KV_LAYERS = { "init figures metrics", "groups", "commands", "cluster", "path", "custom", "node", "data" }
+local KV_LAYERS = {
+  "init figures load_files metrics", "groups", "commands", "cluster", "path", "custom", "node", "data",
+}
 
 describe("the folders of kv", function()
   local kv_depth = {}

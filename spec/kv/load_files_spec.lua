@@ -47,7 +47,7 @@ describe("a --load file", function()
     local node = lunode.kv { "--load", path }
     tmp.write(path, "while true do pcall(function() while true do end end) end")
     local _, output = lunode.run { "attach", node.dir, "-e", [[require("lunode.loop").defer(function()
-      require("lunode.kv.node.load_files").reload(node, 0.2)
+      require("lunode.kv.load_files").reload(node, 0.2)
     end)]] }
     wait.till(function() return node.process:stderr():find "app.lua:1: aborted after 0.2 s" end, 60, output)
     assert.equal(7, node:client():call "NEW")

@@ -64,10 +64,10 @@ common.mutations("the workload of a machine's deploys detects", {
 common.mutations("the workload of kv reloads detects", {
   {
     name = "refused files that keep their commands", violation = "^a refused deploy took effect",
-    module = "lunode.kv.node.load_files", from = "custom.set_commands(old)", to = "",
+    module = "lunode.kv.load_files", from = "custom.set_commands(old)", to = "",
   },
   {
     name = "replaced files that keep their timers", violation = "^exit code 0 was wrong",
-    module = "lunode.kv.node.load_files", from = "set:take_over()", to = "",
+    module = "lunode.kv.load_files", from = "set:take_over()", to = "",
   },
 }, require "spec.workloads.deploys.kv", "spec/workloads/deploys/kv_pins.lua")

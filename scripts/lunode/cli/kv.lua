@@ -1,7 +1,7 @@
 -- `lunode kv`: what makes a node (node/process/init.lua) the key-value node. That is lunode.kv.
 
 local cluster_options = require "lunode.node.process.cluster_options"
-local files = require "lunode.kv.node.load_files"
+local files = require "lunode.kv.load_files"
 local followed = require "lunode.kv.cluster.followed"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"

@@ -35,7 +35,7 @@ end
 local function add_loading(member, host, kv)
   local start = kv.start
   function kv.start(options)
-    local files = host:require "lunode.kv.node.load_files"
+    local files = host:require "lunode.kv.load_files"
     host:require("lunode.text_file").read_raw = function(path) return host.disk.files[path] end
     member.files, member.globals = files, host:require "_G"
     member.globals.ticks = {}
