@@ -2,6 +2,7 @@
 
 local common = require "spec.workloads.common"
 local resp = require "lunode.resp"
+local sim = require "lunode.sim"
 
 local SCRIPT = "examples/expiring_store.lua"
 
@@ -65,7 +66,9 @@ describe(SCRIPT, function()
     error "keys do not expire"
   end)
 
-  sim_it("makes one entry of a pipeline, and replaces deadlines", { seeds = 1 }, function(world)
+  -- Not a sim_it: it has no faults, so a search should spend no time on it.
+  it("makes one entry of a pipeline, and replaces deadlines", function()
+    local world = sim.new { seed = 1 }
     world:cluster(SCRIPT, 3)
     world:run(5)
     local function seconds(count)
