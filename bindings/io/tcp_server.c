@@ -73,6 +73,7 @@ static int server_listen(lua_State *L) {
     struct ln_addr addrs[LN_ADDR_MAX];
     const char *host = ln_check_host(L, 1);
     uint16_t port = ln_check_port(L, 2, host);
+    ln_check_excess(L, 4, "tcp_server.listen", "pass only one table");
     luaL_checktype(L, 3, LUA_TTABLE);
 
     struct ln_process *p = ln_process_of(L);

@@ -76,6 +76,23 @@ function M.keys(name, given, known)
   end
 end
 
+---Warns of an entry that `ipairs` does not reach: an option among the items, or an item after a nil.
+---@param name string  of the function
+---@param list table
+---@param remedy string  for an option
+function M.entries(name, list, remedy)
+  local is_used = { n = true } ---@type table<any, boolean>
+  for i in ipairs(list) do
+    is_used[i] = true
+  end
+  for _, key in ipairs(suggest.names(list)) do
+    if not is_used[key] then
+      remedy = math.type(key) and "a list ends at a nil" or remedy
+      return M.warn(name, "the key '%s' of the list is ignored; %s", key, remedy)
+    end
+  end
+end
+
 ---The `__newindex` of an object, on which `object.timeout = 1` would look like a change of that option.
 ---@param name string  of the function that takes the options
 ---@param options table<string, any>  a set

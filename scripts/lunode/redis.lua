@@ -103,6 +103,12 @@ function methods:call(name, ...)
   return links.to_lua(reply)
 end
 
+-- Avoids a scan of each list: `next` yields the items of a table constructor before its other keys.
+local function has_more_keys(list, count)
+  local key = next(list, rawget(list, count) and count or nil)
+  return key ~= nil and key ~= "n"
+end
+
 ---Sends several commands in one round trip, and waits for all replies.
 ---@param commands (string|number)[][]  as in `{ { "INCR", "a" }, { "GET", "b" } }`
 ---@return any[]? replies  the replies in order; a null is resp.null, and an error is `{ err = "ERR …" }`
@@ -114,6 +120,12 @@ function methods:pipeline(commands, excess)
   local all = {}
   for i, words in ipairs(commands) do
     all[i] = check_words(tostring(words[1]), table.unpack(words))
+    if has_more_keys(words, all[i].n) then
+      ignored.entries("client:pipeline", words, 'write an option as arguments, as in "EX", 10')
+    end
+  end
+  if has_more_keys(commands, #all) then
+    ignored.entries("client:pipeline", commands, "list only commands")
   end
   if #all == 0 then
     return {}

@@ -186,7 +186,10 @@ it("input that would go unused in its combination is reported, and correct input
     { "service", 'require("lunode." .. "service").define { name = "s", write = { w = print }, '
       .. 'timers = { w = { at = "01:00", zzz = 1 } } }', "^raised.*timers.w" },
     { "logger", 'logger.info("got", 5)', "^logger.info: an extra argument" },
-    { "rpc.peer", 'objects["rpc.peer"].data = 1', "^$" },
+    { "rpc.peer", 'objects["rpc.peer"].data = 1 assert(objects["rpc.peer"].data == 1)', "^$" },
+    { "service.context", "ctx.store.k = nil", "^raised.*stores nothing" },
+    { "crypto", 'for _ = 1, 100 do require("lunode.crypto").sha256("a", 1) end', "^crypto.sha256" },
+    { "crypto", 'require("lunode.crypto").sha256("a", 1)', "^$" }, -- the stack is no longer searched
     { "rpc.peer", 'assert(objects["rpc.peer"]:notify("k", { 1, x = 2 }))', "." },
     { "rpc.peer", 'objects["service.client"]:call("k", { 1, x = 2 })', "." },
     { "service.context", 'ctx:effect("k", { "id", nil }, { done = "paid" })', "^ctx:effect: paid .*table.pack" },
@@ -196,6 +199,38 @@ it("input that would go unused in its combination is reported, and correct input
     { "service.context", 'ctx:after(1, "k", { 1, x = 2 })', "the key 'x' is ignored" },
     { "service.node", 'node:call("k", { 1, x = 2 })', "the key 'x' is ignored" },
   }
+end)
+
+it("an option in the wrong table is reported", function()
+  local service, txn = 'require("lunode." .. "service")', 'objects["etcd.client"]:txn({ %s }, nothing)'
+  local command = 'require("lunode.kv").command("%s", { arity = 1, run = nothing, %s })'
+  local cases = {
+    { "etcd", txn:format 'compare = { key = "k", absent = true }', "^raised.*must be lists" },
+    { "etcd", txn:format 'success = { { delete = "a" }, nil, { delete = "b" } }', "^raised.*must be lists" },
+    { "etcd", txn:format 'compare = {}, success = table.pack { delete = "a" }', "^$" },
+    { "etcd", 'require("lunode.etcd").connect { endpoints = { url, password = "p" } }', "'password' of the list" },
+    { "service", service .. ".connect { address, tls = true }", "'tls' of the list" },
+    { "service", service .. ".connect(table.pack(address))", "^$" },
+    { "service", service .. ".shards { a = { address, nil, address } }", "'3' .*ends at a nil" },
+    { "service", service .. '.define { name = "s", read = { k = print }, tables = { t = { fields = { a = "string" }, '
+      .. 'index = { i = { "a", unique = true } } } } }', "^tables.t.index.i: the key 'unique'" },
+    { "kv", command:format("A", "flags = { admin = true }"), "'admin' of the list" },
+    { "kv", command:format("B", "acl = { dangerous = true }"), "'dangerous' of the list" },
+    { "kv.db", 'ctx.db:set("k", "v", nil, "NX")', "^db:set: an extra argument" },
+    { "redis", 'objects["redis.client"]:pipeline { { "SET", "k", "v", ex = 1 } }', "'ex' of the list" },
+    { "redis", 'objects["redis.client"]:pipeline { { "PING" }, nil, { "PING" } }', "ends at a nil" },
+    { "rpc", 'rpc.serve("127.0.0.1:0", { k = nothing, tls = {} })', "'tls' is ignored among the methods" },
+    { "rpc", 'rpc.serve("127.0.0.1:0", { tls = nothing })', "^$" },
+    { "http", 'objects["http.client"]:post("/", "a", { body = "b" })', "`body` is ignored" },
+    { "http", 'http.client(url, { timeout = 60 }):post("/", function(write) write("a", "b") end)', "^write: an extra" },
+    { "node.self", "self:serve({}, { tls = {} })", "^self:serve: an extra argument" },
+  }
+  for _, owner in ipairs { "conn", "node.self", "service.node" } do
+    local source = 'local server = require("lunode.tcp_server").listen("127.0.0.1", 0, {}, { tls = {} }) '
+      .. 'require("lunode.tcp_client").connect("127.0.0.1", select(2, server:sock()), {}, { tls = true })'
+    cases[#cases + 1] = { owner, source, "^tcp_server.listen: an extra.*tcp_client.connect: an extra" }
+  end
+  check(cases)
 end)
 
 it("an argument after a nil reaches a scheduled call", function()

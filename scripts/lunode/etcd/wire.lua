@@ -151,6 +151,11 @@ local function each(list, fn, level)
   for i, one in ipairs(list or {}) do
     all[i] = fn(one, level + 1)
   end
+  for key in pairs(list or {}) do -- in any order. Without one of its comparisons, the transaction would be unguarded
+    if not all[key] and key ~= "n" and (math.type(key) or not all[1]) then
+      error("client:txn: compare, success and failure must be lists without nil, as in { { … }, { … } }", level + 1)
+    end
+  end
   return all
 end
 

@@ -327,6 +327,9 @@ end
 ---@return lunode.http.response? response
 ---@return string? err, lunode.code? code
 function methods:post(target, body, given)
+  if body and given and given.body and given.body ~= body then
+    ignored.warn("client:post", "the argument `body` is ignored, because the options have one too")
+  end
   return self:request("POST", target, collections.merge({ body = body }, given))
 end
 

@@ -3,6 +3,7 @@
 
 local calendar = require "lunode.calendar"
 local http_parser = require "lunode.http_parser"
+local ignored = require "lunode.ignored"
 local json = require "lunode.json"
 local suggest = require "lunode.options.suggest"
 
@@ -247,7 +248,10 @@ function M.send_stream(send, produce, length, chunked)
   local ok, err, code = true, nil, nil
   local unfinished = 0 -- writes that raised an error, which the function may have caught
   local closing <close> = setmetatable({}, { __close = function() open = false end }) -- luacheck: ignore 211
-  produce(function(piece)
+  produce(function(piece, excess)
+    if excess ~= nil then
+      ignored.argument("write", "concatenate the strings")
+    end
     if type(piece) ~= "string" then
       error(("a body chunk must be a string, got a %s"):format(type(piece)), 2)
     elseif not open then -- the connection may carry the next message by now

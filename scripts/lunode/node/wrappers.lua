@@ -4,6 +4,7 @@
 local client_memory = require "lunode.node.client_memory"
 local collections = require "lunode.collections"
 local file_io = require "lunode.file_io"
+local ignored = require "lunode.ignored"
 local listeners = require "lunode.node.listeners"
 local node_tls = require "lunode.node.tls"
 local ownership = require "lunode.node.ownership"
@@ -226,7 +227,10 @@ local WRAPPERS = {
   ["lunode.service"] = { connect = client, shards = client },
   ["lunode.socket"] = { tcp = client },
   ["lunode.tcp_client"] = {
-    connect = function(set, fn, host, port, options)
+    connect = function(set, fn, host, port, options, excess)
+      if excess ~= nil then
+        ignored.argument("tcp_client.connect", "pass only one table")
+      end
       if set.is_closed then -- without its callbacks, because `on_close` would connect again
         return set:add(close, fn(host, port, {}))
       end
@@ -271,7 +275,10 @@ local WRAPPERS = {
     end,
   },
   ["lunode.tcp_server"] = {
-    listen = function(set, fn, host, port, options)
+    listen = function(set, fn, host, port, options, excess)
+      if excess ~= nil then
+        ignored.argument("tcp_server.listen", "pass only one table")
+      end
       if type(options) == "table" then
         local on_connect = options.on_connect
         options = collections.merge({}, options)

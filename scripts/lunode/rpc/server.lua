@@ -6,6 +6,7 @@ local dispatch = require "lunode.rpc.dispatch"
 local handlers = require "lunode.rpc.handlers"
 local ignored = require "lunode.ignored"
 local options = require "lunode.rpc.options"
+local suggest = require "lunode.options.suggest"
 local tcp_server = require "lunode.tcp_server"
 local wire = require "lunode.rpc.wire"
 
@@ -120,6 +121,12 @@ function M.new(address, table_of_methods, opts)
     error(("rpc.serve: expected a table of methods, got a %s"):format(type(table_of_methods)), 2)
   end
   local self = new(table_of_methods, options.check(opts, OPTIONS, "rpc.serve"))
+  for _, name in ipairs(suggest.names(OPTIONS)) do
+    local value = rawget(table_of_methods, name)
+    if value and type(value) ~= "function" then
+      ignored.warn("rpc.serve", "the option '%s' is ignored among the methods; pass it in a second table", name)
+    end
+  end
   local listener, err, code = tcp_server.listen(host, port, callbacks_of(self))
   if not listener then
     return nil, err, code

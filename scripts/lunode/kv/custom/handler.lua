@@ -236,7 +236,10 @@ function db_methods:delete(key, excess)
   return delete(self, key)
 end
 
-function db_methods:set(key, text, at)
+function db_methods:set(key, text, at, excess)
+  if excess ~= nil then
+    ignored.argument("db:set", "use ctx:call for the options of SET")
+  end
   return set(self, key, text, indexable(at))
 end
 

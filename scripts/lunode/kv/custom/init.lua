@@ -10,6 +10,7 @@ local declarations = require "lunode.kv.custom.declarations"
 local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local handler = require "lunode.kv.custom.handler"
+local ignored = require "lunode.ignored"
 local key_options = require "lunode.kv.custom.key_options"
 local log_commands = require "lunode.kv.log_commands"
 local loop = require "lunode.loop"
@@ -226,6 +227,8 @@ end
 ---@param options lunode.kv.command_options
 function M.command(name, options)
   return command.add(name, options, function(container, replaced)
+    ignored.entries("kv.command: flags", options.flags or {}, 'list the names, as in { "admin" }')
+    ignored.entries("kv.command: acl", options.acl or {}, "list the names of the categories")
     local own = key_options.complete(options)
     own.getkeys = key_options.finder(options.getkeys, own)
     own.views = nil -- a handler gets strings

@@ -2,6 +2,7 @@
 
 local collections = require "lunode.collections"
 local hash = require "lunode.hash"
+local ignored = require "lunode.ignored"
 local indexes = require "lunode.service.state.indexes"
 local msgpack = require "lunode.msgpack"
 local secrets = require "lunode.secrets"
@@ -92,6 +93,7 @@ local function compile_indexes(self, path, given, is_unique)
     local parts, types = named[name], ""
     require_that(name ~= "id" and not self.indexes[name], "%s.%s: the table has another index of this name", path, name)
     require_that(#parts >= 1 and #parts <= MAX_PARTS, "%s.%s must list 1 to %d fields", path, name, MAX_PARTS)
+    ignored.entries(path .. "." .. name, parts, "list only fields, and declare a unique index in `unique`")
     for _, part in ipairs(parts) do
       require_that(self.fields[part] and type(part) == "string" and self.fields[part].type ~= "table",
         "%s.%s: %s must be a declared field, and not of the type table", path, name, tostring(part))
