@@ -390,6 +390,32 @@ for _, topology in ipairs { { "standalone", 1, "" }, { "sharded", { g1 = 3 }, "s
   end)
 end
 
+it("a service releases the variables of the scripts that it has replaced", function()
+  local SCRIPT = [[local own = require "own"
+    return require("lunode.service").define { name = "s", version = %d, settings = { a = 1 }, watch = { "" },
+      read = { get = function() return #own end }, write = { put = function(ctx) ctx.store:put("k", #own) end } }]]
+  local dir, address = tmp.dir(), "127.0.0.1:" .. ports.free()
+  tmp.write(dir .. "/own.lua", "return {}")
+  local node = lunode.start { "run", tmp.write(dir .. "/s.lua", SCRIPT:format(1)), "--data", dir .. "/data",
+    "--listen", "127.0.0.1:" .. ports.free(), "--redis-listen", address }
+  wait.till(function() return node:stdout():find "listens on" end)
+  local function eval(code)
+    local status, output, errors = lunode.run { "attach", dir .. "/data", "-e", code }
+    assert(status == 0, errors)
+    return output
+  end
+  local client <close> = assert(require("lunode.redis").connect(address))
+  eval "package.loaded.alive = setmetatable({}, { __mode = 'k' })"
+  for version = 2, 3 do
+    client:call "put"
+    assert.equal(0, client:call "get")
+    eval "package.loaded.alive[require 'own'] = true"
+    tmp.write(dir .. "/s.lua", SCRIPT:format(version))
+    assert.equal(0, (lunode.run { "reload", dir .. "/data" }))
+  end
+  wait.till(function() return eval "collectgarbage() return next(package.loaded.alive) == nil" == "true\n" end)
+end)
+
 describe("lunode reload", function()
   local script, data, address, page, node
 

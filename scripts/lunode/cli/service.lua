@@ -344,7 +344,8 @@ end
 ---@param words string[] what stands behind it
 ---@return integer code
 function M.main(read_code, definition, file, words)
-  local from_pipe
+  -- The callbacks outlive this script, so they must not retain its definition.
+  local name, version, operations, from_pipe = definition.name, definition.version, definition.operations, nil
   local source = M.source(words, function()
     return from_pipe
   end)
@@ -370,11 +371,10 @@ function M.main(read_code, definition, file, words)
       return list
     end,
     help = function()
-      return HELP:format(file, definition.name, definition.version, table.concat(definition.operations, ", "),
-        options.help(list), file, definition.name, file)
+      return HELP:format(file, name, version, table.concat(operations, ", "), options.help(list), file, name, file)
     end,
     start = function(settings)
-      local fault = topology_options.read(settings, definition.name)
+      local fault = topology_options.read(settings, name)
         or settings.http_origins and not settings.http_listen and "--http-origins needs --http-listen"
       if fault then
         return nil, ("%s (see `lunode run %s --help`)"):format(fault, file), options.EXIT_USAGE
@@ -403,7 +403,7 @@ function M.main(read_code, definition, file, words)
         and reason ~= "files" and FOREIGN:format(settings.data, settings.id) or "") or nil
     end,
     greeting = function(member, settings)
-      return ("%s listens on %s, data in %s"):format(definition.name, member:address(), settings.data)
+      return ("%s listens on %s, data in %s"):format(name, member:address(), settings.data)
     end,
   }, words)
 end

@@ -525,7 +525,7 @@ function M.start(read_code, options)
   end, function()
     return 0
   end, self.health)
-  self.upgrades = upgrades.new(self, read_code, source, own)
+  self.upgrades, own = upgrades.new(self, read_code, source, own), nil -- the loader above would retain it for ever
   self.driver:listen(self.upgrades, "code", "deploy", "reload")
   self.driver:listen(self.forwarding, "calls")
   self.driver:listen(self.waiting, "unwait")

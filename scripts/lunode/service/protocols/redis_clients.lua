@@ -215,8 +215,8 @@ end
 
 local function operation_of(self, name, command)
   local definition = self.member:definition()
-  if self.definition ~= definition then
-    self.definition, self.names = definition, names_of(definition)
+  if self.operations ~= definition.operations then -- the definition itself would keep a replaced script alive
+    self.operations, self.names = definition.operations, names_of(definition)
   end
   local prefix = not self.names[command] and definition.name:upper() .. "."
   return self.names[command] or command:sub(1, #prefix) == prefix and name:sub(#prefix + 1) or name
@@ -472,7 +472,7 @@ end
 ---@return string? err, lunode.code? code
 function M.serve(member, address, tls)
   local self = setmetatable({
-    member = member, listener = nil, connections = {}, definition = nil, names = {},
+    member = member, listener = nil, connections = {}, operations = nil, names = {},
   }, metatable)
   local host, port = endpoints.address(address, "service.start")
   local err, code

@@ -24,7 +24,7 @@ local MAX_ARGUMENTS, MAX_STRING = 8, 64 -- kept of a slow call
 ---@field private member lunode.service.member
 ---@field private by_name table<string, table>  tallies; they continue across reloads
 ---@field private by_handler table<function, table|false>
----@field private definition lunode.service?  whose handlers are in `by_handler`
+---@field private indexed string[]?  `operations` of the definition in `by_handler`, which a reload must be able to free
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.usage" }
 
@@ -43,7 +43,7 @@ local function index_handlers(self, definition)
     self.by_name[name] = self.by_name[name] or { 0, 0, 0, 0, name = name }
     self.by_handler[handler] = self.by_name[name]
   end
-  self.definition = definition
+  self.indexed = definition.operations
 end
 
 -- Runs outside of the limits, so it must not call metamethods of the arguments.
@@ -69,12 +69,12 @@ end
 ---@return lunode.service.usage
 function M.new(member)
   local self = setmetatable({
-    member = member, slow_seconds = SLOW_SECONDS, slow_calls = {}, by_name = {}, by_handler = nil, definition = nil,
+    member = member, slow_seconds = SLOW_SECONDS, slow_calls = {}, by_name = {}, by_handler = nil, indexed = nil,
   }, metatable)
   self.by_handler = setmetatable({}, {
     __mode = "k",
     __index = function(by_handler, handler)
-      if member:definition() ~= self.definition then
+      if member:definition().operations ~= self.indexed then
         index_handlers(self, member:definition())
       end
       return rawget(by_handler, handler) or false

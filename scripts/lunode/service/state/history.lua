@@ -52,7 +52,7 @@ local function class_of(base, definition)
     base.rollback(self)
   end
 
-  return { __index = methods, __name = "lunode.service.pending", base = base, definition = definition }
+  return { __index = methods, __name = "lunode.service.pending", base = base, operations = definition.operations }
 end
 
 ---Starts the history of a write set.
@@ -60,7 +60,7 @@ end
 ---@param definition lunode.service
 function M.begin(pending, definition)
   local class = getmetatable(pending)
-  if class.definition ~= definition then
+  if class.operations ~= definition.operations then -- the definition itself would keep a replaced script alive
     setmetatable(pending, class_of(class.base or class.__index, definition))
   end
   pending.history, pending.positions, pending.history_mark = {}, {}, 0
