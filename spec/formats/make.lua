@@ -36,11 +36,12 @@ local function restore(node)
   assert.equal("OK", client:call("FUNCTION", "RESTORE", client:call("FUNCTION", "DUMP"), "REPLACE").ok)
 end
 
--- Keys that expire at once are deleted by a command of the node's own.
+-- Keys that expire at once are deleted by a command of the node's own. Until then only DBSIZE counts them.
 local function settle(node)
   local client = node:client()
   wait.till(function()
     return client:call("EXISTS", "stored:short", "logged:short") == 0
+      and #client:call("KEYS", "*") == client:call "DBSIZE"
   end)
   return contents.read(client)
 end
