@@ -95,6 +95,20 @@ for _, kind in ipairs { "snapshot", "store" } do
       assert.equal("99 99 99", summary())
     end)
 
+    it("is not reported for an entry that was only in the log at a clean stop", function()
+      local leader = cluster:get "n1".state.raft:status().leader
+      local first, second = ("n1n2n3"):gsub(leader, ""):match "(..)(..)"
+      cluster:stop(first)
+      cluster:stop(second)
+      inside(leader, function(raft) raft:propose("", function() end) end)
+      cluster:stop(leader)
+      write(kind, 2)
+      for _, id in ipairs { leader, first, second } do -- the first two can only elect the one that has the entry
+        restart(id)
+      end
+      assert.equal("197 197 197", summary())
+    end)
+
     it("is reported if it replays entries after a crash", function()
       cluster:get "n1".state.job = function(raft) raft:propose("", function() end) end
       assert(world:run_until(function() return cluster:get "n3".state.get() == 198 end, 5))
@@ -183,6 +197,23 @@ for _, kind in ipairs { "snapshot", "store" } do
     end)
   end)
 end
+
+it("a snapshot of a store at an earlier entry has the version of that entry", function()
+  start "store"
+  local before, versions = cluster:get "n1".state.raft.applied, nil
+  write("store", "entry.version", "version = 2")
+  assert(cluster:reload())
+  world:run(1)
+  deposit()
+  local function look(raft)
+    versions[#versions + 1] = raft.state:describe_at(raft.applied).version
+    raft.state:drop_log(raft.applied)
+  end
+  inside("n1", function(raft) versions = { raft.state:describe_at(before).version } end)
+  inside("n1", look)
+  inside("n1", look) -- the log no longer has the entry
+  assert.same({ 1, 2, 2 }, versions)
+end)
 
 describe("a snapshot machine", function()
   before_each(function() start "snapshot" end)

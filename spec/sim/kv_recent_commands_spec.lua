@@ -218,6 +218,7 @@ describe("the commands of Redis 8 and Valkey 9", function()
 
   sim_it("abort a whole transaction if one of its shards is not upgraded", { seeds = 1 }, function(world)
     local groups = groups_kit.groups(world, { g1 = 1, g2 = 1 }, { cross_slot = true, prepare = function()
+      require("lunode.kv").command = function() end -- with the kit's custom command, every transaction is checked
       local driver = require "lunode.raft.driver"
       local open = driver.open
       function driver.open(options)
@@ -230,6 +231,12 @@ describe("the commands of Redis 8 and Valkey 9", function()
     local replies = kv_kit.ask_at(world, groups.g1.places[1], { "MSETEX", 2, a, 1, b, 2 }, { "EXISTS", a, b })
     assert.matches("needs all members", replies[1].err)
     assert.equal(0, replies[2])
+    for _, key in ipairs { a, b } do
+      replies = kv_kit.ask_at(world, groups.g1.places[1], { "MULTI" }, { "SET", key, 1 }, { "DELEX", b },
+        { "EXEC" }, { "EXISTS", key })
+      assert.matches("needs all members", replies[4].err)
+      assert.equal(0, replies[5])
+    end
   end)
 
   for _, cross_slot in ipairs { false, true } do

@@ -4,6 +4,7 @@ local kit = require "spec.sim.moves_kit"
 local resp = require "lunode.resp"
 
 local HERE, THERE, SLOW = kit.key(5), kit.key(8000), kit.key(16000) -- in g1, g2 and g3
+local PONG = "+PONG\r\n"
 
 -- Each case has a list that the client caches, and commands. The reply to the write is the last, or number `reply`.
 local CASES = {
@@ -68,7 +69,21 @@ for _, cross_slot in ipairs { false, true } do
         end
       end
 
-      for _, feed in pairs(moving.groups.g1:is_up(host).router.feeds.feeds) do
+      -- With two PINGs in flight, one PONG releases the first write, and only that.
+      local node = moving.groups.g1:is_up(host)
+      local link = node.router.feeds.feeds[node.groups:address_of "g2"].link
+      local on_told, pongs = link.on_told, 0
+      function link.on_told(bytes)
+        pongs = pongs + (bytes == PONG and 1 or 0)
+        if bytes ~= PONG or pongs == 2 then
+          on_told(bytes)
+        end
+      end
+      send { { "RPUSH", THERE, "x" }, { "RPUSH", THERE, "y" } }
+      assert.same({ 2, 1 }, { pongs, #seen.replies })
+      moving:run(1)
+
+      for _, feed in pairs(node.router.feeds.feeds) do
         feed.link.say = function() end -- as on a stalled connection, no PING is answered
       end
       send { { "DEL", THERE } }
