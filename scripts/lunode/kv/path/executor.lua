@@ -28,6 +28,7 @@ local timing = require "lunode.kv.node.timing"
 local clock, error_code, list, xpcall = loop.time, errors.code, dispatching.list, xpcall
 local with_traceback, BRIEF, ONE_OF = errors.with_traceback, timing.BRIEF, timing.ONE_OF
 local RECORDED = recordings.NAME
+local NONE_NEEDED = {} -- stays empty
 
 local M = {}
 
@@ -174,7 +175,7 @@ function M.new(node, batch, reserve)
     recorded = false, room = 0, watched = false, does_more = false, seed = 0, ordinal = nil,
     applying = nil, change = nil, groups = false,
     is_legacy = false, recording = false, live = recordings.reusable("live", true), part = 0, transaction_bytes = 0,
-    transaction = nil, needed = {},
+    transaction = nil, needed = NONE_NEEDED,
     started = nil, a = nil, b = nil, c = nil, -- when the command that runs and is timed began, and its arguments
   }, executor_mt)
   self:set_records(true)
@@ -218,10 +219,10 @@ end
 ---A replay of the running command will look up a custom command, so a standalone node must log its declaration.
 ---@param name string?  as the log has it; nil: any
 function methods:note_needed(name)
-  if name and self.needed then
-    self.needed[name] = true
-  else
-    self.needed = false
+  local needed = name and (self.needed == NONE_NEEDED and {} or self.needed) or false
+  self.needed = needed
+  if name and needed then
+    needed[name] = true
   end
 end
 
@@ -232,7 +233,7 @@ function methods:require_declarations()
 end
 
 function methods:end_recording()
-  self.recording, self.needed = false, {}
+  self.recording, self.needed = false, NONE_NEEDED
   self.live:reset()
   self:set_records(self.db.records)
 end
