@@ -5,6 +5,7 @@
 -- was, so after a crash amid this the next start begins anew.
 
 local buggify = require "lunode.buggify"
+local data = require "lunode.raft.storage.data"
 local founding = require "lunode.raft.admin.founding"
 local loop = require "lunode.loop"
 local pieces = require "lunode.raft.storage.pieces"
@@ -50,8 +51,8 @@ end
 -- To where a member has the state.
 local function copy(options)
   local dir = options.dir .. "/" .. DATA
-  local ok, err, code = stores.remove(dir) -- what an attempt before has left
-  if not ok and code ~= "ENOENT" then
+  local ok, err, code = data.remove(dir) -- what an attempt before has left
+  if not ok then
     return nil, err, code
   end
   local to

@@ -101,8 +101,10 @@ local function other(name)
   return name == NAMES[1] and NAMES[2] or NAMES[1]
 end
 
--- Frees the path of a store. Files that someone else has put there are moved aside.
-local function remove(path)
+---Frees the path of a store. Files that someone else has put there are moved aside.
+---@param path string
+---@return boolean? ok, string? err, lunode.code? code
+function M.remove(path)
   local ok, err, code = stores.remove(path)
   if code == "ENOTEMPTY" or code == "EFOREIGN" then
     local aside = ("%s.left-%d"):format(path, loop.time() * 1000 // 1)
@@ -120,7 +122,7 @@ end
 local function set_aside(self)
   local path, kept = self.dir .. "/" .. other(self.name), self.dir .. "/" .. KEPT
   if stores.inspect(path) then -- otherwise it was renamed before a crash
-    remove(kept)
+    M.remove(kept)
     local ok, err = rename(path, kept)
     if not ok then
       return nil, ("the old store cannot be kept as %s: %s; move one of them away"):format(kept, err), "EEXIST"
@@ -139,7 +141,7 @@ function methods:remove_other()
   if self.storage:note "set aside" == other(self.name) then
     return set_aside(self)
   end
-  return remove(self.dir .. "/" .. other(self.name))
+  return M.remove(self.dir .. "/" .. other(self.name))
 end
 
 ---Makes a store in that directory.
@@ -211,7 +213,7 @@ end
 local function import_snapshot(self)
   local disk, machine = self.storage, self.applier.machine
   local meta, chunks = disk.snapshot, disk:chunks(disk.snapshot)
-  assert(remove(self.dir .. "/" .. self.name))
+  assert(M.remove(self.dir .. "/" .. self.name))
   local store <close> = assert(open_store(self, self.name, true))
   local is_attached, refusal = machine.attach(store)
   assert(is_attached, refusal or "attach has refused the store")
@@ -521,12 +523,8 @@ end
 ---@param meta lunode.raft.snapshot_meta
 ---@return lunode.raft.snapshot_meta
 function methods:begin_install(meta)
-  local row = { data = other(self.name) }
-  for key, value in pairs(meta) do -- from a table to a table
-    row[key] = row[key] or value
-  end
   self.cutting, self.installing = true, true
-  return row
+  return collections.merge(collections.merge({}, meta), { data = other(self.name) })
 end
 
 ---The row, and the log, say that the copy is in force.
