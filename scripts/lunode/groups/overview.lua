@@ -1,5 +1,6 @@
 -- The whole sharded deployment as one node knows it, for the status page and the metrics. It contacts no other node, so
 -- it lags: a dead group counts as led until its etcd lease expires. `lunode cluster groups` asks every node instead.
+local collections = require "lunode.collections"
 local maps = require "lunode.groups.map"
 local placement = require "lunode.groups.placement"
 local sorted = require "lunode.sorted"
@@ -55,10 +56,8 @@ end
 ---@param status lunode.groups.status?
 ---@return lunode.groups.overview.group
 local function describe_group(map, name, slots, status)
-  local group, health, is_down, members = map.groups[name], status and status.health or {}, {}, {}
-  for _, id in ipairs(health.down or {}) do
-    is_down[id] = true
-  end
+  local group, health, members = map.groups[name], status and status.health or {}, {}
+  local is_down = collections.set_of(health.down or {})
   local leader = status and status.leader
   local addresses = maps.with(is_down, group.nodes) -- a member that never started is not in the map
   for i, id in ipairs(sorted.keys(addresses)) do

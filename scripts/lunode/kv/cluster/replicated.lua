@@ -26,6 +26,7 @@ local acl = require "lunode.kv.acl"
 local appliers = require "lunode.kv.cluster.applier"
 local batch = require "lunode.batch"
 local buggify = require "lunode.buggify"
+local collections = require "lunode.collections"
 local command = require "lunode.kv.command"
 local committed = require "lunode.kv.path.committed"
 local declarations = require "lunode.kv.custom.declarations"
@@ -382,10 +383,8 @@ function methods:release_waiting()
   end
   self.applying = nil
   for i = proposal.requests.at, #proposal.requests do
-    local request, copy = proposal.requests[i], {}
-    for field, value in pairs(request) do
-      copy[field] = value
-    end
+    local request = proposal.requests[i]
+    local copy = collections.merge({}, request)
     request.session, request.order, request.on_done, request.is_dropped = nil, nil, nil, true
     committed.refuse(self.node, copy, copy.entry.write and errors.UNKNOWN or DOWN)
   end
