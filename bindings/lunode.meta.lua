@@ -182,7 +182,8 @@ function conn:resume() end
 ---  system's, about 15 minutes)
 ---@field protocol? 2|3  RESP version of the replies that `on_message` returns and of `resp.reply` (default 2)
 ---@field authenticated? boolean  decoder "resp": false applies Redis's limits for unauthenticated clients, 10 arguments
----  of 16 KiB, and suspends `queue_replies` (default true)
+---  of 16 KiB (default true)
+---@field queue_replies? boolean  as in lunode.conn_callbacks; set it once a client has authenticated
 ---@field short_messages? boolean  decoder "resp", with `names`: false passes all commands to `on_message`, with their
 ---  names as sent (default true)
 ---@field max_args? integer  decoder "resp": maximum number of arguments of a command (default 1,048,576)

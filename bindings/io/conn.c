@@ -373,11 +373,13 @@ static int conn_set(lua_State *L) {
                                 .shared_cap = ln_stream_shared_cap(c->stream),
                                 .timeouts = *ln_stream_timeouts(c->stream),
                                 .keepalive = *ln_stream_keepalive(c->stream),
+                                .queue_replies = c->queue_replies,
                                 .settings = c->settings};
     lua_settop(L, 2);
     ln_conn_check_settings(L, 2, &o);
     apply_options(c->stream, &o);
     c->settings = o.settings;
+    c->queue_replies = o.queue_replies;
     return 0;
 }
 

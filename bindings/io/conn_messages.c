@@ -21,7 +21,7 @@ static bool takes_messages(const struct ln_stream *s) {
 
 /* Encodes the value on top of the stack as the reply. While the queue is above its high watermark,
  * no more messages are taken: so a client that sends and never reads costs its watermark and one
- * reply. With queue_replies they are taken from an authenticated client, as some clients read only
+ * reply. With queue_replies they are taken nevertheless, because some clients read only
  * when they have sent everything. Even then one turn of the loop adds no more than a watermark, so
  * that the script can limit the memory of all clients. */
 static void reply(lua_State *L, struct batch *b) {
@@ -30,7 +30,7 @@ static void reply(lua_State *L, struct batch *b) {
     if (!out || !c->decoder->ops->reply(L, c->decoder, out) ||
         ln_stream_wrote(c->stream) != LN_STREAM_FULL)
         return;
-    if (c->queue_replies && !c->settings.resp.unauthenticated) {
+    if (c->queue_replies) {
         b->enough = ln_buffer_len(out) > b->queued + ln_stream_limits(c->stream)->high;
     } else {
         c->held = true;

@@ -25,12 +25,12 @@ static const char *const callback_names[] = {
 /* The names of all options, for the error about an unknown one. */
 #define SETTINGS                                                                                   \
     "authenticated", "cap", "high", "idle_timeout", "keepalive", "low", "max_args", "max_bulk",    \
-        "max_line", "max_message", "max_values", "nodelay", "protocol", "read_timeout",            \
-        "shared_cap", "short_messages", "user_timeout", "write_timeout"
+        "max_line", "max_message", "max_values", "nodelay", "protocol", "queue_replies",           \
+        "read_timeout", "shared_cap", "short_messages", "user_timeout", "write_timeout"
 #define OPTIONS                                                                                    \
     SETTINGS, "ahead", "decoder", "names", "on_bad_message", "on_close", "on_connect", "on_end",   \
         "on_error", "on_long_message", "on_message", "on_read", "on_short_message", "on_writable", \
-        "queue_replies", "tls"
+        "tls"
 static const char *const setting_names[] = {SETTINGS, NULL};
 static const char *const client_names[] = {OPTIONS, "connect_timeout", NULL};
 static const char *const server_names[] = {OPTIONS,       "backlog", "ipv6_only", "max_connections",
@@ -99,6 +99,8 @@ static bool take_setting(lua_State *L, const char *key, struct ln_conn_options *
         o->limits.cap = (size_t)ln_check_count(L, key, 1, max_size);
     else if (strcmp(key, "shared_cap") == 0)
         o->shared_cap = (size_t)ln_check_count(L, key, 0, max_size);
+    else if (strcmp(key, "queue_replies") == 0)
+        o->queue_replies = ln_check_boolean(L, key);
     else if (strcmp(key, "nodelay") == 0)
         o->nodelay = ln_check_boolean(L, key), o->sets_nodelay = true;
     else
@@ -136,8 +138,6 @@ static bool take_option(lua_State *L, const char *key, enum ln_conn_side side, i
         o->mode = check_mode(L, key);
     } else if (strcmp(key, "decoder") == 0) {
         ln_decoder_take_option(L, list, &o->decoder);
-    } else if (strcmp(key, "queue_replies") == 0) {
-        o->queue_replies = ln_check_boolean(L, key);
     } else if (strcmp(key, "tls") == 0) {
         ln_tls_take_option(L, side, list, o);
     } else if (strcmp(key, "names") == 0) {

@@ -144,6 +144,7 @@ local function contract(world)
     local options = {
       high = 50000,
       queue_replies = true,
+      authenticated = false, -- limits only the size of a command
       decoder = "resp",
       on_message = function()
         seen = seen + 1

@@ -166,7 +166,7 @@ end
 ---@param authenticated boolean
 function methods:set_authenticated(authenticated)
   self.authenticated = authenticated
-  self.conn:set { authenticated = authenticated } -- until then, commands are bounded tightly
+  self.conn:set { authenticated = authenticated, queue_replies = authenticated } -- until then, its memory is small
   self:update()
 end
 
