@@ -21,8 +21,6 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-#define STALL_SIGNAL (SIGRTMIN + 4)
-
 enum { /* milliseconds */
        TICK = 25,
        FIRST = 100,
@@ -163,6 +161,20 @@ static bool is_restartable(long call) {
     return false;
 }
 
+/* Uses a real-time signal that has no other handler. A C module can install one at any time.
+ * Programs count from either end of the range, so the search starts in the middle. */
+static void interrupt_loop(void) {
+    struct sigaction action = {.sa_handler = on_signal, .sa_flags = SA_RESTART}, found;
+    sigfillset(&action.sa_mask);
+    for (int signum = (SIGRTMIN + SIGRTMAX) / 2; signum >= SIGRTMIN; signum--)
+        if (sigaction(signum, NULL, &found) == 0 &&
+            (found.sa_handler == SIG_DFL || found.sa_handler == on_signal)) {
+            (void)sigaction(signum, &action, NULL);
+            (void)pthread_kill(watch.loop_thread, signum);
+            return;
+        }
+}
+
 static bool await_tick(void) {
     int64_t due = ln_clock_nanoseconds(CLOCK_MONOTONIC) + (int64_t)TICK * MILLISECOND;
     struct timespec at = {.tv_sec = due / LN_SECOND, .tv_nsec = due % LN_SECOND};
@@ -170,15 +182,17 @@ static bool await_tick(void) {
 }
 
 /* Counts processor time and blocking calls. A callback is not to blame for a busy machine. Only
- * AFTER_SIGNAL is real time, as is the timeout of whoever stops the process. */
+ * AFTER_SIGNAL is real time, as is the timeout of whoever stops the process. It leaves out
+ * blocking calls: a callback that waits, as for a child process, is not in an endless loop. */
 static void *run_watch(void *arg) {
     unsigned seen = 0;
-    int64_t held = 0, cpu = 0, signalled = 0, deadline = 0;
+    int64_t held = 0, cpu = 0, signalled = 0, deadline = 0, now = 0;
     while (await_tick()) {
         unsigned callback = watch.running->callback;
         if (callback % 2 == 0)
             continue;
-        int64_t before = cpu, now = ln_clock_nanoseconds(CLOCK_MONOTONIC) / MILLISECOND;
+        int64_t before = cpu, last_tick = now;
+        now = ln_clock_nanoseconds(CLOCK_MONOTONIC) / MILLISECOND;
         cpu = ln_clock_nanoseconds(watch.clock) / MILLISECOND;
         if (callback != seen) {
             seen = callback;
@@ -193,6 +207,8 @@ static void *run_watch(void *arg) {
         unsigned signals = ln_signal_pending(SIGTERM) + ln_signal_pending(SIGINT);
         if (deadline == 0)
             deadline = now + AFTER_SIGNAL;
+        else if (call >= 0)
+            deadline += now - last_tick;
         if (signals == 0 || now >= deadline || (signals > 1 && held - signalled >= AFTER_SECOND)) {
             signalled = held;
             deadline = 0;
@@ -203,7 +219,7 @@ static void *run_watch(void *arg) {
         watch.held = held < INT32_MAX / 2 ? (int)held : INT32_MAX / 2;
         watch.running->stalled = callback;
         if (watch.must_exit || (held >= watch.next && is_restartable(call)))
-            (void)pthread_kill(watch.loop_thread, STALL_SIGNAL);
+            interrupt_loop();
     }
     return arg;
 }
@@ -237,11 +253,9 @@ int ln_stall_watch(lua_State *L) {
     (void)snprintf(watch.syscall_path, sizeof watch.syscall_path, "/proc/self/task/%d/syscall",
                    gettid());
     (void)sem_init(&watch.stop, 0, 0);
-    struct sigaction action = {.sa_handler = on_signal, .sa_flags = SA_RESTART};
-    sigset_t before;
-    sigfillset(&action.sa_mask);
-    (void)sigaction(STALL_SIGNAL, &action, NULL);
-    (void)pthread_sigmask(SIG_SETMASK, &action.sa_mask, &before);
+    sigset_t all, before;
+    sigfillset(&all);
+    (void)pthread_sigmask(SIG_SETMASK, &all, &before);
     int rc = pthread_create(&watch.thread, NULL, run_watch, NULL);
     (void)pthread_sigmask(SIG_SETMASK, &before, NULL);
     *has_thread = rc == 0;

@@ -133,16 +133,29 @@ describe("the stall log", function()
     tmp.write(node.dir .. "/go", "")
   end)
 
-  it("gives a callback time to finish after one SIGTERM, but not for ever", function()
-    for code = 0, 1 do
-      local node = start(KINDS.script)
-      hang(node, "shell")
-      node.logs "in a C function"
-      node.process:kill "TERM"
-      local _ = code == 0 and tmp.write(node.dir .. "/go", "")
-      assert.equal(code, (node.process:wait(60)))
-      tmp.write(node.dir .. "/go", "")
-    end
+  it("ends a callback that computes after one SIGTERM, but not one that waits for a program", function()
+    local waiting, computing = start(KINDS.script), start(KINDS.script)
+    hang(waiting, "shell")
+    waiting.logs "in a C function"
+    waiting.process:kill "TERM"
+    hang(computing, "lua")
+    computing.logs "blocked for %d%d%d%d ms"
+    computing.process:kill "TERM"
+    local code = computing.process:wait(60)
+    tmp.write(waiting.dir .. "/go", "")
+    assert.same({ 1, 0 }, { code, (waiting.process:wait(60)) })
+  end)
+
+  it("leaves a C module its real-time signals", function()
+    local node = start(KINDS.script)
+    tmp.write(node.dir .. "/own.c", [[#include <signal.h>
+      #include <unistd.h>
+      int take(void *L) { for (int n = SIGRTMIN + 1; n <= SIGRTMAX; n++) signal(n, _exit); return 0; }]])
+    assert.equal(0, (process.run { "cc", "-shared", "-fPIC", "-o", "own.so", "own.c", cwd = node.dir }))
+    assert.equal("true\n", node.eval 'pcall(package.loadlib("./own.so", "take"))')
+    hang(node, "shell")
+    node.logs "in a C function at app.lua:12"
+    tmp.write(node.dir .. "/go", "")
   end)
 
   it("lets a callback finish with LUNODE_STALL_EXIT=no", function()
