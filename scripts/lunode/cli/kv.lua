@@ -70,7 +70,6 @@ local OWN = {
     accepts = "NAME=NEW pairs, such as CONFIG=,FLUSHALL=flush-it-all",
     parse = options.renames,
     repeats = true,
-    protects = true,
   },
   {
     name = "load",
