@@ -48,20 +48,37 @@ function M.redact_value(value)
   return known[1] and redact_within(value, MAX_DEPTH) or value
 end
 
+-- Calls the current value of a global. A script may have replaced it by a function that calls the script's own, which
+-- must then reach the original.
+local function forward_to(current)
+  local original, is_active = current(), false
+  local guard = setmetatable({}, { __close = function() is_active = false end })
+  return function(...)
+    if is_active then
+      return original(...)
+    end
+    local _ <close> = guard
+    is_active = true
+    return current()(...)
+  end
+end
+
+local global_print, global_warn = forward_to(function() return print end), forward_to(function() return warn end)
+
 ---Returns new globals for a script, with a `print` and a `warn` that redact.
 ---@return table globals
 function M.output_functions()
   local globals = {}
   function globals.warn(first, ...)
     local text = M.redact(first .. table.concat { ... })
-    return warn(text, table.unpack { ... and "" }) -- only a single argument can be a control message
+    return global_warn(text, table.unpack { ... and "" }) -- only a single argument can be a control message
   end
   function globals.print(...)
     local values = table.pack(...)
     for i = 1, values.n do
       values[i] = M.redact(tostring(values[i]))
     end
-    return print(table.unpack(values, 1, values.n))
+    return global_print(table.unpack(values, 1, values.n))
   end
   return globals
 end

@@ -42,6 +42,17 @@ describe("a --load file", function()
     assert.same({ "searcher", "new" }, (node:client():call "FROM"))
   end)
 
+  it("has _G as its _ENV, and can wrap the global print", function()
+    local node = lunode.kv { "--load", tmp.write(tmp.dir() .. "/app.lua", "#!/bin/lunode\n" .. KV .. [[
+      answer = 42
+      local plain = print
+      function _G.print(...) plain("app:", ...) end
+      setmetatable(_ENV, { __index = function(_, name) assert(name ~= "typo", "undeclared") end })
+      print(rawget(_ENV, "answer"), _ENV == _G, (pcall(function() return typo end)), debug.getinfo(1).currentline)]]) }
+    assert.matches("app:\t42\ttrue\tfalse\t6\n", node.process:stdout())
+    assert.equal(0, (lunode.run { "reload", node.dir }))
+  end)
+
   it("is aborted if it loops at a reload", function()
     local path = tmp.write(tmp.dir() .. "/app.lua", KV .. NEW)
     local node = lunode.kv { "--load", path }

@@ -61,10 +61,20 @@ local function search(name)
     and package.searchpath(name, package.path) or nil
 end
 
+-- A file's environment is a proxy of _G with its own `require`, `print` and `warn`. One that uses `_ENV` itself, as
+-- with `rawget` or `setmetatable`, needs the real table, so it gets those functions as locals.
+local function with_real_env(text)
+  local shebang = text:match "^#[^\n]*\n" or ""
+  if text:byte(#shebang + 1) == 27 or not text:find "%f[%w_]_ENV%f[^%w_]" then -- 27 starts bytecode
+    return text
+  end
+  return shebang .. "local require, print, warn = require, print, warn; _ENV = _G;" .. text:sub(#shebang + 1)
+end
+
 local function run(code)
   local env, is_own, sources, digest, late, late_paths = secrets.output_functions(), {}, {}, 0, {}, {}
   local function compile(path, text, err)
-    local chunk, fault = text_file.compile(text or error(err, 0), path, nil, env)
+    local chunk, fault = text_file.compile(with_real_env(text or error(err, 0)), path, nil, env)
     if not code.id then
       sources[#sources + 1], digest = text, hash.of(digest, text)
     end
