@@ -58,7 +58,7 @@ for name, protocol in pairs(PROTOCOLS) do
   end)
 end
 
-it("serves a small client while the large ones wait", function()
+local function serve_beside(large_clients, seconds)
   local world, answers, held = sim.new(), 0, 0
   world:node("server", function()
     local client_memory = require "lunode.node.client_memory"
@@ -72,13 +72,27 @@ it("serves a small client while the large ones wait", function()
   world:node("clients", function()
     local task = require "lunode.task"
     task.spawn(function()
-      local large, small = assert(task.connect("server", 80)), assert(task.connect("server", 80))
-      large:write(("x"):rep(2 * MIB))
+      local small = assert(task.connect("server", 80))
+      for _ = 1, large_clients do
+        task.spawn(function()
+          local large <close> = assert(task.connect("server", 80))
+          large:write(("x"):rep(2 * MIB))
+          task.sleep(99)
+        end)
+      end
       task.sleep(2)
       small:write "hello\n"
       task.sleep(99)
     end)
   end)
-  world:run(5)
+  world:run(seconds)
   assert.same({ 1, true }, { answers, held > MIB })
+end
+
+it("serves a small client while the large ones wait", function()
+  serve_beside(2, 5)
+end)
+
+it("keeps a stalled client for which no other waits", function()
+  serve_beside(1, 30)
 end)

@@ -127,8 +127,9 @@ end
 local function throttle(self)
   local list, total = rank(self)
   local is_over = total > M.WAIT_ABOVE and not self.limit
+  local is_contended = is_over and list[2] ~= nil and list[2].bytes >= LARGE -- else no client waits for another
   for i, client in ipairs(list) do
-    local is_large = is_over and client.bytes >= LARGE
+    local is_large = is_contended and client.bytes >= LARGE
     client.conn:throttle(is_large and i > 1)
     if is_large and total > M.WAIT_ABOVE and has_stalled(self, client.conn, i > 1) then
       total = close(self, client, total, ("and it has stalled for %d s; see --maxmemory-clients"):format(STALL))
