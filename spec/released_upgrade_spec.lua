@@ -1,4 +1,5 @@
--- A rolling upgrade from the current release, under load, for each kind of node.
+-- A rolling upgrade from the current release and its rollbacks, as in docs/guide/upgrade.md, under load, for each kind
+-- of node.
 
 local data = require "spec.support.data"
 local files = require "spec.guarantees.files"
@@ -47,7 +48,25 @@ local KINDS = {
   table.unpack(kinds),
 }
 
+for _, kind in ipairs(kinds) do
+  if kind.name == "snapshot machine" then
+    KINDS[#KINDS + 1] = { name = "machine with fields of its own", family = "custom", size = 3,
+      script = kind.script:gsub("machine.forward = true", "%0 machine.version, machine.store = 3, rows") }
+  end
+end
+
+local function roll_back(cluster, member, bin)
+  assert.equal(0, cluster:stop(member))
+  if cluster.kind.family == "custom" then
+    operator.succeed(cluster, "backup", member.dir .. "/store", member.dir .. ".store")
+    data.sh("cd %s && rm -rf store USAGE && mv %s store", member.dir, member.dir .. ".store")
+  end
+  member.bin = bin
+  cluster:start(member)
+end
+
 local function upgrade(cluster)
+  local released = cluster[1].bin
   local family = cluster.kind.family
   local has_leader = cluster[2] and cluster.election_timeout and family ~= "driver"
   cluster:launch()
@@ -55,7 +74,8 @@ local function upgrade(cluster)
   files.age(cluster, cluster[1])
   local load = cluster:load(0.02)
   load.advance()
-  for i, member in ipairs(cluster) do
+  local function upgrade_member(i)
+    local member = cluster[i]
     assert.equal(0, cluster:stop(member))
     member.bin = nil
     cluster:start(member)
@@ -65,6 +85,18 @@ local function upgrade(cluster)
       operator.admin(cluster, member, "transfer", leader.id)
       load.advance()
     end
+  end
+  local reversible = family == "custom" and math.max(#cluster - 1, 1) or #cluster - 1
+  for i = 1, reversible do
+    upgrade_member(i)
+  end
+  for i = 1, reversible do
+    roll_back(cluster, cluster[i], released)
+    load.advance()
+    assert(cluster:is_running(cluster[i]), cluster[i].id .. " has stopped after its rollback")
+  end
+  for i = 1, #cluster do
+    upgrade_member(i)
   end
   load.stop()
   cluster:check()
