@@ -1,6 +1,6 @@
 -- The members of a scenario as processes. See cluster.lua. Before `launch`, a scenario may change `cluster.script`,
--- `cluster.words` (further options of all members), and a member's `dir`, `env`, `words` and `bin`. A member also has
--- the addresses `http` and `bus`, and its latest `process`.
+-- `cluster.words` (further options of all members), and a member's `dir`, `env`, `words`, `init` and `bin`. A member
+-- also has the addresses `http` and `bus`, and its latest `process`.
 
 local body = require "lunode.test.body"
 local channel = require "lunode.test.channel"
@@ -72,7 +72,7 @@ function M:start(member)
     self.kind.name == "kv" and { "--sync", "always" } or {},
     self.init and {
       "--id", member.id, "--cluster-listen", member.bus, member.join and "--join" or "--cluster-init",
-      member.join or self.init,
+      member.join or member.init or self.init,
     } or {},
     self.init and self.election_timeout and { "--election-timeout", tostring(self.election_timeout) } or {},
     self.words, member.words,

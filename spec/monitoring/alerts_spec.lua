@@ -15,13 +15,15 @@ local SOUND, LED = "!lunode_unsound%b{} 1", "!lunode_raft_has_leader 0"
 local timeline = {}
 
 local function new_timeline(job)
-  return setmetatable({ job = job or "nodes", minutes = 0, series = {}, tests = {} }, { __index = timeline })
+  local self = { job = job or "nodes", minutes = 0, series = {}, tests = {}, growth = {} }
+  return setmetatable(self, { __index = timeline })
 end
 
-function timeline:set(series, minutes, value)
+-- `growth` is added to the value with each minute.
+function timeline:set(series, minutes, value, growth)
   self.series[series] = self.series[series] or {}
   for minute = self.minutes + 1, self.minutes + minutes do
-    self.series[series][minute] = value
+    self.series[series][minute] = growth and tostring(value + growth * (minute - self.minutes)) or value
   end
 end
 
@@ -35,7 +37,7 @@ function timeline:hold(minutes, alerts, cluster, ...)
     for name, labels, value in text:gmatch "\n([%w_]+){?([^\n]-)}? (%S+)%f[\n]" do
       if RULES:find(name, 1, true) then
         self:set(("%s{%s,%s}"):format(name, target, labels), minutes,
-          name:find "expiry_time" and tostring(value - self.epoch) or value)
+          name:find "expiry_time" and tostring(value - self.epoch) or value, self.growth[name])
       end
     end
   end
@@ -131,6 +133,66 @@ for alerts, start in pairs {
     line:check()
   end)
 end
+
+it("a rolling restart of a sharded deployment fires nothing, and a member that stays down does", function()
+  nodes.sharded():run(function(cluster)
+    local line, noticed = new_timeline(), "!lunode_shard_healthy 1"
+    local function healthy(minutes)
+      line:hold(minutes, "", cluster, "lunode_raft_failure_tolerance 1", "!lunode_raft_peer_healthy%b{} 0",
+        "lunode_shard_healthy 1", "!lunode_shard_healthy 0", LED, SOUND)
+    end
+    healthy(20)
+    for _, member in ipairs(cluster) do
+      cluster:stop(member)
+      line:hold(4, "", cluster, noticed, LED, SOUND)
+      cluster:start(member)
+      healthy(1)
+    end
+    cluster:stop(cluster[1])
+    line:hold(16, "Down MemberUnavailable NoFailureTolerance ShardsUnhealthy", cluster, noticed, LED, SOUND,
+      "lunode_raft_peer_healthy%b{} 0", "!lunode_raft_failure_tolerance 1")
+    line:check()
+  end)
+end)
+
+it("peers that connect within five minutes fire nothing", function()
+  local line, cluster, has_peers = new_timeline "lunode", nodes.lonely_peer()
+  line:hold(4, "", cluster, has_peers, SOUND)
+  cluster:start(cluster[2])
+  cluster:start(cluster[3])
+  line:hold(20, "", cluster, "lunode_node_peer_connected%b{} 1", "!lunode_node_peer_connected%b{} 0", SOUND)
+  line:check()
+end)
+
+it("a running `serve` fires nothing, and neither do the failures of other programs", function()
+  local line, cluster, is_serving = new_timeline(), nodes.serving_service()
+  line:set('up{job="nodes",instance="other"}', 20, "0")
+  line:set('process_start_time_seconds{job="other",instance="n1"}', 20, 0, 60)
+  line:hold(20, "", cluster, is_serving, SOUND, LED)
+  line:check()
+end)
+
+it("a backup that falls behind fires an alert until it has caught up", function()
+  local line, cluster, lag = new_timeline(), nodes.backed_up()
+  local is_current = lag .. " [0-2]%f[%D]"
+  line:hold(20, "", cluster, is_current, SOUND)
+  cluster.backup:close()
+  line.growth[lag] = 60 -- the node's lag is seen to grow for some seconds, and the timeline continues that
+  line:hold(16, "BackupStale", cluster, lag, "!" .. is_current, SOUND)
+  line.growth[lag] = nil
+  nodes.start_backup(cluster)
+  line:hold(20, "", cluster, is_current, SOUND)
+  line:check()
+end)
+
+it("promtool accepts the guide's prometheus.yml", function()
+  local dir = tmp.dir()
+  local config = tmp.read("docs/guide/monitoring.md"):match "\n(    rule_files:.-\n)\n":gsub("/usr/share/lunode/", "")
+  tmp.write(dir .. "/alerts.yml", RULES)
+  local code, out, err = process.run { "promtool", "check", "config", tmp.write(dir .. "/prometheus.yml", config) }
+  assert(code == 0, out .. err)
+  assert.matches("[1-9]%d* rules found", out)
+end)
 
 it("a certificate that expires in a week fires an alert", function()
   local line = new_timeline()

@@ -2,6 +2,7 @@
 -- They share their ports, so one must be stopped before the next starts.
 
 local certificate = require "spec.support.certificate"
+local etcd = require "spec.support.etcd"
 local kinds = require "spec.guarantees.kinds"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
@@ -57,13 +58,25 @@ function M.failing_service()
   return cluster, "lunode_service_failures [1-9]", "lunode_service_serve_up 0"
 end
 
+---A service whose `serve` works.
+function M.serving_service()
+  local cluster = M.new "service"
+  cluster.script = cluster.script:gsub("write =", "serve = function() end, %0")
+  cluster:create()
+  return cluster, "lunode_service_serve_up 1"
+end
+
+function M.start_backup(cluster)
+  cluster.backup = lunode.start { "backup", "--continuous", cluster[1].dir, cluster.dir .. "/backup" }
+end
+
 ---A kv node with a continuous backup, and a certificate for so many days.
 function M.backed_up(days)
   local cluster = M.new "kv"
   cluster.words = { "--tls-port", tostring(ports.free()), "--tls-cert-file", certificate.make("node", days or 90) }
   cluster:launch()
   cluster:call(cluster[1], "NONE")
-  cluster.backup = lunode.start { "backup", "--continuous", cluster[1].dir, cluster.dir .. "/backup" }
+  M.start_backup(cluster)
   return cluster, "lunode_backup_lag_seconds"
 end
 
@@ -89,6 +102,24 @@ function M.leaderless_shard()
   return shard(tmp.write(tmp.dir() .. "/map.json", ([=[{ "name": "map", "slots": [[0, 16383, "a"]],
     "groups": { "a": { "number": 0, "nodes": { "n1": "127.0.0.1:%d" } } } }]=]):format(ports.free()))),
     "lunode_shard_group_unhealthy"
+end
+
+---A deployment with etcd, a shard of three members and a shard of one.
+function M.sharded()
+  local cluster = M.new "kv cluster"
+  local single = cluster:add()
+  single.init = single.id .. "=" .. single.bus
+  cluster.words = { "--topology", etcd.start().endpoints[1] }
+  for _, member in ipairs(cluster) do
+    member.words = { "--group", member == single and "b" or "a", "--redirect-port", tostring(ports.free()) }
+  end
+  cluster:create()
+  M.scrape(cluster, "lunode_shard_members 4")
+  cluster:till("slots", function()
+    local _, output = cluster:admin(single, "add-group", "a", "--yes", "--no-wait")
+    return M.scrape(cluster):find '\nlunode_shard_slots{group="a"} [1-9]', output
+  end)
+  return cluster
 end
 
 function M.shard_without_etcd()
