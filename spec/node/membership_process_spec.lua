@@ -204,6 +204,42 @@ describe("self:replicate", function()
     wait.till(function() return table.concat(cluster.call(2, "members"), " ") == "n2" end, 60)
   end)
 
+  it("logs one connection for all polls of `lunode cluster wait`, and each request for a change", function()
+    local cluster = new_cluster(REPLICATED)
+    cluster.start(1, "--cluster-init", cluster.list(1), "--log-level", "debug")
+    local function logged(text)
+      return select(2, cluster.members[1]:stderr():gsub(text, ""))
+    end
+    lunode.start { "cluster", "wait", "n2", "--data", "d1", "--timeout", "600", cwd = cluster.dir }
+    wait.till(function() return logged "calls raft" >= 3 end, 60)
+    assert.equal(1, logged "info +console:")
+    lunode.start { "cluster", "remove", "n2", "--data", "d1", "--timeout", "600", cwd = cluster.dir }
+    wait.till(function() return logged "info +console: RAFT REMOVE was requested" > 0 end, 60)
+  end)
+
+  it("shows a member's wrong secret in `lunode cluster status`, until it is corrected", function()
+    local cluster = new_cluster(REPLICATED)
+    local function start(i, secret)
+      cluster.start(i, "--cluster-init", cluster.list(1, 2), "--cluster-secret-file",
+        tmp.write(cluster.dir .. "/secret" .. i, secret:rep(16)))
+    end
+    local function await_status(wanted, text)
+      wait.till(function()
+        local code, out = cluster.command("cluster", "status", "--data", "d1")
+        return code == wanted and out:find(text)
+      end, 60, text)
+    end
+    start(1, "a")
+    start(2, "a")
+    await_status(0, "leads")
+    cluster.stop(2, "KILL")
+    start(2, "b")
+    await_status(1, "\nproblem of n2: n1 reports: [^\n]*give every member the same secret")
+    cluster.stop(2, "KILL")
+    start(2, "a")
+    await_status(0, "leads")
+  end)
+
   it("gives the peers beside it the alternate secret, and a new secret and certificate at SIGHUP", function()
     local cluster = new_cluster(REPLICATED)
     local function configure(i, secret, alternate, cert)

@@ -121,17 +121,27 @@ local function ask_service(node, given, limit, ...)
   return reply, err and err.message:gsub("^" .. err.code .. " ", ""), err and err.code
 end
 
+---@param node table
+local function disconnect(node)
+  if node.peer then
+    node.peer:close()
+    node.peer = nil
+  end
+end
+
 -- A custom node's client port belongs to its script and has no access control, so the requests use its console.
+-- The node logs each connection, so one that works is kept for the next poll.
 local function ask_console(node, timeout, command, ...)
   if command ~= "RAFT" then
     return nil, "a custom node is not sharded"
   end
-  local peer <close> = require("lunode.rpc").peer("unix:" .. node.console, { timeout = timeout })
-  local ok, failure = files.greet(peer, node.console)
+  node.peer = node.peer or require("lunode.rpc").peer("unix:" .. node.console, { timeout = timeout })
+  local ok, failure = files.greet(node.peer, node.console)
   if not ok then
+    disconnect(node)
     return nil, failure
   end
-  local reply, err = peer:call("raft", { ... })
+  local reply, err = node.peer:call("raft", { ... }, { timeout = timeout })
   if err and err.code == "ENOMETHOD" then
     return nil, node.address .. " is not a custom node of this release; give --node HOST:PORT"
   end
@@ -392,6 +402,9 @@ local function run(names, given)
   end
   for _, signal in ipairs(signals) do
     signal:close()
+  end
+  for _, node in ipairs(given.node) do
+    disconnect(node)
   end
   return code
 end

@@ -62,6 +62,8 @@ local function console(member)
   local function raft(_, ...)
     if not member.replicated then
       return nil, "this node has no Raft cluster, because its script does not call self:replicate"
+    elseif (...) ~= "STATUS" then -- `lunode cluster wait` polls the status
+      logger.info("console: RAFT %s was requested", tostring((...)))
     end
     return require("lunode.node.member").administer(member.replicated.admin, ...)
   end
@@ -84,6 +86,7 @@ local function console(member)
   end
   return { self = member.self, rows = rows }, {
     name = ("%s %s"):format(member.name, member.id), methods = { reload = reload, raft = raft, backup = backup },
+    frequent = { raft = true },
   }, function()
     return member.code
   end

@@ -304,6 +304,8 @@ local function member_row(admin, id, answers, leader, commit, map)
   local leads = leader ~= nil and leader.id == id
   local state = state_of(own, peer, lag, leads)
   local unlinked = state == "ok" and missing_link(admin.core.config, id, answers)
+  local refusal = not own and admin.transport:refusal(id)
+  local problem = refusal and ("%s reports: %s"):format(admin.driver.id, logger.escape(refusal)) or own and own.problem
   local code = own and type(own.code) == "table" and own.code or {}
   return map {
     "id", id, "voter", member.voter and "yes" or "no", "role", member.voter and role or "learner",
@@ -313,7 +315,7 @@ local function member_row(admin, id, answers, leader, commit, map)
     "state", unlinked and "partitioned" or state, "version", own and tostring(own.version) or "",
     "page", own and tostring(own.page or "") or "", "rebuild", own and tostring(own.rebuild or "") or "",
     "git-commit", own and tostring(own.git_commit or M.release_commit(own.version)) or "",
-    "problem", unlinked or own and tostring(own.problem or "") or "",
+    "problem", unlinked or tostring(problem or ""),
     "code", tostring(code.running or ""), "deploy", tostring(code.deploy or ""),
     "deploy-reason", tostring(code.reason or ""),
   }

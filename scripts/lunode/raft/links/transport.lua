@@ -312,11 +312,18 @@ function methods:is_ready(id)
   return peer ~= nil and peer.ready
 end
 
+---The log message about a refused handshake with a member, until one succeeds.
+---@param id string
+---@return string?
+function methods:refusal(id)
+  return self.told["refuses " .. id] or self.told["refused " .. id]
+end
+
 ---Why there is no connection to a member.
 ---@param id string
 ---@return string?
 function methods:trouble(id)
-  return self.told["refuses " .. id] or self.told["refused " .. id] or self.peers[id] and self.peers[id].trouble
+  return self:refusal(id) or self.peers[id] and self.peers[id].trouble
 end
 
 -- One large frame a turn: others have their say in between, and the peers hear that this member is there.
