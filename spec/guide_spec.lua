@@ -83,7 +83,9 @@ end
 local function run_sh(block, dir)
   local path = dir .. "/bin:" .. TREE .. "/bin:" .. os.getenv("PATH")
   local words = { "sh", "-eu", "-c", block.code, cwd = dir, env = { PATH = path }, seconds = 55 }
-  assert.same({ 0, page.expected(block), "" }, { process.run(words) })
+  local code, out, err = process.run(words)
+  page.assert_output(block, out, err)
+  assert.same({ 0, "" }, { code, err })
 end
 
 for _, name in ipairs(list_pages()) do

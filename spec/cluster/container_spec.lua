@@ -93,9 +93,11 @@ describe("members in containers", function()
     pods["lunode-1"]:close()
     volume = start "lunode-1"
     wait.till(function() return pods["lunode-1"]:stderr():find "lunode cluster remove lunode%-1 " end, 120)
+    local logged, command = tmp.read("docs/guide/containers.md"):match "(start%-member: .-)….- %-%- ([^\n]*)"
+    assert.is_truthy(pods["lunode-1"]:stderr():find(logged, 1, true))
     assert.is_nil(tmp.read(volume .. "/identity"))
     wait.till(function()
-      exec("lunode-0", "lunode", "cluster", "remove", "lunode-1")
+      exec("lunode-0", "sh", "-c", command)
       return tmp.read(volume .. "/identity")
     end, 120, "the replacement to join")
     assert.matches("^lunode%-0 lunode%-1%-%x+ lunode%-2 lunode%-3%-%x+$", wait_for_voters(4))
