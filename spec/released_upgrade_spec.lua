@@ -7,6 +7,8 @@ local kinds = require "spec.guarantees.kinds"
 local operator = require "spec.guarantees.operator"
 local real = require "spec.guarantees.real"
 local releases = require "spec.support.releases"
+local shell_page = require "spec.support.shell_page"
+local tmp = require "lunode.test.tmp"
 
 local RELEASE = "b12de32b"
 
@@ -126,4 +128,13 @@ describe("a rolling upgrade from " .. RELEASE .. " keeps serving, and loses no a
       cluster:run(upgrade)
     end)
   end
+end)
+
+it("docs/guide/upgrade.md does what it says", function()
+  local released, dir = releases.build(RELEASE), tmp.dir()
+  if not released then
+    return pending "this checkout has no such history"
+  end
+  data.sh('ln -s "$(realpath %s)" %s', released:match "^(.*)/bin/", dir .. "/old")
+  shell_page.follow("docs/guide/upgrade.md", dir)
 end)
