@@ -53,6 +53,14 @@ describe("a --load file", function()
     assert.equal(0, (lunode.run { "reload", node.dir }))
   end)
 
+  it("can wrap the global require", function()
+    local node = lunode.kv { "--load", tmp.write(tmp.dir() .. "/app.lua", [[
+      local plain = require
+      function _G.require(name) return plain(name == "alias" and "lunode.kv" or name) end
+      local kv = require "alias" ]] .. NEW) }
+    assert.equal(7, node:client():call "NEW")
+  end)
+
   it("is aborted if it loops at a reload", function()
     local path = tmp.write(tmp.dir() .. "/app.lua", KV .. NEW)
     local node = lunode.kv { "--load", path }

@@ -27,6 +27,7 @@ local SEARCHERS = rawget(package, "searchers") or {} -- a simulated node has non
 ---@field texts table<string, string>  of all modules that were read
 ---@field id string?  a hash of the files, and of the modules that they have required or name
 
+local builtin_require, global_require = require, scripts.forward_to "require"
 local running ---@type lunode.kv.loaded_files?
 local rejection ---@type string?
 local file_searcher ---@type function?  the searcher for package.path, noted before any file has run
@@ -72,7 +73,7 @@ local function with_real_env(text)
 end
 
 local function run(code)
-  local env, is_own, sources, digest, late, late_paths = secrets.output_functions(), {}, {}, 0, {}, {}
+  local env, is_own, sources, digest, late, late_paths = scripts.output_functions(), {}, {}, 0, {}, {}
   local function compile(path, text, err)
     local chunk, fault = text_file.compile(with_real_env(text or error(err, 0)), path, nil, env)
     if not code.id then
@@ -84,7 +85,7 @@ local function run(code)
     __index = function(_, name) return is_own[name] and package.loaded[name] or nil end,
     __newindex = function(_, name, value) package.loaded[name], code.modules[name] = value, value end,
   })
-  env.require = scripts.loader({ modules = modules, resources = code.resources }, function(name)
+  local own_require = scripts.loader({ modules = modules, resources = code.resources }, function(name)
     local text, err = not package.loaded[name] and late[name] or nil, nil
     local path = text and late_paths[name] or search(name)
     if path and not text then
@@ -94,6 +95,9 @@ local function run(code)
     is_own[name], code.texts[name], late[name] = path, text, nil
     return path and compile(path, text, err), path
   end)
+  function env.require(name) -- a file that has replaced the global `require` decides how modules are loaded
+    return (require == builtin_require and own_require or global_require)(name)
+  end
   setmetatable(env, { __index = _G, __newindex = _G })
   for _, path in ipairs(code.paths) do
     compile(path, read(path))(path)

@@ -58,6 +58,43 @@ function M.loader(script, find)
   return require_one
 end
 
+---Calls the current value of a global. A script may have replaced it by a function that calls the script's own, which
+---must then reach the original.
+---@param name string
+---@return function
+function M.forward_to(name)
+  local original, is_active = _ENV[name], false
+  local guard = setmetatable({}, { __close = function() is_active = false end })
+  return function(...)
+    if is_active then
+      return original(...)
+    end
+    local _ <close> = guard
+    is_active = true
+    return _ENV[name](...)
+  end
+end
+
+local global_print, global_warn = M.forward_to "print", M.forward_to "warn"
+
+---Returns new globals for a script, with a `print` and a `warn` that redact.
+---@return table globals
+function M.output_functions()
+  local globals = {}
+  function globals.warn(first, ...)
+    local text = secrets.redact(first .. table.concat { ... })
+    return global_warn(text, table.unpack { ... and "" }) -- only a single argument can be a control message
+  end
+  function globals.print(...)
+    local values = table.pack(...)
+    for i = 1, values.n do
+      values[i] = secrets.redact(tostring(values[i]))
+    end
+    return global_print(table.unpack(values, 1, values.n))
+  end
+  return globals
+end
+
 ---Runs the top level of a script, and raises its errors.
 ---@param script lunode.node.script
 ---@param text string
@@ -65,7 +102,7 @@ end
 ---@param restrict? fun(globals: table)  adapts the globals to the kind of node before the script runs
 ---@return any result
 function M.run(script, text, find, restrict)
-  local globals = setmetatable(secrets.output_functions(), { __index = _ENV })
+  local globals = setmetatable(M.output_functions(), { __index = _ENV })
   local function compile(source, name)
     local chunk, err = load(source:gsub("^#[^\n]*", ""), "@" .. name, "t", globals)
     return chunk or error(err, 0)
