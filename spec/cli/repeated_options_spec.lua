@@ -100,6 +100,34 @@ for _, kind in ipairs { "kv", "service", "custom" } do
   end)
 end
 
+describe("a protection that is not used is reported:", function()
+  it("a secret beside its file, and a local variable", function()
+    local read = reader(options_of "kv")
+    for _, case in ipairs {
+      { "^requirepass is not used", 'requirepass_file = "f"', "--requirepass", "p" },
+      { "^cluster.secret is not used", 'cluster_secret = "s"', "--cluster-secret-file", "f" },
+      { "`local requirepass` is not a setting", 'local requirepass = "p" -- requirepass\nmaxclients = 50' },
+      { "^$", 'local id = "a"\ndata = id', "--requirepass", "p" },
+    } do
+      assert.matches(case[1], (select(2, read(table.unpack(case, 2)))))
+    end
+  end)
+
+  it("a list in the environment that the command line replaces", function()
+    local settings = parser.read(options_of "kv", { "--rename-command", "KEYS=" }, function(name)
+      return name == "LUNODE_RENAME_COMMAND" and "FLUSHALL=" or nil
+    end)
+    assert.error_matches(function() parser.report_unused(settings, error) end, "LUNODE_RENAME_COMMAND is not used")
+  end)
+
+  it("the password variable of a custom node", function()
+    local dir = tmp.dir()
+    tmp.write(dir .. "/n.lua", 'return require("lunode.node").define { name = "n", start = error }')
+    local _, _, err = lunode.run { "run", "n.lua", cwd = dir, env = { LUNODE_REQUIREPASS = "p" } }
+    assert.matches("warn ignoring LUNODE_REQUIREPASS, because", err)
+  end)
+end)
+
 describe("a list", function()
   it("of origins is replaced, because joining would allow more than an override means to", function()
     local settings, said = reader(options_of "service")("", "--http-origins", "http://a", "--http-origins", "http://b")

@@ -81,6 +81,7 @@ end
 ---@return lunode.options.config_entry[]? entries  in the order of their assignments
 ---@return string? err  one line, with the path in it
 ---@return string? text  of the file, if the error may quote it
+---@return table<string, boolean>? unused_locals
 function M.load(path, other_format, has_words)
   local text, err = text_file.read(path, MAX_BYTES)
   if not text then
@@ -139,7 +140,7 @@ function M.load(path, other_format, has_words)
   for _, entry in ipairs(entries) do
     entry.all_values = entry.is_duplicate and function() return all_values(text, entry.key, env) end or nil
   end
-  return not err and entries or nil, err
+  return not err and entries or nil, err, nil, literals.unused_locals(text)
 end
 
 return M

@@ -123,4 +123,15 @@ function M.annotate(entries, text, path)
   end
 end
 
+---The local variables that are set and never read, and so were probably meant as settings.
+---@param text string
+---@return table<string, boolean>
+function M.unused_locals(text)
+  local is_unused, previous = {}, nil
+  for word in skeleton(text):gmatch "[%w_]+" do
+    is_unused[word], previous = previous == "local", word
+  end
+  return is_unused
+end
+
 return M

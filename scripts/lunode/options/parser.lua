@@ -23,6 +23,7 @@ local M = {}
 ---@field hidden? boolean  not in the list of `help`, which names it otherwise
 ---@field is_lenient? boolean  `parse` also gets the booleans and floats of a config file, as text
 ---@field repeats? boolean  its value is a list or a map, to which each use in the same place adds
+---@field overridden_by? string  the name of an option that is used instead, if both are given
 ---@field flag? boolean  takes no value: the option alone means "yes". Its values are those of `yes_no`
 
 M.EXIT_FAILURE = 1
@@ -354,7 +355,7 @@ local function gather(list, words, getenv, loaded, is_lenient)
     end
   end
   local in_file = path and read_config(list, path, loaded, is_lenient) or {}
-  local settings, warnings = {}, {}
+  local settings, warnings, unused_locals = {}, {}, path and loaded[path][4] or {}
   for _, option in ipairs(list) do
     local found = outside[option.name] or in_file[option.name]
     local value = found and found[1]
@@ -366,6 +367,17 @@ local function gather(list, words, getenv, loaded, is_lenient)
     if option.repeats and outside[option.name] and in_file[option.name] then
       warnings[#warnings + 1] = ("%s: %s is not used, because --%s or %s replaces the whole list"):format(path,
         M.config_key(option.name), option.name, M.variable(option.name))
+    end
+    if option.repeats and given[option.name] and variable(option.name, getenv) then
+      warnings[#warnings + 1] = ("%s is not used, because --%s replaces the whole list"):format(
+        M.variable(option.name), option.name)
+    end
+    if found and (outside[option.overridden_by] or in_file[option.overridden_by]) then
+      warnings[#warnings + 1] = ("%s is not used, because %s is also given"):format(option.name, option.overridden_by)
+    end
+    if not found and unused_locals[M.config_key(option.name)] then
+      warnings[#warnings + 1] = ("%s: `local %s` is not a setting; remove `local`"):format(path,
+        M.config_key(option.name))
     end
   end
   warnings_of[settings] = warnings

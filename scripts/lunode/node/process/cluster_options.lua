@@ -97,6 +97,7 @@ M.options = {
   },
   {
     name = "cluster-secret",
+    overridden_by = "cluster-secret-file",
     value = "TEXT",
     help = "the shared secret; visible in `ps`, so prefer the environment variable or the file",
     accepts = "a secret",

@@ -82,7 +82,19 @@ local function variable_names()
   return names
 end
 
-local function warn_of_misspelt(list)
+-- Only some kinds of node have these options. On the others, their variables would seem to restrict clients.
+local PROTECTIONS = { "requirepass", "requirepass-file", "aclfile", "rename-command" }
+
+local function warn_of_unused_variables(list)
+  local has_option = {}
+  for _, option in ipairs(list) do
+    has_option[option.name] = true
+  end
+  for _, name in ipairs(PROTECTIONS) do
+    if not has_option[name] and (os.getenv(options.variable(name)) or "") ~= "" then
+      logger.warn("ignoring %s, because this kind of node has no option --%s", options.variable(name), name)
+    end
+  end
   for _, variable in ipairs(options.misspelt(list, variable_names())) do
     logger.warn("ignoring the unknown environment variable %s; did you mean %s?", variable.name, variable.meant)
   end
@@ -281,7 +293,7 @@ function M.main(kind, words)
   log.open(settings.log_format)
   logger.level = settings.log_level
   loop.on_error(logger.traceback)
-  warn_of_misspelt(kind.options)
+  warn_of_unused_variables(kind.options)
   options.report_unused(settings, logger.warn)
   require("lunode.repl.stalls").start(settings.log_format)
   local node, signals, on_hangup

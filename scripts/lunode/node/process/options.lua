@@ -50,6 +50,7 @@ local FIRST = {
   },
   {
     name = "requirepass",
+    overridden_by = "requirepass-file",
     value = "TEXT",
     help = "client password; visible in `ps`, so prefer the environment variable or a file",
     accepts = "a password",
