@@ -261,8 +261,22 @@ int ln_conn_push_written(lua_State *L, int status) {
     return 1;
 }
 
-static int write_list(lua_State *L, struct ln_stream *s) {
+/* For a table without items. The `n` of table.pack is no data. */
+static void warn_of_map(lua_State *L) {
+    for (lua_pushnil(L); lua_next(L, 2) != 0; lua_pop(L, 1))
+        if (lua_type(L, -2) != LUA_TSTRING || strcmp(lua_tostring(L, -2), "n") != 0) {
+            ln_ignored(L, "warn", "conn:write", "a table that is no list is not sent; encode it");
+            return;
+        }
+}
+
+static int write_list(lua_State *L, const struct ln_conn *c) {
     lua_Integer count = (lua_Integer)lua_rawlen(L, 2);
+    if (count == 0)
+        warn_of_map(L);
+    struct ln_stream *s = c->stream; /* after the warning, which runs Lua code */
+    if (!s)
+        return ln_conn_push_written(L, -ENOTCONN);
     for (lua_Integer i = 1; i <= count; i++, lua_pop(L, 1))
         if (lua_rawgeti(L, 2, i) != LUA_TSTRING)
             return luaL_error(L, "bad argument #1 to 'write' (element %I is a %s, not a string)",
@@ -290,10 +304,10 @@ static int conn_write(lua_State *L) {
         c->excess_checks++;
         ln_check_excess(L, 3, "conn:write", "pass the strings as a list");
     }
-    if (lua_istable(L, 2) && c->stream)
-        return write_list(L, c->stream);
+    if (lua_istable(L, 2))
+        return write_list(L, c);
     size_t len = 0;
-    const char *data = lua_istable(L, 2) ? "" : luaL_checklstring(L, 2, &len);
+    const char *data = luaL_checklstring(L, 2, &len);
     return ln_conn_push_written(L, c->stream ? ln_stream_write(c->stream, data, len) : -ENOTCONN);
 }
 

@@ -178,6 +178,8 @@ it("input that would go unused in its combination is reported, and correct input
     { "conn", connect:format "on_message = nothing", "^on_message: .*use on_read" },
     { "conn", connect:format 'decoder = "line", on_message = nothing', "^$" },
     { "conn", 'assert(objects.conn:write("a", nil))', "^$" },
+    { "conn", "assert(objects.conn:write(table.pack()))", "^$" },
+    { "conn", 'assert(objects.conn:write { kind = "ping" })', "^conn:write: a table that is no list" },
     { "conn", 'for _ = 1, 500 do assert(objects.conn:write(("a"):gsub("a", "b"))) end', "^conn:write[^\n]*\n$" },
     { "rpc", 'rpc.peer(address, { tls = { zzz = 1 } }):notify "k"', "^raised.*zzz" },
     { "http", "http.client(url, { tls = {} })", "nothing is encrypted" },
@@ -185,6 +187,8 @@ it("input that would go unused in its combination is reported, and correct input
       "'mod_revision' is ignored" },
     { "service", 'require("lunode." .. "service").define { name = "s", write = { w = print }, '
       .. 'timers = { w = { at = "01:00", zzz = 1 } } }', "^raised.*timers.w" },
+    { "crypto", 'world:run_until(function() return require("lunode.crypto").hmac("k", "a", "b") end, 1)',
+      "^crypto.hmac" }, -- after a tail call, the caller on the stack is lunode's
     { "logger", 'logger.info("got", 5)', "^logger.info: an extra argument" },
     { "rpc.peer", 'objects["rpc.peer"].data = 1 assert(objects["rpc.peer"].data == 1)', "^$" },
     { "service.context", "ctx.store.k = nil", "^raised.*stores nothing" },
@@ -234,7 +238,7 @@ it("an option in the wrong table is reported", function()
 end)
 
 it("an argument after a nil reaches a scheduled call", function()
-  local _, process = scripts.run(scripts.with "service.context", { 'ctx:after(0, "paid", { "id", nil, "r", nil })' })
+  local _, process = scripts.run(scripts.with "service.context", { 'ctx:after(0, "paid", { "id", [3] = "r" })' })
   wait.till(function() return process:stderr():find "paid: .*\n" end, 60)
   assert.matches("paid: r\n", process:stderr())
 end)
