@@ -92,7 +92,14 @@ for _, kind in ipairs { "kv", "service", "custom" } do
         count = count + 1
         check(read("", word, a, word, b))
         check(read(("%s = %q\n%s = %q"):format(key, a, key, b)))
-        check(read(("return { %s = %q, %s = %q }"):format(key, a, key, b)))
+        local settings, said = read(("return { %s = %q, %s = %q }"):format(key, a, key, b))
+        if key == "rename_command" then
+          assert.is_nil(settings)
+          assert.matches("is in the table twice", said)
+        else
+          assert.same(option.parse(b), settings[option.setting or key], word)
+          assert.matches("is given more than once", said)
+        end
         assert.equal("", (select(2, read("", word, a, word, a))))
       end
     end
@@ -133,14 +140,6 @@ describe("a list", function()
     local settings, said = reader(options_of "service")("", "--http-origins", "http://a", "--http-origins", "http://b")
     assert.same({ "http://b" }, settings.http_origins)
     assert.matches("more than once", said)
-  end)
-
-  it("has all values of a key that a table repeats, also computed ones", function()
-    local settings, said = reader(options_of "kv") [[
-      local load = "a"
-      return { load = load, -- load = "x",
-        load = load .. "2", load = "a", rename_command = "KEYS=", rename_command = "KEYS=" }]]
-    assert.same({ { "a", "a2" }, "" }, { settings.load, said })
   end)
 
   it("is replaced where the later value is an override", function()

@@ -70,6 +70,7 @@ local OWN = {
     accepts = "NAME=NEW pairs, such as CONFIG=,FLUSHALL=flush-it-all",
     parse = options.renames,
     repeats = true,
+    protects = true,
   },
   {
     name = "load",

@@ -28,7 +28,6 @@ local MARGIN = 256 -- kilobytes that must be free after a collection, or each in
 ---@field is_read? boolean  the file itself has used the value
 ---@field is_conditional? boolean  the file has an `if`, so this value may be meant to replace a default
 ---@field is_duplicate? boolean  its table has the key twice, and Lua has kept only this value
----@field all_values? fun(): string[]  of a duplicate, in order
 
 -- Runs the chunk with nothing but its own globals. Returns as coroutine.resume does, and how many instructions it took.
 local function run_bounded(chunk)
@@ -54,23 +53,6 @@ local function run_bounded(chunk)
 end
 
 local _, _, INSTRUCTIONS_OF_NOTHING = run_bounded(load "")
-
--- Lua keeps only the last value of a key in a table, so this runs the file again with each of them under its own name.
-local function all_values(text, key, env)
-  local count, values = 0, {}
-  local chunk = load(text:gsub("()%f[%w_]" .. key .. "(%s*=)%f[^=]", function(at, sign)
-    count = count + 1
-    return not text:sub(math.max(at - 64, 1), at - 1):find "local +$" and key .. "__" .. count .. sign
-  end), "=config", "t", setmetatable({}, { __index = env }))
-  local result = chunk and select(2, run_bounded(chunk))
-  if type(result) == "table" then
-    for i = 1, count do
-      local value = result[key .. "__" .. i]
-      values[#values + 1] = type(value) == "string" and value ~= "" and value or nil
-    end
-  end
-  return values
-end
 
 ---Reads a file in another format than Lua. Returns nothing if the text is not in that format.
 ---@alias lunode.options.other_format fun(text: string, path: string): lunode.options.config_entry[]?, string?
@@ -137,9 +119,6 @@ function M.load(path, other_format, has_words)
     entries[#entries + 1] = { key = key, value = result[key], where = path }
   end
   err = literals.annotate(entries, text, path)
-  for _, entry in ipairs(entries) do
-    entry.all_values = entry.is_duplicate and function() return all_values(text, entry.key, env) end or nil
-  end
   return not err and entries or nil, err, nil, literals.unused_locals(text)
 end
 

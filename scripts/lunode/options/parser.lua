@@ -24,6 +24,7 @@ local M = {}
 ---@field is_lenient? boolean  `parse` also gets the booleans and floats of a config file, as text
 ---@field repeats? boolean  its value is a list or a map, to which each use in the same place adds
 ---@field overridden_by? string  the name of an option that is used instead, if both are given
+---@field protects? boolean  each of its values is a protection, so losing one is an error
 ---@field flag? boolean  takes no value: the option alone means "yes". Its values are those of `yes_no`
 
 M.EXIT_FAILURE = 1
@@ -284,14 +285,13 @@ local function read_config(list, path, loaded, is_lenient)
     local option = known[type(entry.key) == "string" and M.config_key(entry.key)] -- `["log-level"]` in a table, too
     if option then
       local where, earlier = entry.where .. ": " .. entry.key, found[option.name]
-      local texts = option.repeats and entry.all_values and entry.all_values() or {}
-      local use = add_use(option, earlier and not earlier.is_read and earlier, texts[1] or text_of(option, entry),
-        where, entry.is_conditional)
-      for i = 2, #texts do
-        use = add_use(option, use, texts[i], where)
+      if entry.is_duplicate and option.protects then
+        refuse(M.EXIT_USAGE, "%s is in the table twice, and Lua keeps only the last; join the values with a comma",
+          where)
       end
-      use.is_read = entry.is_read
-      use.warning = entry.is_duplicate and not texts[2] and M.REPEATED:format(where) or use.warning
+      local use = add_use(option, earlier and not earlier.is_read and earlier, text_of(option, entry), where,
+        entry.is_conditional)
+      use.is_read, use.warning = entry.is_read, entry.is_duplicate and M.REPEATED:format(where) or use.warning
       found[option.name] = use
     elseif not is_lenient then
       local key = tostring(entry.key)
