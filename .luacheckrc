@@ -36,7 +36,6 @@ files["scripts/lunode/raft/storage/data.lua"] = { read_globals = { os = { fields
 files["scripts/lunode/sim/cluster.lua"] = { read_globals = { "os", "print" } } -- the same
 files["scripts/lunode/node/custom/storage.lua"] = files["scripts/lunode/raft/storage/data.lua"]
 files["scripts/lunode/node/script.lua"] = { read_globals = { "_ENV" } }
-files["scripts/lunode/secrets.lua"] = { read_globals = { "print", "warn" } }
 files["scripts/lunode/service/code/globals.lua"] = { read_globals = { "_ENV" } } -- it makes those of services of them
 files["spec"] = { std = "lua54+busted", read_globals = { "describe_both", "expect", "sim_it" } }
 -- It stands between scripts and the terminal.
