@@ -27,6 +27,7 @@ enum { /* milliseconds */
        REPEAT = 60000,
        IN_C = 900,           /* without a hook event */
        AFTER_SIGNAL = 10000, /* in which a long callback can end, for a graceful shutdown */
+       MAX_BLOCKED = 50000,  /* more, in blocking calls; systemd kills after 90 s in all */
        AFTER_SECOND = 2000,  /* with a second signal; the watchdog aborts a reload before that */
 };
 enum { MILLISECOND = 1000000, MAX_LEVELS = 40, STACK_BYTES = 600 };
@@ -182,11 +183,11 @@ static bool await_tick(void) {
 }
 
 /* Counts processor time and blocking calls. A callback is not to blame for a busy machine. Only
- * AFTER_SIGNAL is real time, as is the timeout of whoever stops the process. It leaves out
- * blocking calls: a callback that waits, as for a child process, is not in an endless loop. */
+ * AFTER_SIGNAL is real time, as is the timeout of whoever stops the process. Blocking calls
+ * extend it, because a callback that waits, as for a child process, is likely to end. */
 static void *run_watch(void *arg) {
     unsigned seen = 0;
-    int64_t held = 0, cpu = 0, signalled = 0, deadline = 0, now = 0;
+    int64_t held = 0, cpu = 0, signalled = 0, deadline = 0, latest = 0, now = 0;
     while (await_tick()) {
         unsigned callback = watch.running->callback;
         if (callback % 2 == 0)
@@ -205,10 +206,12 @@ static void *run_watch(void *arg) {
         long call = blocking_call();
         held += call >= 0 ? TICK : cpu - before;
         unsigned signals = ln_signal_pending(SIGTERM) + ln_signal_pending(SIGINT);
-        if (deadline == 0)
+        if (deadline == 0) {
             deadline = now + AFTER_SIGNAL;
-        else if (call >= 0)
+            latest = deadline + MAX_BLOCKED;
+        } else if (call >= 0 && deadline < latest) {
             deadline += now - last_tick;
+        }
         if (signals == 0 || now >= deadline || (signals > 1 && held - signalled >= AFTER_SECOND)) {
             signalled = held;
             deadline = 0;

@@ -146,6 +146,17 @@ describe("the stall log", function()
     assert.same({ 1, 0 }, { code, (waiting.process:wait(60)) })
   end)
 
+  it("ends an endless loop around a blocking call after one SIGTERM", function()
+    local script = tmp.write(tmp.dir() .. "/app.lua", [[return require("lunode.node").define { name = "n",
+      start = function()
+        require("lunode.loop").timer(0.1, function() while true do os.execute "echo waits >&2; sleep 5" end end)
+      end }]])
+    local node = lunode.start { "run", script, "--listen", "127.0.0.1:0", cwd = tmp.dir() }
+    wait.till(function() return node:stderr():find "waits" end, 60)
+    node:kill "TERM"
+    assert.equal(1, (node:wait(120)))
+  end)
+
   it("leaves a C module its real-time signals", function()
     local node = start(KINDS.script)
     tmp.write(node.dir .. "/own.c", [[#include <signal.h>
