@@ -101,17 +101,32 @@ int ln_unknown_option(lua_State *L, const char *key, const char *const names[]) 
     return luaL_error(L, "%s", lua_tostring(L, -1));
 }
 
-void ln_ignored(lua_State *L, const char *function, const char *subject, const char *text) {
-    luaL_checkstack(L, 4, NULL);
+/* `value` is the stack index of a third argument, or 0. */
+static void call_ignored(lua_State *L, const char *function, const char *subject, const char *text,
+                         int value) {
+    luaL_checkstack(L, 5, NULL);
     lua_getglobal(L, "require"); /* in a simulation, that of the running node */
     lua_pushliteral(L, "lunode.ignored");
     if (lua_pcall(L, 1, 1, 0) == LUA_OK) {
         lua_getfield(L, -1, function);
         lua_pushstring(L, subject);
         lua_pushstring(L, text);
-        lua_call(L, 2, 0);
+        if (value)
+            lua_pushvalue(L, value);
+        lua_call(L, value ? 3 : 2, 0);
     }
     lua_pop(L, 1);
+}
+
+void ln_ignored(lua_State *L, const char *subject, const char *text) {
+    call_ignored(L, "warn", subject, text, 0);
+}
+
+void ln_report_excess(lua_State *L, int index, const char *name, const char *remedy) {
+    while (index < lua_gettop(L) && lua_isnil(L, index))
+        index++;
+    if (!lua_isnil(L, index))
+        call_ignored(L, "argument", name, remedy, index);
 }
 
 static bool is_among(const char *key, const char *const names[]) {

@@ -61,13 +61,14 @@ int ln_unknown_option(lua_State *L, const char *key, const char *const names[]);
 /* Raises so where the table at index has a key that is not among the names. */
 void ln_check_names(lua_State *L, int index, const char *const names[]);
 
-/* Calls a function of lunode.ignored, "warn" or "argument", which may run any Lua code. */
-void ln_ignored(lua_State *L, const char *function, const char *subject, const char *text);
+/* These call `warn` and `argument` of lunode.ignored, which may run any Lua code. */
+void ln_ignored(lua_State *L, const char *subject, const char *text);
+void ln_report_excess(lua_State *L, int index, const char *name, const char *remedy);
 
-/* Warns if the running function has a value at index, which is past its parameters. */
+/* Warns if the running function has a value at or after index, which is past its parameters. */
 static inline void ln_check_excess(lua_State *L, int index, const char *name, const char *remedy) {
-    if (lua_gettop(L) >= index && !lua_isnil(L, index))
-        ln_ignored(L, "argument", name, remedy);
+    if (lua_gettop(L) >= index)
+        ln_report_excess(L, index, name, remedy);
 }
 
 /* The modules that the binary preloads. */

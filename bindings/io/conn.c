@@ -265,7 +265,7 @@ int ln_conn_push_written(lua_State *L, int status) {
 static void warn_of_map(lua_State *L) {
     for (lua_pushnil(L); lua_next(L, 2) != 0; lua_pop(L, 1))
         if (lua_type(L, -2) != LUA_TSTRING || strcmp(lua_tostring(L, -2), "n") != 0) {
-            ln_ignored(L, "warn", "conn:write", "a table that is no list is not sent; encode it");
+            ln_ignored(L, "conn:write", "a table that is no list is not sent; encode it");
             return;
         }
 }
@@ -300,10 +300,9 @@ static int write_list(lua_State *L, const struct ln_conn *c) {
 
 static int conn_write(lua_State *L) {
     struct ln_conn *c = check_conn(L);
-    if (lua_gettop(L) > 2 && c->excess_checks < UINT8_MAX) {
-        c->excess_checks++;
-        ln_check_excess(L, 3, "conn:write", "pass the strings as a list");
-    }
+    /* Only a sample is examined, until the counter wraps: conn:write(s:gsub(…)) must stay fast. */
+    if (lua_gettop(L) > 2 && c->excess_calls[lua_type(L, 3) == LUA_TNUMBER]++ < UINT8_MAX)
+        ln_report_excess(L, 3, "conn:write", "pass the strings as a list");
     if (lua_istable(L, 2))
         return write_list(L, c);
     size_t len = 0;
@@ -318,11 +317,17 @@ static int conn_write_ahead(lua_State *L) {
     return ln_conn_push_written(L, s ? ln_stream_write_ahead(s, data, len) : -ENOTCONN);
 }
 
-static int conn_close(lua_State *L) {
+/* Also `__close`, whose second argument is an error. */
+static int close_gracefully(lua_State *L) {
     struct ln_conn *c = check_conn(L);
     if (c->stream)
         ln_stream_close(c->stream, LN_OK);
     return 0;
+}
+
+static int conn_close(lua_State *L) {
+    ln_check_excess(L, 2, "conn:close", "write the data first");
+    return close_gracefully(L);
 }
 
 static int conn_abort(lua_State *L) {
@@ -340,6 +345,7 @@ static int conn_reset(lua_State *L) {
 }
 
 static int conn_shutdown(lua_State *L) {
+    ln_check_excess(L, 2, "conn:shutdown", "write the data first");
     struct ln_conn *c = check_conn(L);
     if (c->stream)
         (void)ln_stream_shutdown(c->stream);
@@ -597,7 +603,7 @@ static const luaL_Reg conn_methods[] = {{"write", conn_write},
                                         {NULL, NULL}};
 
 static const luaL_Reg conn_meta[] = {
-    {"__gc", conn_gc}, {"__close", conn_close}, {"__tostring", conn_tostring}, {NULL, NULL}};
+    {"__gc", conn_gc}, {"__close", close_gracefully}, {"__tostring", conn_tostring}, {NULL, NULL}};
 
 static const luaL_Reg conn_access[] = {
     {"__index", conn_index}, {"__newindex", conn_newindex}, {NULL, NULL}};

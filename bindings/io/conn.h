@@ -52,8 +52,8 @@ struct ln_conn {
     struct ln_job end_job; /* reports that end after the reply */
     bool takes_errors;     /* there is an on_error */
     bool queue_replies;
-    uint8_t excess_checks; /* so few that conn:write(text:gsub(…)) keeps its speed */
-    int64_t tap_id;        /* in the records of tap.h */
+    uint16_t excess_calls[2]; /* of `write`, by whether the extra argument is a number */
+    int64_t tap_id;           /* in the records of tap.h */
 };
 
 /* The events that lead from a stream to its box, which is the stream's arg. */

@@ -68,6 +68,7 @@ static int push_index(lua_State *L, uint64_t index) {
 /* ---- entries */
 
 static int log_append(lua_State *L) {
+    ln_check_excess(L, 5, "log:append", "make one call for each entry");
     struct ln_log *log = check_log(L)->log;
     lua_Integer type = luaL_checkinteger(L, 2);
     size_t len;

@@ -111,6 +111,7 @@ static struct udp_box *check_socket(lua_State *L) {
 }
 
 static int socket_send(lua_State *L) {
+    ln_check_excess(L, 5, "socket:send", "make one call for each datagram");
     struct udp_box *box = check_socket(L);
     size_t len = 0;
     luaL_checktype(L, 2, LUA_TSTRING);

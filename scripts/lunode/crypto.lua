@@ -87,7 +87,7 @@ end
 ---@return string digest  32 bytes
 function M.sha256(message, excess)
   if excess ~= nil then
-    ignored.argument("crypto.sha256", "concatenate the strings")
+    ignored.argument("crypto.sha256", "concatenate the strings", excess)
   end
   return mac.from_hex(mac.sha256(check(message, "sha256", "message"))) --[[@as string]]
 end
@@ -98,7 +98,7 @@ end
 ---@return string mac  32 bytes
 function M.hmac(key, message, excess)
   if excess ~= nil then
-    ignored.argument("crypto.hmac", "concatenate the strings")
+    ignored.argument("crypto.hmac", "concatenate the strings", excess)
   end
   return mac.of(check(key, "hmac", "key"), check(message, "hmac", "message"))
 end
@@ -126,7 +126,7 @@ end
 ---@return string signature  64 bytes
 function M.sign(private_key, message, excess)
   if excess ~= nil then
-    ignored.argument("crypto.sign", "concatenate the strings")
+    ignored.argument("crypto.sign", "concatenate the strings", excess)
   end
   return (select(2, mac.sign(check(private_key, "sign", "private key", 32), check(message, "sign", "message"))))
 end
@@ -167,7 +167,7 @@ end
 ---@return string? err, lunode.code? code  "EMSGSIZE": too long; "EAGAIN": 64 passwords are queued; "ENOMEM"
 function M.hash_password(password, excess)
   if excess ~= nil then
-    ignored.argument("crypto.hash_password", "remove it (the salt and the cost are built in)")
+    ignored.argument("crypto.hash_password", "remove it (the salt and the cost are built in)", excess)
   end
   scheduler.runner "crypto.hash_password"
   return run(check(password, "hash_password", "password"), nil)

@@ -10,14 +10,18 @@ local suggest = require "lunode.options.suggest"
 local M = {}
 
 local LIBRARY = debug.getinfo(1, "S").source:match "^(.*)ignored%.lua$" or "\0"
-local MAX_SEARCHES = 100 -- of the stack for each subject, so that a correct program keeps its speed
 
-local searches, is_logged = {}, {}
+-- The stack is searched in this many calls of a subject, and then in one of so many, so that a correct program keeps
+-- its speed. It is a prime, so that calls that alternate are all sampled.
+local PERIOD = 101
 
-local function may_search(subject)
-  local count = searches[subject] or 0
-  searches[subject] = count + 1
-  return count < MAX_SEARCHES
+-- Extra numbers, such as the count of `gsub`, are usually harmless, and must not use up the searches for other values.
+local calls, calls_with_number, is_logged = {}, {}, {}
+
+local function may_search(counts, subject)
+  local count = counts[subject] or 0
+  counts[subject] = count + 1
+  return count < PERIOD or count % PERIOD == 0
 end
 
 local function is_library(frame)
@@ -49,17 +53,19 @@ end
 ---@param format string  what is ignored, and the remedy
 ---@param ... any
 function M.warn(subject, format, ...)
-  if may_search(subject) then
+  if may_search(calls, subject) then
     log(subject, format:format(...))
   end
 end
 
 ---@param name string  of the function that was given an argument too many
 ---@param remedy string
+---@param value any  the extra argument
 ---@param level? integer  of that function (default 1: the caller)
-function M.argument(name, remedy, level)
+function M.argument(name, remedy, value, level)
   level = (level or 1) + 1
-  if may_search(name) and (debug.getinfo(level, "t").istailcall or not is_library(debug.getinfo(level + 1, "S"))) then
+  if may_search(type(value) == "number" and calls_with_number or calls, name)
+    and (debug.getinfo(level, "t").istailcall or not is_library(debug.getinfo(level + 1, "S"))) then
     log(name, ("an extra argument is ignored; %s, or put a call with several results in parentheses"):format(remedy))
   end
 end
@@ -95,12 +101,13 @@ end
 
 ---The `__newindex` of an object, on which `object.timeout = 1` would look like a change of that option.
 ---@param name string  of the function that takes the options
----@param options table<string, any>  a set
+---@param options table<string, any>  a set; a string names another function, which takes that option
 ---@return fun(object: table, key: any, value: any)
 function M.assignment(name, options)
   return function(object, key, value)
     if options[key] and not is_library(debug.getinfo(2, "S")) then
-      M.warn(name, "an assignment does not set the option '%s'; pass it to this function", key)
+      M.warn(type(options[key]) == "string" and options[key] or name,
+        "an assignment does not set the option '%s'; pass it to this function", key)
     end
     rawset(object, key, value)
   end

@@ -115,7 +115,7 @@ end
 ---@return string? err, lunode.code? code
 function methods:pipeline(commands, excess)
   if excess ~= nil then
-    ignored.argument("client:pipeline", "put all commands in one list")
+    ignored.argument("client:pipeline", "put all commands in one list", excess)
   end
   local all = {}
   for i, words in ipairs(commands) do
@@ -204,7 +204,7 @@ end
 ---@return string? err, lunode.code? code
 function methods:unsubscribe(channel, excess)
   if excess ~= nil then
-    ignored.argument("client:unsubscribe", "make one call for each")
+    ignored.argument("client:unsubscribe", "make one call for each", excess)
   end
   self.handlers["message " .. tostring(channel)] = nil
   return unsubscribe(self, "UNSUBSCRIBE", channel)
@@ -216,7 +216,7 @@ end
 ---@return string? err, lunode.code? code
 function methods:punsubscribe(pattern, excess)
   if excess ~= nil then
-    ignored.argument("client:punsubscribe", "make one call for each")
+    ignored.argument("client:punsubscribe", "make one call for each", excess)
   end
   self.handlers["pmessage " .. tostring(pattern)] = nil
   return unsubscribe(self, "PUNSUBSCRIBE", pattern)

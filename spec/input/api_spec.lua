@@ -134,12 +134,16 @@ local QUERIES = set [[base64 json msgpack resp http decoder kv.numbers page sim.
 local HARMLESS = set [[loop.report logger.traceback raft.driver:fail sim.history:ok sim.history:fail
   sim.history:unknown sim.node:signal sim.etcd:end_lease repl.prompt:eval test.golden kv.ctx:notify]]
 
+-- These send or store, although their last parameter, if they have one, does not show it.
+local SENDERS = set [[conn:close conn:shutdown task.stream:close task.stream:shutdown rpc.stream:finish
+  log_handle:append udp_socket:send]]
+
 it("an extra argument is reported once, wherever it could be data", function()
   local cases = {}
   for _, fn in ipairs(reference.functions) do
     local last = fn.params[#fn.params]
     if last and not (OPTIONS[last.name] or FINAL[last.name] or QUERIES[fn.owner] or QUERIES[fn.name]
-      or HARMLESS[fn.id]) or fn.id == "rpc.stream:finish" then
+      or HARMLESS[fn.id]) or SENDERS[fn.id] then
       cases[#cases + 1] = { fn.owner, ("for _ = 1, 2 do pcall(function() %s end) end"):format(call(fn, nil, '"x"')),
         "^%S+" .. fn.name .. ": an extra argument is ignored[^\n]*\n$" }
     end
@@ -154,6 +158,7 @@ local OBJECTS = {
   ["redis.connect"] = "redis.client", ["rpc.peer"] = "rpc.peer", ["rpc.serve"] = "rpc.server",
   ["service.connect"] = "service.client", ["tcp_client.connect"] = "conn", ["tcp_server.listen"] = "server",
   ["store.open"] = "store_handle", ["decoder.new"] = "decoder_object", ["node.peers:listen"] = "node.peers",
+  ["node.peers:quorum"] = "node.peers",
 }
 
 it("an assignment of an option or of a row is reported", function()
@@ -181,6 +186,16 @@ it("input that would go unused in its combination is reported, and correct input
     { "conn", "assert(objects.conn:write(table.pack()))", "^$" },
     { "conn", 'assert(objects.conn:write { kind = "ping" })', "^conn:write: a table that is no list" },
     { "conn", 'for _ = 1, 500 do assert(objects.conn:write(("a"):gsub("a", "b"))) end', "^conn:write[^\n]*\n$" },
+    { "conn", 'objects.conn:write("a", "b")', "^conn:write" },
+    { "conn", 'objects.conn:write("a", nil, "b")', "^conn:write" },
+    { "conn", "pcall(function() local _ <close> = " .. connect:format "" .. ' error "e" end)', "^$" },
+    { "conn", connect:format "on_read = nothing, max_message = 9", "^max_message: .*without `decoder`" },
+    { "conn", connect:format 'decoder = "resp", on_short_message = nothing', "without `names`" },
+    { "conn", connect:format 'decoder = "line", max_line = 9', "^$" },
+    { "task", 'task.connect(host, port, { decoder = "line", max_line = 9 })', "^$" },
+    { "http", 'http.client(url .. "?key=k")', "path and query are ignored" },
+    { "http", 'http.client(url .. "/v1")', "path and query are ignored" },
+    { "http", 'http.client(url .. "/")', "^$" },
     { "rpc", 'rpc.peer(address, { tls = { zzz = 1 } }):notify "k"', "^raised.*zzz" },
     { "http", "http.client(url, { tls = {} })", "nothing is encrypted" },
     { "etcd", 'objects["etcd.client"]:txn({ compare = { { key = "k", value = "v", mod_revision = 1 } } }, nothing)',
@@ -192,8 +207,10 @@ it("input that would go unused in its combination is reported, and correct input
     { "logger", 'logger.info("got", 5)', "^logger.info: an extra argument" },
     { "rpc.peer", 'objects["rpc.peer"].data = 1 assert(objects["rpc.peer"].data == 1)', "^$" },
     { "service.context", "ctx.store.k = nil", "^raised.*stores nothing" },
-    { "crypto", 'for _ = 1, 100 do require("lunode.crypto").sha256("a", 1) end', "^crypto.sha256" },
-    { "crypto", 'require("lunode.crypto").sha256("a", 1)', "^$" }, -- the stack is no longer searched
+    { "crypto", 'for _ = 1, 110 do require("lunode.crypto").sha256("a", 1) end', "^crypto.sha256" },
+    { "crypto", 'require("lunode.crypto").sha256("a", 1)', "^$" }, -- the stack is now rarely searched
+    { "crypto", 'require("lunode.crypto").sha256("a", "b")', "^crypto.sha256" },
+    { "crypto", 'for _ = 1, 110 do require("lunode.crypto").sha256("a", 2) end', "^crypto.sha256" },
     { "rpc.peer", 'assert(objects["rpc.peer"]:notify("k", { 1, x = 2 }))', "." },
     { "rpc.peer", 'objects["service.client"]:call("k", { 1, x = 2 })', "." },
     { "service.context", 'ctx:effect("k", { "id", nil }, { done = "paid" })', "^ctx:effect: paid .*table.pack" },
@@ -235,6 +252,12 @@ it("an option in the wrong table is reported", function()
     cases[#cases + 1] = { owner, source, "^tcp_server.listen: an extra.*tcp_client.connect: an extra" }
   end
   check(cases)
+end)
+
+it("a shutdown hook that is assigned to `self` is reported", function()
+  local _, process = scripts.run(scripts.with "node.self", { "function self:stop() end" })
+  wait.till(function() return process:stderr():find "self.stop.*\n" end, 60)
+  assert.matches("warn user.lua:%d+: self.stop: it is not called", process:stderr())
 end)
 
 it("an argument after a nil reaches a scheduled call", function()

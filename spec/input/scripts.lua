@@ -49,6 +49,8 @@ task.spawn(function()
   objects["redis.client"] = require("lunode.redis").connect(host .. ":" .. port, { timeout = 0.01 })
   objects["service.client"] = require("lunode.service").connect({ address }, { timeout = 0.01 })
   objects["store_handle"] = require("lunode.store").open(nil, { engine = "memory" })
+  objects["log_handle"] = assert(require("lunode.log").open "log")
+  objects["udp_socket"] = assert(require("lunode.udp").bind("127.0.0.1", 0, { on_message = nothing }))
   objects["snapshot"] = objects.store_handle:snapshot()
   objects["raft.driver"] = assert(require("lunode.raft.driver").open { id = "n1", cluster = "c", dir = "raft",
     listen = "127.0.0.1:0", members = { n1 = address }, machine = { apply = nothing, attach = tostring } })

@@ -61,3 +61,20 @@ sim_it("a notification with a nil among its arguments arrives", { seeds = { 1 } 
   world:run(1)
   assert.same({ 1, nil, 3, n = 3 }, got)
 end)
+
+sim_it("a server that only sends notifications drops a dead connection", { seeds = { 1 } }, function(world)
+  local is_sent
+  world:node("server", function()
+    assert(require("lunode.rpc").serve("0.0.0.0:7000", { subscribe = function(ctx)
+      local connection = ctx.conn
+      require("lunode.loop").timer(1, function() is_sent = connection:notify("note", {}) end, 1)
+    end }))
+  end)
+  world:node("client", function() require("lunode.rpc").peer("server:7000"):notify "subscribe" end)
+  world:run(5)
+  world:fault { kind = "half_open", nodes = "server" }
+  world:run(100)
+  assert.is_true(is_sent)
+  world:run(80)
+  assert.is_nil(is_sent)
+end)

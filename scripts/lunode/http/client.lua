@@ -79,6 +79,9 @@ function M.new(url, given)
   if checked.tls and not server.encrypted then
     ignored.warn("tls", "the option is ignored, and nothing is encrypted; use a URL with https or wss")
   end
+  if server.target ~= "/" then
+    ignored.warn("http.client", "the URL's path and query are ignored; give them with each request")
+  end
   checked.tls = server.encrypted and (checked.tls or true) or nil
   return setmetatable({
     address = server.address, host = server.host, options = checked, idle = {},

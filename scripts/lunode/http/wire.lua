@@ -250,7 +250,7 @@ function M.send_stream(send, produce, length, chunked)
   local closing <close> = setmetatable({}, { __close = function() open = false end }) -- luacheck: ignore 211
   produce(function(piece, excess)
     if excess ~= nil then
-      ignored.argument("write", "concatenate the strings")
+      ignored.argument("write", "concatenate the strings", excess)
     end
     if type(piece) ~= "string" then
       error(("a body chunk must be a string, got a %s"):format(type(piece)), 2)

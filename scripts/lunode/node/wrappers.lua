@@ -229,7 +229,7 @@ local WRAPPERS = {
   ["lunode.tcp_client"] = {
     connect = function(set, fn, host, port, options, excess)
       if excess ~= nil then
-        ignored.argument("tcp_client.connect", "pass only one table")
+        ignored.argument("tcp_client.connect", "pass only one table", excess)
       end
       if set.is_closed then -- without its callbacks, because `on_close` would connect again
         return set:add(close, fn(host, port, {}))
@@ -277,7 +277,7 @@ local WRAPPERS = {
   ["lunode.tcp_server"] = {
     listen = function(set, fn, host, port, options, excess)
       if excess ~= nil then
-        ignored.argument("tcp_server.listen", "pass only one table")
+        ignored.argument("tcp_server.listen", "pass only one table", excess)
       end
       if type(options) == "table" then
         local on_connect = options.on_connect

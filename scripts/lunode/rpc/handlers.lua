@@ -88,7 +88,7 @@ end
 ---@param chunk string
 function methods:send(chunk, excess)
   if excess ~= nil then
-    ignored.argument("ctx:send", "concatenate the strings")
+    ignored.argument("ctx:send", "concatenate the strings", excess)
   end
   local ok, err = stream_of(self, "ctx:send"):send(chunk)
   return ok or error(err, 0)

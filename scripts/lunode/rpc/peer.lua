@@ -317,7 +317,7 @@ end
 ---@return lunode.rpc.error? err
 function methods:notify(name, args, excess)
   if excess ~= nil then
-    ignored.argument("peer:notify", "put all arguments in the list")
+    ignored.argument("peer:notify", "put all arguments in the list", excess)
   end
   local params = calls.notification_params(name, args, "peer:notify")
   if not self.user_timeout then

@@ -135,7 +135,7 @@ end
 ---  "EBUSY": another task is sending
 function methods:send(chunk, excess)
   if excess ~= nil then
-    ignored.argument("stream:send", "concatenate the strings")
+    ignored.argument("stream:send", "concatenate the strings", excess)
   end
   if type(chunk) ~= "string" then
     error(("stream:send: a chunk must be a string, got a %s"):format(type(chunk)), 2)
@@ -168,7 +168,7 @@ end
 ---Ends the sending side of the stream. Receiving continues.
 function methods:finish(excess)
   if excess ~= nil then
-    ignored.argument("stream:finish", "send the last chunk first")
+    ignored.argument("stream:finish", "send the last chunk first", excess)
   end
   if not self.finished and not cannot_send(self) then
     tell(self, self.caller and "up_end" or "down_end")

@@ -49,6 +49,7 @@ local NO_ARGS = msgpack.array {}
 ---@field max_sent integer      bytes of a message that the other side takes, as far as it has told
 ---@field awaits_limit boolean  it is about to tell
 ---@field closed boolean
+---@field private has_notified boolean?
 ---@field options table         the server's or peer's
 ---@field gate table            counts of the server or peer: see lunode.rpc.handlers
 ---@field accepted boolean      which side we are
@@ -273,7 +274,11 @@ end
 ---@return boolean? sent, lunode.rpc.error? err
 function methods:notify(name, args, excess)
   if excess ~= nil then
-    ignored.argument("connection:notify", "put all arguments in the list")
+    ignored.argument("connection:notify", "put all arguments in the list", excess)
+  end
+  if self.accepted and not self.has_notified then -- TCP sends no keepalive probes while bytes are unacknowledged
+    self.has_notified = true
+    self.conn:set { user_timeout = 2 * self.options.keepalive }
   end
   return self:submit_notification(name, calls.notification_params(name, args, "connection:notify"))
 end

@@ -189,7 +189,7 @@ end
 ---@param id string
 function methods:stop(id, excess)
   if excess ~= nil then
-    ignored.argument("cluster:stop", "make one call for each")
+    ignored.argument("cluster:stop", "make one call for each", excess)
   end
   check_id(self, id, "cluster:stop")
   local node = self.world:get(id)

@@ -74,7 +74,7 @@ end
 
 local function checked(self, excess, name)
   if excess ~= nil then
-    ignored.argument(name, "make one call for each", 2)
+    ignored.argument(name, "make one call for each", excess, 2)
   end
   return type(self) == "table" and self.agenda and self or error("call it with a colon: world:method(…)", 3)
 end

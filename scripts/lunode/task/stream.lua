@@ -434,7 +434,7 @@ end
 ---@return string? err, lunode.code? code  "EBUSY": nothing was queued; "EPIPE": after shutdown; "ENOBUFS", …
 function methods:write(data, excess)
   if excess ~= nil then
-    ignored.argument("stream:write", "pass the strings as a list")
+    ignored.argument("stream:write", "pass the strings as a list", excess)
   end
   local task = scheduler.waiter "stream:write"
   if self.writer then
@@ -498,7 +498,7 @@ end
 ---@return string? err, lunode.code? code
 function methods:send(message, excess)
   if excess ~= nil then
-    ignored.argument("stream:send", "put the values in a table")
+    ignored.argument("stream:send", "put the values in a table", excess)
   end
   local bytes = decoder_of(self, "stream:send"):encode(message)
   if not bytes then
@@ -510,7 +510,10 @@ end
 -- ---------------------------------------------------------------- the rest
 
 ---Sends the queued output, then shuts down the sending side. The peer can continue to send.
-function methods:shutdown()
+function methods:shutdown(excess)
+  if excess ~= nil then
+    ignored.argument("stream:shutdown", "write the data first", excess)
+  end
   self.conn:shutdown()
 end
 
@@ -521,7 +524,10 @@ local function shut(self)
 end
 
 ---Sends the queued output, then closes. Tasks that are reading or writing get nil, …, "ECANCELED".
-function methods:close()
+function methods:close(excess)
+  if excess ~= nil then
+    ignored.argument("stream:close", "write the data first", excess)
+  end
   if not self.shut then
     shut(self)
     self.conn:close()

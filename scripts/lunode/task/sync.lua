@@ -288,7 +288,7 @@ end
 ---@return string? err, lunode.code? code  "EPIPE": closed; "EAGAIN": full
 function channel_methods:try_send(value, excess)
   if excess ~= nil then
-    ignored.argument("channel:try_send", "put the values in a table")
+    ignored.argument("channel:try_send", "put the values in a table", excess)
   end
   check_value(value, "channel:try_send")
   local result = offer(self, value)

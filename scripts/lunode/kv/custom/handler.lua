@@ -231,14 +231,14 @@ local set, set_expiry, delete = db_methods.set, db_methods.set_expiry, db_method
 
 function db_methods:delete(key, excess)
   if excess ~= nil then
-    ignored.argument("db:delete", "make one call for each")
+    ignored.argument("db:delete", "make one call for each", excess)
   end
   return delete(self, key)
 end
 
 function db_methods:set(key, text, at, excess)
   if excess ~= nil then
-    ignored.argument("db:set", "use ctx:call for the options of SET")
+    ignored.argument("db:set", "use ctx:call for the options of SET", excess)
   end
   return set(self, key, text, indexable(at))
 end

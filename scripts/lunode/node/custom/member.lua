@@ -83,6 +83,15 @@ local metatable = { __index = methods, __name = "lunode.node.custom.member" }
 local api = {}
 local members = setmetatable({}, { __mode = "k" }) -- by `self`, whose fields are all the script's
 
+-- `function self:stop()` looks like a shutdown hook. A `__newindex` would slow the script's other assignments.
+local function check_stop(code, assigned)
+  if type(assigned) == "function" and not code.stop then
+    local info = debug.getinfo(assigned, "S")
+    ignored.warn(("%s:%d: self.stop"):format(info.short_src, info.linedefined),
+      "it is not called at shutdown; pass `stop` to node.define")
+  end
+end
+
 local function member_of(self, what)
   return members[self] or error(("call it with a colon, as in self:%s { … }"):format(what), 3)
 end
@@ -201,7 +210,7 @@ function methods:register(what, name, given, excess)
     name, given, excess = nil, name, given
   end
   if excess ~= nil then
-    ignored.argument("self:" .. what, "pass only one table", 2)
+    ignored.argument("self:" .. what, "pass only one table", excess, 2)
   end
   local fault = fault_of(self.staged, what, key, given)
   local old = what == "replicate" and self.replicated or self.ports[key] ---@type any
@@ -334,6 +343,7 @@ local function run(self, code)
     self.shape = shape
     switch(self, code, staged)
     membership.commit(self)
+    check_stop(code, rawget(self.self, "stop"))
   end
   self.saved = nil
   return err, exit_code

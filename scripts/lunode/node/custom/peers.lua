@@ -22,7 +22,8 @@ M.CALLBACKS = { on_close = true, on_connect = true, on_members = true, on_read =
 ---@field package member lunode.node.custom.member
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.peers", __inspect = function() return {} end }
-metatable.__newindex = ignored.assignment("peers:listen", M.CALLBACKS)
+metatable.__newindex = ignored.assignment("peers:listen",
+  setmetatable({ timeout = "peers:call", members = "peers:all", count = "peers:quorum" }, { __index = M.CALLBACKS }))
 
 function metatable.__text(self)
   return require("lunode.node.custom.peer_status").describe(self.member.links)
@@ -286,7 +287,7 @@ end
 ---  queued, and the connection closes
 function methods:write(id, value, excess)
   if excess ~= nil then
-    ignored.argument("peers:write", "put the values in a table")
+    ignored.argument("peers:write", "put the values in a table", excess)
   end
   local member = member_of(self, "peers:write")
   check_id(member, id, "peers:write")

@@ -44,7 +44,7 @@ end
 ---@param value any  a string, number, boolean or a table of such values
 function methods:put(key, value, excess)
   if excess ~= nil then
-    ignored.argument("store:put", "remove it (this store has no expiry)")
+    ignored.argument("store:put", "remove it (this store has no expiry)", excess)
   end
   local row = row_of(self, key, "put")
   if value == nil then
@@ -56,7 +56,7 @@ end
 ---@param key string
 function methods:delete(key, excess)
   if excess ~= nil then
-    ignored.argument("store:delete", "make one call for each")
+    ignored.argument("store:delete", "make one call for each", excess)
   end
   local row = row_of(self, key, "delete")
   self[STORAGE]:write(row, false)

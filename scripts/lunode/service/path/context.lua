@@ -99,7 +99,7 @@ end
 ---@return string id  for `cancel`
 function methods:after(seconds, name, args, excess)
   if excess ~= nil then
-    ignored.argument("ctx:after", "put all arguments in the list")
+    ignored.argument("ctx:after", "put all arguments in the list", excess)
   end
   check(self, "ctx:after")
   check_writable "ctx:after"
@@ -162,7 +162,7 @@ end
 ---@return boolean was_pending  false: it has completed, or was cancelled before
 function methods:cancel(id, excess)
   if excess ~= nil then
-    ignored.argument("ctx:cancel", "make one call for each")
+    ignored.argument("ctx:cancel", "make one call for each", excess)
   end
   check(self, "ctx:cancel")
   check_writable "ctx:cancel"

@@ -144,7 +144,7 @@ end
 ---@return table record  a copy with its `id`
 function methods:insert(record, excess)
   if excess ~= nil then
-    ignored.argument("table:insert", "make one call for each")
+    ignored.argument("table:insert", "make one call for each", excess)
   end
   local op = operation(self, "insert", true)
   local new, id = schemas.validate(self, record), record.id
@@ -180,7 +180,7 @@ end
 ---@return table record  a copy
 function methods:put(record, excess)
   if excess ~= nil then
-    ignored.argument("table:put", "make one call for each")
+    ignored.argument("table:put", "make one call for each", excess)
   end
   local op = operation(self, "put", true)
   local new = schemas.validate(self, record, nil, replaced_by)
@@ -216,7 +216,7 @@ end
 ---@return boolean existed
 function methods:delete(id, excess)
   if excess ~= nil then
-    ignored.argument("table:delete", "make one call for each")
+    ignored.argument("table:delete", "make one call for each", excess)
   end
   local op = operation(self, "delete", true)
   local row, old = stored(self, op, id)
