@@ -198,6 +198,10 @@ it("input that would go unused in its combination is reported, and correct input
     { "http", 'http.client(url .. "/")', "^$" },
     { "rpc", 'rpc.peer(address, { tls = { zzz = 1 } }):notify "k"', "^raised.*zzz" },
     { "http", "http.client(url, { tls = {} })", "nothing is encrypted" },
+    { "http", 'http.client("https" .. url:sub(5), { tls = {} })', "^$" },
+    { "etcd", 'objects["etcd.client"]:txn({ compare = { { key = "k", value = "v", absent = false } } }, nothing)',
+      "^$" },
+    { "rpc", 'load("(...).timeout = 1", debug.getinfo(rpc.peer, "S").source)(rpc.peer(address))', "^$" }, -- as lunode
     { "etcd", 'objects["etcd.client"]:txn({ compare = { { key = "k", value = "v", mod_revision = 1 } } }, nothing)',
       "'mod_revision' is ignored" },
     { "service", 'require("lunode." .. "service").define { name = "s", write = { w = print }, '
@@ -229,6 +233,7 @@ it("an option in the wrong table is reported", function()
     { "etcd", txn:format 'compare = { key = "k", absent = true }', "^raised.*must be lists" },
     { "etcd", txn:format 'success = { { delete = "a" }, nil, { delete = "b" } }', "^raised.*must be lists" },
     { "etcd", txn:format 'compare = {}, success = table.pack { delete = "a" }', "^$" },
+    { "etcd", txn:format 'success = { { delete = "a" }, label = "mine" }', "^$" },
     { "etcd", 'require("lunode.etcd").connect { endpoints = { url, password = "p" } }', "'password' of the list" },
     { "service", service .. ".connect { address, tls = true }", "'tls' of the list" },
     { "service", service .. ".connect(table.pack(address))", "^$" },
