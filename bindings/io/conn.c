@@ -303,10 +303,10 @@ static int conn_write(lua_State *L) {
     /* Only a sample is examined, until the counter wraps: conn:write(s:gsub(…)) must stay fast. */
     if (lua_gettop(L) > 2 && c->excess_calls[lua_type(L, 3) == LUA_TNUMBER]++ < UINT8_MAX)
         ln_report_excess(L, 3, "conn:write", "pass the strings as a list");
-    if (lua_istable(L, 2))
-        return write_list(L, c);
     size_t len = 0;
-    const char *data = luaL_checklstring(L, 2, &len);
+    const char *data = lua_tolstring(L, 2, &len);
+    if (!data)
+        return lua_istable(L, 2) ? write_list(L, c) : luaL_typeerror(L, 2, "string");
     return ln_conn_push_written(L, c->stream ? ln_stream_write(c->stream, data, len) : -ENOTCONN);
 }
 
