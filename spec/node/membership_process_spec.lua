@@ -217,6 +217,18 @@ describe("self:replicate", function()
     wait.till(function() return logged "info +console: RAFT REMOVE was requested" > 0 end, 60)
   end)
 
+  it("gives one reason why `lunode cluster verify` is refused", function()
+    local cluster = new_cluster(REPLICATED)
+    cluster.start(1, "--cluster-init", cluster.list(1))
+    local code, _, err
+    wait.till(function()
+      code, _, err = cluster.command("cluster", "verify", "--data", "d1")
+      return err:find "cannot compare"
+    end, 60)
+    assert.equal(1, code)
+    assert.matches("^[^\n]*\n$", err)
+  end)
+
   it("shows a member's wrong secret in `lunode cluster status`, until it is corrected", function()
     local cluster = new_cluster(REPLICATED)
     local function start(i, secret)

@@ -68,7 +68,7 @@ local function find_groups(access, nodes)
   end
   local text, err = access.ask(node, "GROUPS", "MAP")
   local map = text and maps.decode(text)
-  if codes.cause(err, "not_sharded") then
+  if node.console or codes.cause(err, "not_sharded") then -- a custom node is never sharded
     return { { nodes = nodes } }
   elseif not map then
     return { { nodes = nodes } }, ("the other groups are not known: %s"):format(err or "the shard map cannot be read")
