@@ -53,8 +53,12 @@ describe("a page of another origin, behind nginx", function()
     }, { handler_timeout = 3600 }))
     local origin = "http://" .. site:address()
     local nginx = start_nginx("The proxy", proxy, webs)
-    local cluster = services.start(mailbox.SCRIPT, 3, "--requirepass", "admin", "--http-origins", origin, function(i)
-      return { "--http-listen", webs[i] }
+    local cluster = services.start(mailbox.SCRIPT, 3, "--requirepass", "admin", function(i)
+      local options = {}
+      for word in GUIDE:match "lunode run inbox.lua ([^\n]*)":gmatch "%S+" do
+        options[#options + 1] = word:gsub("^[%d.]+:%d+$", webs[i]):gsub("http://localhost:5173", origin)
+      end
+      return options
     end)
     local client <close> = service.connect(cluster.addresses, { password = "admin", timeout = 120 })
     assert(client:call("service.acl", { "SETUSER", "ann", "on", ">secret", "+@read", "~box/*" }))

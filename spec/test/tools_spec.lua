@@ -9,17 +9,18 @@ local tmp = require "lunode.test.tmp"
 local ECHO = assert(tmp.read "docs/testing.md"):match "```lua\n(%-%- echo_spec.lua\n.-)```"
 
 describe("the busted command", function()
-  local dir
+  local dir, paths
   before_each(function()
     local parent = tmp.dir()
     assert.equal(0, (lunode.run { "new", "service", "shop", cwd = parent }))
-    dir = parent .. "/shop"
+    dir, paths = parent .. "/shop", {}
   end)
 
   local function busted(...)
     local _, libraries = process.run { "ldd", lunode.bin }
     local env = {
       PATH = lunode.bin:match "^(.*)/" .. ":" .. os.getenv "PATH", LUNODE_FULL = false,
+      LUA_PATH_5_4 = paths.lua, LUA_CPATH_5_4 = paths.c,
       -- A stock Lua can load the modules of a debug build only after the sanitizer's library.
       LD_PRELOAD = libraries:match "libasan[^ ]* => (/%S+)" or false, ASAN_OPTIONS = "detect_leaks=0",
     }
@@ -45,6 +46,17 @@ describe("the busted command", function()
     local code, out = busted()
     assert.equal(0, code, out)
     kit.has("5 successes / 0 failures / 0 errors", out)
+  end)
+
+  it("needs only the guide's .busted if the modules are on Lua's path", function()
+    local prefix = lunode.bin:match "^(.*)/bin/"
+    paths.lua = ("%s/share/lua/5.4/?.lua;%s/share/lua/5.4/?/init.lua;;"):format(prefix, prefix)
+    paths.c = prefix .. "/lib/lua/5.4/?.so;;"
+    tmp.write(dir .. "/.busted", tmp.read("docs/guide/simulation.md"):match "return { _all[^\n]*")
+    tmp.write(dir .. "/one_spec.lua", 'sim_it("runs", { seeds = 1 }, function(world) world:run(1) end)')
+    local code, out = busted "one_spec.lua"
+    assert.equal(0, code, out)
+    kit.has("1 success / 0 failures / 0 errors", out)
   end)
 
   it("fails for a failing seed, a handle left open, and an error in a callback", function()

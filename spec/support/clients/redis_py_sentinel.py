@@ -1,6 +1,8 @@
 """python3-redis in its Sentinel mode, with the member at HOST PORT as the sentinel, while the leader is killed."""
+import re
 import sys
 import time
+from pathlib import Path
 
 import redis
 from redis.sentinel import Sentinel
@@ -24,6 +26,11 @@ def retry(run):
 
 
 assert len(sentinel.discover_slaves("mymaster")) > 0
+guide = (Path(__file__).parents[3] / "docs/guide/clients.md").read_text(encoding="utf-8")
+example = re.search(r"Sentinel\(.*", guide)[0]
+example, addresses = re.subn(r'"[\d.]+", \d+', '"%s", %s' % (sys.argv[1], sys.argv[2]), example)
+assert addresses == 3
+assert retry(lambda: eval(example).set("py:guide", 1))
 count = 0
 while count < 20 or retry(lambda: master.get("killed")) != "1":
     assert retry(lambda: master.set("py:sentinel:%d" % count, count))
