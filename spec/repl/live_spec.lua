@@ -136,10 +136,10 @@ describe("the stall log", function()
   it("ends a callback that computes after one SIGTERM, but not one that waits for a program", function()
     local waiting, computing = start(KINDS.script), start(KINDS.script)
     hang(waiting, "shell")
-    waiting.logs "in a C function"
+    waiting.logs "in a C function at app.lua:12"
     waiting.process:kill "TERM"
     hang(computing, "lua")
-    computing.logs "blocked for %d%d%d%d ms"
+    computing.logs "blocked for [^\n]*app.lua:10" -- a slow start can be logged as a stall too
     computing.process:kill "TERM"
     local code = computing.process:wait(60)
     tmp.write(waiting.dir .. "/go", "")

@@ -404,7 +404,7 @@ it("a service releases the variables of the scripts that it has replaced", funct
     assert(status == 0, errors)
     return output
   end
-  local client <close> = assert(require("lunode.redis").connect(address))
+  local client <close> = assert(require("lunode.redis").connect(address, { timeout = 60 }))
   eval "package.loaded.alive = setmetatable({}, { __mode = 'k' })"
   for version = 2, 3 do
     client:call "put"
