@@ -78,3 +78,25 @@ sim_it("a server that only sends notifications drops a dead connection", { seeds
   world:run(80)
   assert.is_nil(is_sent)
 end)
+
+for _, keepalive in ipairs { 1, 32767 } do
+  for _, kind in ipairs { "TCP", "Unix" } do
+    it(("a server notifies until the connection closes: %s, keepalive %d"):format(kind, keepalive), function()
+      local rpc, test = require "lunode.rpc", require "lunode.test"
+      local connection, got
+      local server <close> = assert(rpc.serve(kind == "TCP" and "127.0.0.1:0" or "unix:" .. test.dir() .. "/s",
+        { join = function(ctx) connection = ctx.conn end }, { keepalive = keepalive }))
+      for _, is_notified in ipairs { false, true } do
+        local peer = rpc.peer(server:address(), { timeout = 60, methods = { note = function() got = true end } })
+        assert.is_nil((select(2, peer:call "join")))
+        if is_notified then
+          assert.is_true(connection:notify("note", {}))
+          test.till(function() return got end, 60)
+        end
+        peer:close()
+        test.till(function() return connection.closed end, 60)
+        assert.equal("ENOTCONN", select(2, connection:notify("note", {})).code)
+      end
+    end)
+  end
+end
