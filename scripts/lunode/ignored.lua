@@ -70,6 +70,15 @@ function M.argument(name, remedy, value, level)
   end
 end
 
+---Warns of a number that is passed to a function that waits. A `for` loop passes other values to its iterator.
+---@param name string  of the function
+---@param value any
+function M.timeout(name, value)
+  if type(value) == "number" then
+    M.warn(name, "it takes no timeout; use task.with_timeout")
+  end
+end
+
 ---Warns of an unused key in a table that released versions did not check. New functions use `suggest.check`.
 ---@param name string  of the function
 ---@param given any

@@ -6,6 +6,7 @@
 
 local collections = require "lunode.collections"
 local http = require "lunode.http"
+local ignored = require "lunode.ignored"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local secrets = require "lunode.secrets"
@@ -207,6 +208,9 @@ end
 ---@return lunode.metrics.metric
 function M.gauge(name, help, read)
   local gauge = define(name, "gauge", help, "metrics.gauge")
+  if gauge.read and not read then
+    ignored.warn("metrics.gauge", "%s is declared again without its function, which is no longer called", name)
+  end
   gauge.read = read
   return gauge
 end
@@ -226,6 +230,14 @@ function M.histogram(name, help, bounds)
   local histogram = define(name, "histogram", help, "metrics.histogram")
   local finite = bounds[#bounds] == math.huge and #bounds - 1 or #bounds -- the bucket +Inf always exists
   histogram.bounds = histogram.bounds or table.move(bounds, 1, finite, 1, {})
+  if bounds ~= BUCKETS then
+    for i = 1, math.max(finite, #histogram.bounds) do
+      if (bounds[i] or math.huge) ~= (histogram.bounds[i] or math.huge) then
+        ignored.warn("metrics.histogram", "%s keeps its first bounds; use another name, or restart", name)
+        break
+      end
+    end
+  end
   return histogram
 end
 
@@ -396,7 +408,8 @@ function M.values()
   return writer.values
 end
 
----Registers a function that writes metrics at each collection.
+---Registers a function that writes metrics at each collection. Equal series are summed. After a reload, the old
+---code's functions write only the metrics that the new code does not.
 ---@param fn fun(writer: lunode.metrics.writer)
 function M.collect(fn)
   collectors[#collectors + 1] = fn

@@ -1,6 +1,7 @@
 -- Runs subprocesses without blocking the event loop. A program and its descendants are killed when its timeout expires.
 -- Guide: docs/guide/outside.md.
 
+local ignored = require "lunode.ignored"
 local loop = require "lunode.loop"
 local options = require "lunode.rpc.options"
 local program = require "lunode.program"
@@ -203,7 +204,10 @@ end
 ---program. The wait ends at most 2 s after the program's timeout.
 ---@return integer? code  nil if a signal terminated the program
 ---@return string? err, lunode.code? reason  "ETIMEDOUT": the timeout expired; "EINTR": another signal terminated it
-function methods:wait()
+function methods:wait(excess)
+  if excess then
+    ignored.timeout("program:wait", excess)
+  end
   self.ended:wait()
   if self.timed_out then
     return nil, "it timed out and was killed", "ETIMEDOUT"

@@ -251,7 +251,7 @@ function methods:recover()
     end
     count = count + 1
   end
-  self.timer = loop.timer(1, function()
+  self.timer = self.timer or loop.timer(1, function()
     if self.sync ~= "no" then -- "always": what was appended before that was set
       self:sync_log()
     end

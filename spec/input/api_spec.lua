@@ -6,13 +6,7 @@ local reference = require "spec.input.reference"
 local scripts = require "spec.input.scripts"
 local wait = require "lunode.test.wait"
 
-local function set(words)
-  local found = {}
-  for word in words:gmatch "%S+" do
-    found[word] = true
-  end
-  return found
-end
+local check, set = scripts.check, reference.set
 
 -- The source of an argument, by "FUNCTION PARAMETER" or "PARAMETER". All others are "k".
 local ARGUMENTS = {
@@ -50,24 +44,6 @@ local function call(fn, replaced, source)
   list[#list + 1] = not replaced and source or nil
   return (fn.is_method and 'objects["%s"]:%s(%s)' or 'require("lunode." .. "%s").%s(%s)'):format(fn.owner, fn.name,
     table.concat(list, ", "))
-end
-
--- A case is { owner, statement, pattern of what it must say }.
-local function check(cases)
-  local statements, failures = {}, {}
-  for _, case in ipairs(cases) do
-    case.script = scripts.with(case[1])
-    statements[case.script] = statements[case.script] or {}
-    table.insert(statements[case.script], case[2])
-    case.at = #statements[case.script]
-  end
-  local said = {}
-  for _, case in ipairs(cases) do
-    said[case.script] = said[case.script] or scripts.run(case.script, statements[case.script])
-    local text = said[case.script][case.at]
-    failures[#failures + 1] = not text:find(case[3]) and case[2] .. " says: " .. text:gsub("\n", " ") or nil
-  end
-  assert(not failures[1], table.concat(failures, "\n"))
 end
 
 local OPTIONS = set "callbacks change command definition given limits machine match options opts tls txn view"
@@ -152,6 +128,24 @@ it("an extra argument is reported once, wherever it could be data", function()
   check(cases)
 end)
 
+it("a timeout or a last chunk is reported by a function that takes none", function()
+  local cases = {
+    { "service.node", 'local o = node:watch "k" task.with_timeout(0.01, function() o:next(5) end)', "no timeout" },
+    { "rpc", 'rpc.serve("127.0.0.1:0", {}):close(5)', "^server:close: an extra argument" },
+    { "rpc", 'local o = objects["rpc.peer"]:open "k" o:close "x"', "^stream:close: an extra argument" },
+  }
+  for _, source in ipairs {
+    'local o = require("lunode.process").start { "true" } TRY o:wait(5)',
+    'local o = objects["rpc.stream"] TRY o:receive(5)',
+    'local o = objects["rpc.stream"] TRY o:result(5)',
+    'local o = http.websocket("ws://" .. http.listen("127.0.0.1:0", { ["GET /"] = function(r) '
+      .. "return r:websocket(nothing) end }):address()) TRY o:receive(5)",
+  } do
+    cases[#cases + 1] = { "task", source:gsub("TRY", "task.with_timeout(0.01, function()") .. " end)", "no timeout" }
+  end
+  check(cases)
+end)
+
 -- By the function that takes an object's options.
 local OBJECTS = {
   ["etcd.connect"] = "etcd.client", ["http.client"] = "http.client", ["http.listen"] = "http.server",
@@ -173,6 +167,31 @@ it("an assignment of an option or of a row is reported", function()
     end
   end
   assert.is_true(#cases > 100)
+  check(cases)
+end)
+
+-- Types that accept any field, as a Lua table does, by the reason why that is not reported.
+local PLAIN_TABLES = {
+  ["it has no options or rows"] = [[task task.event task.semaphore task.channel metrics.metric metrics.writer
+    page.history repl.prompt wall_clock.timer kv.save sim.random sim.net service.simulated_groups service.node]],
+  ["its fields are the script's"] = "node.self",
+  ["it is made for each request or connection, which a check would slow"] = [[http.request http.response
+    http.websocket rpc.context rpc.connection rpc.stream task.stream socket.tcp service.context kv.ctx]],
+  ["its options describe work that has already started"] = [[etcd.lease etcd.watch process.program kv.node replica
+    raft.driver repl.console service.member service.watch service.shards sim.etcd sim.history sim.world sim.cluster
+    sim.workload sim.node sim.fault]],
+}
+
+it("each other type refuses an assignment, or is listed with the reason why not", function()
+  local cases, is_covered = {}, set(table.concat(reference.values(PLAIN_TABLES), " ") .. " "
+    .. table.concat(reference.values(OBJECTS), " "))
+  for _, fn in ipairs(reference.functions) do
+    if fn.is_method and not is_covered[fn.owner] then
+      is_covered[fn.owner] = true
+      cases[#cases + 1] = { fn.owner, ('(objects["%s"] or {}).timeout = 1'):format(fn.owner), "^raised" }
+    end
+  end
+  assert.is_true(#cases >= 10)
   check(cases)
 end)
 

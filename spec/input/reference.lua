@@ -44,4 +44,20 @@ function M.fields_of(type_name)
   return all
 end
 
+function M.set(words)
+  local found = {}
+  for word in words:gmatch "%S+" do
+    found[word] = true
+  end
+  return found
+end
+
+function M.values(map)
+  local list = {}
+  for _, value in pairs(map) do
+    list[#list + 1] = value
+  end
+  return list
+end
+
 return M

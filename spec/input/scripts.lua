@@ -54,6 +54,9 @@ task.spawn(function()
   objects["snapshot"] = objects.store_handle:snapshot()
   objects["raft.driver"] = assert(require("lunode.raft.driver").open { id = "n1", cluster = "c", dir = "raft",
     listen = "127.0.0.1:0", members = { n1 = address }, machine = { apply = nothing, attach = tostring } })
+  local loop = require "lunode.loop"
+  objects["timer"], objects["hook"] = loop.timer(3600, nothing), loop.before_sleep(nothing)
+  objects["signal"] = loop.signal("WINCH", nothing)
   local world = sim.new()
   world:node("k", function() require("lunode.loop").timer(9, print) end)
   objects["sim.world"], objects["sim.history"] = world, require("lunode.sim.history").new { world = world }
@@ -82,7 +85,8 @@ return require("lunode.service").define { name = "s", tables = { t = { fields = 
 ]]
 
 local SERVE = [[
-return require("lunode.service").define { name = "s", read = { k = nothing }, serve = function(node)
+return require("lunode.service").define { name = "s", read = { k = nothing }, watch = { "k" },
+  serve = function(node)
   objects["service.node"] = node
 STATEMENTS
 end }
@@ -139,6 +143,24 @@ function M.run(script, statements)
     end
   end
   return said, process
+end
+
+-- A case is { owner, statement, pattern of what it must say }.
+function M.check(cases)
+  local statements, failures = {}, {}
+  for _, case in ipairs(cases) do
+    case.script = M.with(case[1])
+    statements[case.script] = statements[case.script] or {}
+    table.insert(statements[case.script], case[2])
+    case.at = #statements[case.script]
+  end
+  local said = {}
+  for _, case in ipairs(cases) do
+    said[case.script] = said[case.script] or M.run(case.script, statements[case.script])
+    local text = said[case.script][case.at]
+    failures[#failures + 1] = not text:find(case[3]) and case[2] .. " says: " .. text:gsub("\n", " ") or nil
+  end
+  assert(not failures[1], table.concat(failures, "\n"))
 end
 
 return M

@@ -5,6 +5,7 @@
 -- an idle WebSocket needs no task of its own.
 
 local frames = require "lunode.http.frames"
+local ignored = require "lunode.ignored"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
 local scheduler = require "lunode.task.scheduler"
@@ -248,9 +249,12 @@ end
 ---@return string? message  nil without an error after `close`, or after a close with the code 1000, 1001 or none
 ---@return string? kind  "text" or "binary", or the error message
 ---@return lunode.code? code  "ECONNRESET", "ETIMEDOUT", "EMSGSIZE", "EPROTO", "ENOBUFS"; "EBUSY": another task waits
-function methods:receive()
+function methods:receive(excess)
   local task = scheduler.waiter "websocket:receive"
   while self.read == self.written do
+    if excess then
+      ignored.timeout("websocket:receive", excess)
+    end
     if self.close_code then
       return nil, self.err, self.code
     elseif self.receiver then

@@ -3,6 +3,7 @@
 
 local client_memory = require "lunode.node.client_memory"
 local collections = require "lunode.collections"
+local collectors = require "lunode.node.collectors"
 local file_io = require "lunode.file_io"
 local ignored = require "lunode.ignored"
 local listeners = require "lunode.node.listeners"
@@ -223,6 +224,7 @@ local WRAPPERS = {
   ["lunode.process"] = { run = outside, start = outside },
   ["lunode.etcd"] = { connect = client_with { call = 2, lease = 2, watch = 2 } },
   ["lunode.loop"] = { timer = timer, defer = defer, before_sleep = callback, signal = callback },
+  ["lunode.metrics"] = { collect = collectors.add },
   ["lunode.redis"] = { connect = client_with { send = 1, subscribe = 2, psubscribe = 2 } },
   ["lunode.service"] = { connect = client, shards = client },
   ["lunode.socket"] = { tcp = client },

@@ -409,8 +409,10 @@ end
 
 ---Internal: starts Raft once the initial members have found each other.
 function methods:begin()
-  self.applier.config = self.storage.snapshot.config
-  make_core(self)
+  if not self.core then
+    self.applier.config = self.storage.snapshot.config
+    make_core(self)
+  end
 end
 
 ---Opens a member: restores the state machine and starts participating in the cluster.

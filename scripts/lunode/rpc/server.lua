@@ -168,7 +168,10 @@ function methods:stop_listening()
 end
 
 ---Stops listening, and closes the connections once their queues are sent. Handlers are cancelled.
-function methods:close()
+function methods:close(excess)
+  if type(excess) == "number" then -- an HTTP server takes a grace period here
+    ignored.argument("server:close", "call stop_listening first to let handlers finish", excess)
+  end
   self.listener:close()
   for connection in pairs(self.connections) do -- each closes in a later turn, in the order of the loop's
     connection:close()

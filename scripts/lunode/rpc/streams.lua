@@ -224,7 +224,10 @@ end
 ---Waits for the next chunk.
 ---@return string? chunk  nil without an error when the other side has finished sending
 ---@return lunode.rpc.error? err
-function methods:receive()
+function methods:receive(excess)
+  if excess then
+    ignored.timeout("stream:receive", excess)
+  end
   scheduler.waiter "stream:receive"
   if self.receiver then
     return nil, errors.definite("EBUSY", "another task is receiving")
@@ -325,7 +328,10 @@ end
 
 ---Waits for the handler's result.
 ---@return any result, lunode.rpc.error? err
-function methods:result()
+function methods:result(excess)
+  if excess then
+    ignored.timeout("stream:result", excess)
+  end
   scheduler.waiter "stream:result"
   while true do
     local moves = self.moves
@@ -340,7 +346,10 @@ end
 
 ---Ends the sending side, discards further chunks, and waits for the handler's result.
 ---@return any result, lunode.rpc.error? err
-function methods:close()
+function methods:close(excess)
+  if excess ~= nil then
+    ignored.argument("stream:close", "send the last chunk first", excess)
+  end
   self:finish()
   self.discards = true
   while self.first <= self.last do

@@ -1,6 +1,7 @@
 -- A watch as a client has it: the cursor, and requests for the batch after it on whichever member answers.
 
 local buggify = require "lunode.buggify"
+local ignored = require "lunode.ignored"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
 
@@ -55,7 +56,10 @@ end
 ---Waits for the next batch. It continues on another member if one fails. After an error it can be called again.
 ---@return lunode.service.changes? batch
 ---@return lunode.rpc.error? err  "ECURSOR": the changes after the cursor are no longer known
-function methods:next()
+function methods:next(excess)
+  if excess then
+    ignored.timeout("watch:next", excess)
+  end
   while true do
     local batch, err = table.remove(self.inbox, 1), self.err
     if batch then

@@ -88,6 +88,11 @@ local function compile_indexes(self, path, given, is_unique)
   for key, parts in next, given do
     named[math_type(key) and parts or key] = type(parts) == "table" and parts or { parts }
     require_that(not math_type(key) or type(parts) == "string", '%s: name a composite index: by_x = { "a", "b" }', path)
+    local other = math_type(key) and given[parts]
+    if other and other ~= parts and not (type(other) == "table" and #other == 1 and other[1] == parts) then
+      require_that(not is_unique, "%s.%s: two indexes have this name; rename or remove one", path, parts)
+      ignored.warn(path, "two indexes have the name %s, and only one is built; rename or remove one", parts)
+    end
   end
   for _, name in ipairs(sorted_names(path, named, MAX_INDEXES - #self.indexes)) do
     local parts, types = named[name], ""
