@@ -27,10 +27,13 @@ int ln_log_note(struct ln_log_index *index, const struct ln_log_facts *facts, ui
     return LN_OK;
 }
 
+enum { MAX_RENEWALS = 8 };
+
 struct recovery {
     struct ln_log *log;
     struct ln_log_scan scan;
     struct ln_detail *detail;
+    int renewals;
 };
 
 static int on_finding(void *arg, const struct ln_log_finding *f) {
@@ -79,7 +82,9 @@ static int renew_segment(struct recovery *r, uint64_t number) {
         renewal.from = ln_log_position_offset(s->synced);
     renewal.end = number == s->number ? s->end : (uint64_t)st.st_size;
     renewal.until = number == s->number ? s->garbage_end : renewal.end;
-    int rc = s->closed ? -ENOSPC : ln_log_renew_copy(r->log->dir_fd, &renewal);
+    /* Garbage that has survived a rewrite is in a bad block, which only a new file avoids. */
+    bool in_place = s->closed && r->renewals == 0;
+    int rc = in_place ? -ENOSPC : ln_log_renew_copy(r->log->dir_fd, &renewal);
     return rc == -ENOSPC || rc == -EDQUOT ? ln_log_renew_in_place(r->log->dir_fd, &renewal) : rc;
 }
 
@@ -167,15 +172,19 @@ static int scan(struct recovery *r) {
  * ends where the disk does. */
 static int scan_and_renew(struct recovery *r) {
     int rc = scan(r);
-    for (bool renewed = false; rc == LN_OK && r->scan.number > 0 && !r->scan.headless;) {
-        if (renewed && r->scan.garbage_end <= r->scan.end)
+    for (r->renewals = 0; rc == LN_OK && r->scan.number > 0 && !r->scan.headless; r->renewals++) {
+        if (r->renewals > 0 && r->scan.garbage_end <= r->scan.end)
             return LN_OK;
+        if (r->renewals == MAX_RENEWALS)
+            return ln_detail_set(r->detail, -EIO,
+                                 "the log in %s does not read back as it was written; move the "
+                                 "directory to another disk",
+                                 r->log->dir);
         rc = remove_later(r);
         if (rc == LN_OK)
             rc = renew(r);
         if (rc != LN_OK)
             return fail(r, rc, "write to");
-        renewed = true;
         ln_log_scan_free(&r->scan);
         ln_log_index_free(&r->log->index);
         rc = scan(r);
