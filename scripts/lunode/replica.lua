@@ -129,7 +129,7 @@ end
 
 -- Whether a node has run from the directory. Without its log, the directory would otherwise look like a backup.
 local function expects_log(dir)
-  return file_io.read_now(dir .. M.LOGGED, 4096) ~= nil
+  return file_io.read_now(dir .. M.LOGGED, 4096)
 end
 
 ---Makes the loss of the log an error from now on. If the disk is full, that waits for a later start.
@@ -145,7 +145,11 @@ local function accept_standalone(rows, dir)
   elseif is_custom_nodes(rows) then
     return nil, ("%s is the store of a custom node"):format(dir), "EFOREIGN"
   end
-  return expects_log(dir) and "expected" or "guarded"
+  local is_expected, err, code = expects_log(dir)
+  if err and code ~= "ENOENT" then
+    return nil, err, code
+  end
+  return is_expected and "expected" or "guarded"
 end
 
 local OPTIONS = {

@@ -32,7 +32,8 @@ end
 ---Adds what earlier processes have recorded.
 ---@param dir string
 function methods:load(dir)
-  self.saved = file_io.read_now(dir .. FILE, MAX_BYTES)
+  local saved, _, code = file_io.read_now(dir .. FILE, MAX_BYTES)
+  self.saved = saved
   local ok, stored = pcall(msgpack.decode, self.saved)
   if ok and type(stored) == "table" and (stored[1] == 1 or stored[1] == FORMAT) and type(stored[2]) == "table"
     and type(stored[3]) == "table" then
@@ -43,7 +44,7 @@ function methods:load(dir)
         end
       end
     end
-  elseif self.saved then
+  elseif saved or code == "EIO" then
     logger.warn("%s cannot be read, so the settings of earlier scripts are unknown", dir .. FILE)
   end
 end

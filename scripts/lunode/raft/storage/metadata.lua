@@ -31,7 +31,7 @@ local DAMAGE = { ECORRUPT = true, EIO = true }
 ---@class lunode.raft.metadata
 ---@field store lunode.store_handle  also has the chunks of snapshots, which are not copied
 ---@field rows table<string, string>  read-only
----@field had_copy boolean  of its own, when it was opened
+---@field had_copy boolean  of its own or an unusable one, when it was opened
 ---@field private dir string
 ---@field private text string?  of the newest copy
 ---@field private syncing integer
@@ -44,18 +44,25 @@ local function identity_of(rows)
 end
 
 -- The copy of another member is ignored: it would replace this member's identity and promises.
+---@return table? copy
+---@return string? err, lunode.code? code  if the file is unreadable or damaged
 local function read_copy(dir, owner)
-  local text = file_io.read_now(dir .. "/METADATA", MAX_BYTES)
-  local copy = text and #text > 8 and (">i8"):unpack(text) == hash.of(0, text:sub(9)) and msgpack.decode(text:sub(9))
+  local text, err, code = file_io.read_now(dir .. "/METADATA", MAX_BYTES)
+  if not text then
+    return nil, code ~= "ENOENT" and err or nil, code
+  elseif #text <= 8 or (">i8"):unpack(text) ~= hash.of(0, text:sub(9)) then
+    return nil, dir .. "/METADATA is corrupt", "ECORRUPT"
+  end
+  local copy = msgpack.decode(text:sub(9))
   local identity = copy and copy.version == VERSION and identity_of(copy.rows)
   return identity and identity.id == owner.id and identity.cluster == owner.cluster and copy or nil
 end
 
----Whether the directory has the file METADATA, which only a member writes.
+---Whether the directory has the file METADATA, readable or not. Only a member writes it.
 ---@param dir string
 ---@return boolean
 function M.has_copy(dir)
-  return file_io.read_now(dir .. "/METADATA", MAX_BYTES) ~= nil
+  return select(3, file_io.read_now(dir .. "/METADATA", MAX_BYTES)) ~= "ENOENT"
 end
 
 ---Whether these are the rows of a server that has ever met another member.
@@ -133,9 +140,13 @@ end
 ---@return string? err, lunode.code? code
 function M.open(dir, owner)
   local self = setmetatable({ dir = dir, store = nil, rows = nil, text = nil, syncing = 0, failures = 0 }, metatable)
-  local copy = read_copy(dir, owner)
-  self.had_copy = copy ~= nil
+  local copy, copy_err, copy_code = read_copy(dir, owner)
+  self.had_copy = (copy or copy_err) ~= nil
   local ok, err, code = open(self, copy)
+  if ok and copy_err and not self.rows.identity then -- a new identity would replace the copy, and disown the data
+    ok, err, code = nil, ("the metadata in %s are missing, and their copy is unusable: %s"):format(dir, copy_err),
+      copy_code
+  end
   if not ok and self.store then
     self.store:close()
   end
