@@ -66,7 +66,7 @@ local TRIED = {
   { "service.define", define "write = { k = nothing }", "^raised.*in both" },
   { "service.define", define "private = { k = nothing }", "^raised.*in both" },
   { "service.define", indexes 'unique = { "a" }, index = { "a" }', "^raised.*another index" },
-  { "service.define", indexes 'unique = { "a", a = { "b", "a" } }', "^raised.*two indexes" },
+  { "service.define", indexes 'unique = { "a", a = { "b", "a" } }', "^tables.t.unique: two indexes" },
   { "service.define", indexes 'index = { "a", a = "b" }', "^tables.t.index: two indexes" },
   { "service.define", indexes 'unique = { "a", "a", a = { "a" } }', SILENT },
   { "service.table:insert", twice '$:insert { id = "k" }', "^raised.*already taken" },

@@ -90,7 +90,7 @@ local function compile_indexes(self, path, given, is_unique)
     require_that(not math_type(key) or type(parts) == "string", '%s: name a composite index: by_x = { "a", "b" }', path)
     local other = math_type(key) and given[parts]
     if other and other ~= parts and not (type(other) == "table" and #other == 1 and other[1] == parts) then
-      require_that(not is_unique, "%s.%s: two indexes have this name; rename or remove one", path, parts)
+      -- Not an error: a cluster must still load such code from its log.
       ignored.warn(path, "two indexes have the name %s, and only one is built; rename or remove one", parts)
     end
   end
