@@ -187,7 +187,8 @@ local function retire(run, id)
         return false, err
       end
     end
-    return true
+    -- The list also lacks the member while n1 has not yet applied its addition.
+    return run.machine == "none" or member.state.raft:was_removed(id), err
   end)
   if is_running(run.world:get(id)) then
     run.cluster:stop(id)
