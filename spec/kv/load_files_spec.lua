@@ -61,6 +61,22 @@ describe("a --load file", function()
     assert.equal(7, node:client():call "NEW")
   end)
 
+  it("collects a metric once after reloads, and has each failing collector reported", function()
+    local function script(value)
+      return KV .. ([[local metrics = require "lunode.metrics"
+        metrics.collect(function(writer) writer:put("jobs", "gauge", "", %d) end)
+        kv.command("JOBS", { arity = 1, run = function() return metrics.values().jobs.value end }) ]]):format(value)
+    end
+    local path = tmp.write(tmp.dir() .. "/app.lua", script(1))
+    local node = lunode.kv { "--load", path }
+    for value = 10, 11 do
+      tmp.write(path, script(value) .. 'for i = 1, 2 do metrics.collect(function() error("fault " .. i) end) end')
+      assert.equal(0, (lunode.run { "reload", node.dir }))
+      assert.equal(value, node:client():call "JOBS")
+    end
+    wait.till(function() return node.process:stderr():find "cannot collect[^\n]*fault 2; [^\n]*fault 1" end, 60)
+  end)
+
   it("is aborted if it loops at a reload", function()
     local path = tmp.write(tmp.dir() .. "/app.lua", KV .. NEW)
     local node = lunode.kv { "--load", path }

@@ -2,9 +2,11 @@
 -- replaced code must not write a metric that newer code writes. It keeps its other metrics, because a script may
 -- register a function only at its first start.
 
+local task = require "lunode.task"
+
 local M = {}
 
-local collectors = {} ---@type { set: any, fn: function? }[]  newest first; emptied once replaced
+local collectors = {} ---@type { set: any, fn: function, is_replaced: boolean? }[]  newest first
 
 local function run(collector, is_old, writer, written_by)
   local filter, is_used, is_replaced = {}, false, false
@@ -19,21 +21,31 @@ local function run(collector, is_old, writer, written_by)
     end
   end
   collector.fn(filter)
-  if is_replaced and not is_used then
-    collector.fn, collector.set = nil, nil
-  end
+  collector.is_replaced = is_replaced and not is_used
 end
 
 local function run_all(writer)
-  local written_by, failure = {}, nil
+  local written_by, failures = {}, {}
   for _, is_old in ipairs { false, true } do
     for _, collector in ipairs(collectors) do
-      if collector.fn and (collector.set.is_retired or collector.set.is_closed) == is_old then
-        failure = select(2, pcall(run, collector, is_old, writer, written_by)) or failure
+      if (collector.set.is_retired or collector.set.is_closed) == is_old then
+        local ok, err = pcall(run, collector, is_old, writer, written_by)
+        if task.is_interrupt(err) then
+          error(err, 0)
+        elseif not ok then
+          failures[#failures + 1] = tostring(err)
+        end
       end
     end
   end
-  return failure and error(failure, 0)
+  local kept = {} -- a new list, because a concurrent scrape may be waiting inside the old one
+  for _, collector in ipairs(collectors) do
+    kept[#kept + 1] = not collector.is_replaced and collector or nil
+  end
+  collectors = kept
+  if failures[1] then
+    error(table.concat(failures, "; "), 0)
+  end
 end
 
 ---@param set lunode.node.resources
