@@ -219,9 +219,12 @@ end
 ---A replay of the running command will look up a custom command, so a standalone node must log its declaration.
 ---@param name string?  as the log has it; nil: any
 function methods:note_needed(name)
-  local needed = name and (self.needed == NONE_NEEDED and {} or self.needed) or false
-  self.needed = needed
-  if name and needed then
+  local needed = self.needed
+  if not name then
+    self.needed = false
+  elseif needed == NONE_NEEDED then
+    self.needed = { [name] = true }
+  elseif needed then
     needed[name] = true
   end
 end
