@@ -29,4 +29,10 @@ common.mutations("the kv workload finds the injected bug:", {
     violation = "members have diverged",
     directed = { "spec/sim/health_spec.lua", "no outcome of a command on the leader", "to be the same" },
   },
+  {
+    name = "a member takes a new identity in place of one that it cannot read",
+    module = "lunode.raft.storage.metadata", from = 'code ~= "ENOENT" and err or nil, code', to = "nil",
+    violation = "is down or behind",
+    directed = { "spec/raft/unreadable_spec.lua", "keeps its identity", "to be equal" },
+  },
 }, require "spec.workloads.kv", "spec/workloads/kv/pins.lua")
