@@ -130,8 +130,8 @@ compare_dynamo() {
 
 memory_of() { awk '/^RssAnon/ { print $2 }' "/proc/$(pid_of "$1")/status"; } # NAME -> KiB
 
-# A link is one member's connection to another. Its memory is what the last member needs beyond one of a pair: RSS,
-# which includes garbage, and the live Lua heap. The cost of a broadcast excludes the heartbeats meanwhile.
+# A link is one member's connection to another. Its cost is what a member needs beyond one of a pair: idle CPU time,
+# RSS, which includes garbage, and the live Lua heap. The cost of a broadcast excludes the heartbeats meanwhile.
 measure_size() { # MEMBERS
   start_links "size$1-" "$1" || return
   sleep 3
@@ -139,14 +139,16 @@ measure_size() { # MEMBERS
   pair_memory=${pair_memory:-$memory} pair_heap=${pair_heap:-$heap}
   sleep 4
   idle=$(($(cpu_of_group "size$1-") - before)) elapsed=$(($(date +%s%N) - began))
+  member_idle=$((idle * 1000000 / elapsed / $1)) # us/s
+  pair_idle=${pair_idle:-$member_idle}
   count=$((requests * 10 / ($1 - 1) + 1)) before=$(cpu_of_group "size$1-") began=$(date +%s%N)
   load_links "size$1-1" broadcast 1 $count >/dev/null || return
   awk -v n="$1" -v idle="$idle" -v elapsed="$elapsed" -v busy=$(($(cpu_of_group "size$1-") - before)) \
-    -v took=$(($(date +%s%N) - began)) -v heap=$((heap - pair_heap)) \
+    -v took=$(($(date +%s%N) - began)) -v heap=$((heap - pair_heap)) -v member="$member_idle" -v pair="$pair_idle" \
     -v count="$count" -v memory=$((memory - pair_memory)) 'BEGIN {
     busy -= idle / elapsed * took
-    printf "%7d %24.0f %24.2f %24s\n", n, idle / elapsed * 1e6 / (n * (n - 1)), busy / 1000 / count / (n - 1),
-      (n > 2 ? sprintf("%.0f, %.1f", memory / (n - 2), heap / (n - 2)) : "") }'
+    printf "%7d %24d %8s %24.2f %24s\n", n, member, (n > 2 ? sprintf("%.0f", (member - pair) / (n - 2)) : ""),
+      busy / 1000 / count / (n - 1), (n > 2 ? sprintf("%.0f, %.1f", memory / (n - 2), heap / (n - 2)) : "") }'
 }
 
 # All links share this machine: the heartbeats of 100 members alone need more than half a core.
@@ -168,7 +170,8 @@ bench_node() {
   done
   runs lunode || return 0
   {
-    printf '%7s %24s %24s %24s\n' members "idle, CPU us/s a link" "broadcast, CPU us/value" "KiB a link: RSS, heap"
+    printf '%7s %24s %8s %24s %24s\n' members "idle, CPU us/s: a member" "a link" "broadcast, CPU us/value" \
+      "KiB a link: RSS, heap"
     for members in 2 $member_list; do report_size "$members"; done
   } >"$work/notes"
 }
