@@ -142,6 +142,7 @@ static int write_row(lua_State *L, const char *what) {
 }
 
 static int store_put(lua_State *L) {
+    ln_check_excess(L, SECONDS + 1, "store:put", "put the values in a table");
     return write_row(L, "store:put");
 }
 

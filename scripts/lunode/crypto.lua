@@ -85,9 +85,9 @@ end
 ---Computes SHA-256. Use it to store tokens, and `hash_password` for passwords.
 ---@param message string
 ---@return string digest  32 bytes
-function M.sha256(message, excess)
-  if excess ~= nil then
-    ignored.argument("crypto.sha256", "concatenate the strings", excess)
+function M.sha256(message, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("crypto.sha256", "concatenate the strings", excess or excess2)
   end
   return mac.from_hex(mac.sha256(check(message, "sha256", "message"))) --[[@as string]]
 end
@@ -96,9 +96,9 @@ end
 ---@param key string  of any length
 ---@param message string
 ---@return string mac  32 bytes
-function M.hmac(key, message, excess)
-  if excess ~= nil then
-    ignored.argument("crypto.hmac", "concatenate the strings", excess)
+function M.hmac(key, message, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("crypto.hmac", "concatenate the strings", excess or excess2)
   end
   return mac.of(check(key, "hmac", "key"), check(message, "hmac", "message"))
 end
@@ -124,9 +124,9 @@ end
 ---@param private_key string  32 bytes
 ---@param message string
 ---@return string signature  64 bytes
-function M.sign(private_key, message, excess)
-  if excess ~= nil then
-    ignored.argument("crypto.sign", "concatenate the strings", excess)
+function M.sign(private_key, message, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("crypto.sign", "concatenate the strings", excess or excess2)
   end
   return (select(2, mac.sign(check(private_key, "sign", "private key", 32), check(message, "sign", "message"))))
 end

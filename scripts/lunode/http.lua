@@ -9,6 +9,7 @@
 local client = require "lunode.http.client"
 local collections = require "lunode.collections"
 local handshake = require "lunode.http.handshake"
+local ignored = require "lunode.ignored"
 local loop = require "lunode.loop"
 local server = require "lunode.http.server"
 local task = require "lunode.task"
@@ -129,7 +130,10 @@ end
 ---@param options? lunode.http.request_options|{ redirects: integer?, tls: lunode.tls_options? }
 ---@return lunode.http.response? response  the response, whatever its status
 ---@return string? err, lunode.code? code  "ETIMEDOUT", "ECONNREFUSED", "EMSGSIZE", "EPROTO", …
-function M.request(method, url, options)
+function M.request(method, url, options, excess)
+  if excess then
+    ignored.argument("http.request", "put `body` or `callback` in the options", excess)
+  end
   local given = collections.merge({}, options)
   local left = given.redirects or 0
   given.redirects = nil
@@ -163,7 +167,10 @@ end
 ---@param options? lunode.http.request_options|{ redirects: integer? }
 ---@return lunode.http.response? response
 ---@return string? err, lunode.code? code
-function M.get(url, options)
+function M.get(url, options, excess)
+  if excess then
+    ignored.argument("http.get", "put `body` or `callback` in the options", excess)
+  end
   return M.request("GET", url, options)
 end
 

@@ -2,6 +2,7 @@
 -- `conn:write(text:gsub(…))`. Each warning names the script's line and is logged once. Bindings come here too.
 --
 -- A function that would lose data in a further argument declares the parameter `excess`, which the reference omits.
+-- One that sends or stores also declares `excess2`, for `f(a, nil, b)`. That is faster than `...`.
 
 local collections = require "lunode.collections"
 local logger = require "lunode.logger"
@@ -26,6 +27,14 @@ end
 
 local function is_library(frame)
   return frame and frame.source:sub(1, #LIBRARY) == LIBRARY
+end
+
+-- Whether the script wrote the arguments of the function at a level. A `for` loop passes the previous result to its
+-- iterator, and a node's wrappers pass what the script gave them.
+local function is_called_by_script(level)
+  local own, caller = debug.getinfo(level + 1, "nt"), debug.getinfo(level + 2, "S")
+  return own.name ~= "for iterator"
+    and (own.istailcall or not is_library(caller) or caller.source == LIBRARY .. "node/wrappers.lua")
 end
 
 ---@return string?  the innermost "FILE:LINE" on the stack that is not lunode's own
@@ -64,18 +73,17 @@ end
 ---@param level? integer  of that function (default 1: the caller)
 function M.argument(name, remedy, value, level)
   level = (level or 1) + 1
-  if may_search(type(value) == "number" and calls_with_number or calls, name)
-    and (debug.getinfo(level, "t").istailcall or not is_library(debug.getinfo(level + 1, "S"))) then
+  if may_search(type(value) == "number" and calls_with_number or calls, name) and is_called_by_script(level) then
     log(name, ("an extra argument is ignored; %s, or put a call with several results in parentheses"):format(remedy))
   end
 end
 
----Warns of a number that is passed to a function that waits. A `for` loop passes other values to its iterator.
+---Warns of a number that is passed to a function that waits.
 ---@param name string  of the function
 ---@param value any
 function M.timeout(name, value)
-  if type(value) == "number" then
-    M.warn(name, "it takes no timeout; use task.with_timeout")
+  if type(value) == "number" and may_search(calls, name) and is_called_by_script(2) then
+    log(name, "it takes no timeout; use task.with_timeout")
   end
 end
 
@@ -110,9 +118,10 @@ end
 
 ---The `__newindex` of an object, on which `object.timeout = 1` would look like a change of that option.
 ---@param name string  of the function that takes the options
----@param options table<string, any>  a set; a string names another function, which takes that option
+---@param options table  a list or a set; a string in a set names another function, which takes that option
 ---@return fun(object: table, key: any, value: any)
 function M.assignment(name, options)
+  options = options[1] and collections.set_of(options) or options
   return function(object, key, value)
     if options[key] and not is_library(debug.getinfo(2, "S")) then
       M.warn(type(options[key]) == "string" and options[key] or name,

@@ -50,6 +50,7 @@ local GRACE = 2               -- seconds between SIGTERM and SIGKILL
 ---@field private timer lunode.timer
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.process.program" }
+metatable.__newindex = ignored.assignment("process.start", OPTIONS)
 
 local function wake(self)
   local changed = self.changed
@@ -135,7 +136,10 @@ end
 ---@param command lunode.process.command|string[]
 ---@return lunode.process.program? program
 ---@return string? err, lunode.code? code  "ENOENT" (no such program), "EACCES", …
-function M.start(command)
+function M.start(command, excess)
+  if excess then
+    ignored.argument("process.start", "put arguments and options in one table", excess)
+  end
   if type(command) ~= "table" or type(command[1]) ~= "string" then
     error('process: expected a command, such as { "ls", "-l" }', 2)
   end
@@ -176,7 +180,10 @@ end
 
 ---Waits for the next chunk of the program's output.
 ---@return string? piece  nil at the end of the output
-function methods:read()
+function methods:read(excess)
+  if excess then
+    ignored.argument("program:read", "remove it (there is no format, size or timeout)", excess)
+  end
   while self.first > self.last do
     if self.output_over then
       return nil
@@ -196,8 +203,11 @@ end
 ---Iterates over the program's output: `for piece in program:chunks() do`.
 ---@return fun(program: lunode.process.program): string?
 ---@return lunode.process.program
-function methods:chunks()
-  return self.read, self
+function methods:chunks(excess)
+  if excess then
+    ignored.timeout("program:chunks", excess)
+  end
+  return function() return self:read() end, self
 end
 
 ---Waits until the program, and every descendant that writes to its output, has exited. Unread output blocks the
@@ -233,7 +243,10 @@ end
 ---@param command lunode.process.command|string[]
 ---@return { code: integer, output: string, errors: string }? result  returned for any exit code
 ---@return string? err, lunode.code? code  "ENOENT", "ETIMEDOUT", "EINTR" (terminated by a signal), "EMSGSIZE"
-function M.run(command)
+function M.run(command, excess)
+  if excess then
+    ignored.argument("process.run", "put arguments and options in one table", excess)
+  end
   local running <close>, err, code = M.start(command)
   if not running then
     return nil, err, code

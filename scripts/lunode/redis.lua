@@ -113,9 +113,9 @@ end
 ---@param commands (string|number)[][]  as in `{ { "INCR", "a" }, { "GET", "b" } }`
 ---@return any[]? replies  the replies in order; a null is resp.null, and an error is `{ err = "ERR …" }`
 ---@return string? err, lunode.code? code
-function methods:pipeline(commands, excess)
-  if excess ~= nil then
-    ignored.argument("client:pipeline", "put all commands in one list", excess)
+function methods:pipeline(commands, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("client:pipeline", "put all commands in one list", excess or excess2)
   end
   local all = {}
   for i, words in ipairs(commands) do

@@ -100,10 +100,6 @@ M.settings = settings.view(function() end)
 ---@field operations string[]   names, sorted
 local metatable = codes.DEFINITION
 
-local START_OPTIONS = {
-  "aclfile", "cache", "cluster", "dir", "engine", "http_listen", "http_max_body", "http_origins", "id",
-  "idempotency_window", "limits", "listen", "redis_listen", "requirepass", "settings", "source", "tls",
-}
 local CLUSTER_OPTIONS = {
   "address", "election_timeout", "groups", "heartbeat", "init", "join", "listen", "log_keep", "secret", "self_repair",
   "tls",
@@ -318,7 +314,7 @@ function M.start(file, options)
   if type(file) ~= "string" then
     error("service.start: expected the path of a script that returns a service", 2)
   end
-  ignored.keys("service.start", options, START_OPTIONS)
+  ignored.keys("service.start", options, member.OPTIONS)
   ignored.keys("service.start: cluster", options and options.cluster, CLUSTER_OPTIONS)
   return member.start(require("lunode.service.code").reader(file), options)
 end

@@ -15,6 +15,8 @@ local ARGUMENTS = {
   method = '"GET"', methods = "{}", model = '"register"', objects = "{}", path = '"node.lua"', port = "port",
   position = "1", private_key = '("k"):rep(32)', record = '{ id = "k" }', routes = "{}", seconds = "1", source = "nil",
   target = '"/"', ttl = "5", url = "url", world = "sim.new()", ready = "nil",
+  delay = "3600", interval = "nil", expiry = "nil", kind = "nil", given = "nil", options = "nil", n = "1", max = "nil",
+  ["loop.signal name"] = '"WINCH"',
   ["http.websocket url"] = '"ws" .. url:sub(5)', ["node.peers:call id"] = "self.id",
   ["node.peers:write id"] = "self.id", ["service.table:page name"] = "nil", ["sim.world:node name"] = '"new"',
   ["sim.world:workload addresses"] = '{ "k:7000" }',
@@ -96,10 +98,10 @@ end)
 
 -- A function's last parameter says what one more argument would have meant. After these it is no further payload: it
 -- belongs into a table or a callback, or it would be a second value for one setting.
-local FINAL = set [[… addresses b bounds callback callbacks capacity changes condition context count delay dir drift
-  enabled event expiry fn frees handler handlers help high indent index interval is_wanted j keep kind labels limit max
-  max_bytes mark mode n nocase offset on_end permits port position prefix probability protocol read ready reason seconds
-  seed signal signature since skew suffix sync term time to vote wait what block]]
+local FINAL = set [[… addresses b bounds callback callbacks capacity condition context count dir drift enabled event fn
+  frees handler handlers help high indent index is_wanted j keep kind labels limit mark max max_bytes mode n nocase
+  offset on_end permits port position prefix probability protocol read ready reason seconds seed signal signature since
+  skew suffix sync term time to vote wait what block]]
 
 -- These change nothing, and their result shows what they have used.
 local QUERIES = set [[base64 json msgpack resp http decoder kv.numbers page sim.random get exists hex from_hex
@@ -110,9 +112,23 @@ local QUERIES = set [[base64 json msgpack resp http decoder kv.numbers page sim.
 local HARMLESS = set [[loop.report logger.traceback raft.driver:fail sim.history:ok sim.history:fail
   sim.history:unknown sim.node:signal sim.etcd:end_lease repl.prompt:eval test.golden kv.ctx:notify]]
 
--- These send or store, although their last parameter, if they have one, does not show it.
+-- These would lose data, a limit or a callback, although their last parameter, if they have one, does not show it.
 local SENDERS = set [[conn:close conn:shutdown task.stream:close task.stream:shutdown rpc.stream:finish
-  log_handle:append udp_socket:send]]
+  log_handle:append udp_socket:send task.channel:send http.websocket:send service.store:put node.store:sync
+  service.context:keys loop.defer loop.before_sleep loop.signal loop.run wall_clock.at process.start process.run
+  process.program:read http.request:body http.request:form http.request:json http.request:chunks http.response:read
+  http.response:chunks http.request http.get http.client:request http.client:get http.client:post sim.world:heal]]
+
+-- These also look past a nil.
+local PAST_NIL = set [[task.stream:write task.stream:send task.channel:try_send node.peers:write node.store:put
+  node.store:delete crypto.sha256 crypto.hmac crypto.sign rpc.context:send rpc.peer:notify rpc.connection:notify
+  rpc.stream:send service.table:insert service.table:put service.table:delete service.context:after kv.db:delete
+  kv.db:set redis.client:pipeline]]
+
+local WAITERS = set [[task.stream:read task.stream:read_exactly task.stream:read_until task.stream:read_line
+  task.stream:receive task.channel:values process.program:wait process.program:chunks rpc.stream:receive
+  rpc.stream:result rpc.stream:chunks rpc.context:receive rpc.context:chunks http.websocket:receive
+  http.websocket:messages http.websocket:drain service.watch:next socket.tcp:connect]]
 
 it("an extra argument is reported once, wherever it could be data", function()
   local cases = {}
@@ -120,8 +136,10 @@ it("an extra argument is reported once, wherever it could be data", function()
     local last = fn.params[#fn.params]
     if last and not (OPTIONS[last.name] or FINAL[last.name] or QUERIES[fn.owner] or QUERIES[fn.name]
       or HARMLESS[fn.id]) or SENDERS[fn.id] then
-      cases[#cases + 1] = { fn.owner, ("for _ = 1, 2 do pcall(function() %s end) end"):format(call(fn, nil, '"x"')),
-        "^%S+" .. fn.name .. ": an extra argument is ignored[^\n]*\n$" }
+      for _, extra in ipairs { '"x"', PAST_NIL[fn.id] and 'nil, "x"' } do
+        cases[#cases + 1] = { fn.owner, ("for _ = 1, 2 do pcall(function() %s end) end"):format(call(fn, nil, extra)),
+          "^%S+" .. fn.name .. ": an extra argument is ignored[^\n]*\n$" }
+      end
     end
   end
   assert.is_true(#cases > 30)
@@ -130,19 +148,18 @@ end)
 
 it("a timeout or a last chunk is reported by a function that takes none", function()
   local cases = {
-    { "service.node", 'local o = node:watch "k" task.with_timeout(0.01, function() o:next(5) end)', "no timeout" },
+    { "http", 'objects["http.request"]:read(5)', "^request:read: an extra argument" },
     { "rpc", 'rpc.serve("127.0.0.1:0", {}):close(5)', "^server:close: an extra argument" },
     { "rpc", 'local o = objects["rpc.peer"]:open "k" o:close "x"', "^stream:close: an extra argument" },
   }
-  for _, source in ipairs {
-    'local o = require("lunode.process").start { "true" } TRY o:wait(5)',
-    'local o = objects["rpc.stream"] TRY o:receive(5)',
-    'local o = objects["rpc.stream"] TRY o:result(5)',
-    'local o = http.websocket("ws://" .. http.listen("127.0.0.1:0", { ["GET /"] = function(r) '
-      .. "return r:websocket(nothing) end }):address()) TRY o:receive(5)",
-  } do
-    cases[#cases + 1] = { "task", source:gsub("TRY", "task.with_timeout(0.01, function()") .. " end)", "no timeout" }
+  for _, fn in ipairs(reference.functions) do
+    if WAITERS[fn.id] then -- the object is opened outside of the timeout
+      local source = ('assert(objects["%s"]) task.with_timeout(0.01, function() %s end)'):format(fn.owner,
+        call(fn, nil, "5"))
+      cases[#cases + 1] = { fn.owner, source, "^%S+" .. fn.name .. ": it takes no timeout" }
+    end
   end
+  assert.equal(3 + #reference.values(WAITERS), #cases)
   check(cases)
 end)
 
@@ -155,8 +172,25 @@ local OBJECTS = {
   ["node.peers:quorum"] = "node.peers",
 }
 
+-- Types on which only some options are reported: the others are fields, or likely names of a script's own fields.
+local SOME_OPTIONS = {
+  ["task.stream"] = "read_timeout idle_timeout max_line", ["socket.tcp"] = "tls timeout", ["etcd.lease"] = "ttl",
+  ["http.websocket"] = "max_message max_queue ping_interval", ["rpc.connection"] = "timeout max_message",
+  ["service.shards"] = "timeout password tls user", ["kv.node"] = "requirepass sync", ["etcd.watch"] = "on_events",
+  ["service.member"] = "requirepass settings", ["raft.driver"] = "on_role secret",
+  ["process.program"] = "timeout input", ["repl.console"] = "seconds", ["service.watch"] = "after",
+  ["sim.cluster"] = "settings", ["sim.workload"] = "clients", ["sim.node"] = "drift", ["sim.fault"] = "duration",
+}
+
 it("an assignment of an option or of a row is reported", function()
   local cases = {}
+  for owner, names in pairs(SOME_OPTIONS) do
+    local assign = 'local o, k = objects["' .. owner .. '"], "%s" o[k] = 1 assert(o[k] == 1) o[k] = nil'
+    cases[#cases + 1] = { owner, assign:format "authenticated", "^$" }
+    for name in names:gmatch "%S+" do
+      cases[#cases + 1] = { owner, assign:format(name), "^[^\n]*does not set the option '" .. name .. "'[^\n]*\n$" }
+    end
+  end
   for _, fn in ipairs(reference.functions) do
     local owner = OBJECTS[fn.id]
     for _, field in ipairs(owner and reference.fields_of(fn.params[#fn.params].type) or {}) do
@@ -173,20 +207,18 @@ end)
 -- Types that accept any field, as a Lua table does, by the reason why that is not reported.
 local PLAIN_TABLES = {
   ["it has no options or rows"] = [[task task.event task.semaphore task.channel metrics.metric metrics.writer
-    page.history repl.prompt wall_clock.timer kv.save sim.random sim.net service.simulated_groups service.node]],
+    page.history repl.prompt wall_clock.timer kv.save sim.random sim.net service.simulated_groups service.node
+    service.context kv.ctx rpc.context]],
   ["its fields are the script's"] = "node.self",
-  ["it is made for each request or connection, which a check would slow"] = [[http.request http.response
-    http.websocket rpc.context rpc.connection rpc.stream task.stream socket.tcp service.context kv.ctx]],
-  ["its options describe work that has already started"] = [[etcd.lease etcd.watch process.program kv.node replica
-    raft.driver repl.console service.member service.watch service.shards sim.etcd sim.history sim.world sim.cluster
-    sim.workload sim.node sim.fault]],
+  ["its main options are fields, unseen by `__newindex`"] = "http.response rpc.stream sim.etcd sim.history replica",
+  ["it gains fields for each request or event, which a check would slow"] = "http.request sim.world",
 }
 
 it("each other type refuses an assignment, or is listed with the reason why not", function()
   local cases, is_covered = {}, set(table.concat(reference.values(PLAIN_TABLES), " ") .. " "
     .. table.concat(reference.values(OBJECTS), " "))
   for _, fn in ipairs(reference.functions) do
-    if fn.is_method and not is_covered[fn.owner] then
+    if fn.is_method and not is_covered[fn.owner] and not SOME_OPTIONS[fn.owner] then
       is_covered[fn.owner] = true
       cases[#cases + 1] = { fn.owner, ('(objects["%s"] or {}).timeout = 1'):format(fn.owner), "^raised" }
     end
@@ -227,6 +259,14 @@ it("input that would go unused in its combination is reported, and correct input
       .. 'timers = { w = { at = "01:00", zzz = 1 } } }', "^raised.*timers.w" },
     { "crypto", 'world:run_until(function() return require("lunode.crypto").hmac("k", "a", "b") end, 1)',
       "^crypto.hmac" }, -- after a tail call, the caller on the stack is lunode's
+    { "socket", 'objects["socket.tcp"]:send("a", "b")', "^raised.*user.lua.*concatenate the strings" },
+    { "socket", 'objects["socket.tcp"]:send("a", nil, "b")', "^raised.*user.lua.*concatenate the strings" },
+    { "task", 'objects["task.channel"]:try_send("a", false)', "^channel:try_send" },
+    { "task", 'local _, at = task.listen(host, 0, nil, function(s) s:write "\\1\\2" end):sock() '
+      .. 'local s, sum = task.connect(host, at, { decoder = "msgpack" }), 0 '
+      .. "for n in s.receive, s do sum = sum + n end assert(sum == 3)", "^$" },
+    { "process", 'local o = require("lunode.process").start { "echo" } for _ in o.read, o do end', "^$" },
+    { "process", 'for _ in require("lunode.process").start { "echo" }:chunks() do end', "^$" },
     { "logger", 'logger.info("got", 5)', "^logger.info: an extra argument" },
     { "rpc.peer", 'objects["rpc.peer"].data = 1 assert(objects["rpc.peer"].data == 1)', "^$" },
     { "service.context", "ctx.store.k = nil", "^raised.*stores nothing" },
@@ -268,12 +308,17 @@ it("an option in the wrong table is reported", function()
     { "rpc", 'rpc.serve("127.0.0.1:0", { tls = nothing })', "^$" },
     { "http", 'objects["http.client"]:post("/", "a", { body = "b" })', "`body` is ignored" },
     { "http", 'http.client(url, { timeout = 60 }):post("/", function(write) write("a", "b") end)', "^write: an extra" },
+    { "http", 'http.client(url, { timeout = 60 }):post("/", function(write) write("a", nil, "b") end)', "^write: an" },
     { "node.self", "self:serve({}, { tls = {} })", "^self:serve: an extra argument" },
   }
   for _, owner in ipairs { "conn", "node.self", "service.node" } do
     local source = 'local server = require("lunode.tcp_server").listen("127.0.0.1", 0, {}, { tls = {} }) '
       .. 'require("lunode.tcp_client").connect("127.0.0.1", select(2, server:sock()), {}, { tls = true })'
     cases[#cases + 1] = { owner, source, "^tcp_server.listen: an extra.*tcp_client.connect: an extra" }
+    source = 'local o = require "lunode.loop" o.defer(nothing%s) o.timer(0, nothing, nil%s) '
+      .. 'require("lunode.process").start({ "true" }%s)'
+    cases[#cases + 1] = { owner, source:gsub("%%s", ", {}"), "^loop.defer: an.*loop.timer: an.*process.start: an" }
+    cases[#cases + 1] = { owner, source:gsub("%%s", ""), "^$" }
   end
   check(cases)
 end)
@@ -293,7 +338,11 @@ end)
 sim_it("a simulated node shows the warning in its output", { seeds = { 1 } }, function(world)
   local node = world:node("a", function()
     require("lunode.tcp_client").connect("a", 1, {}):write("head", "body")
+    require("lunode.loop").defer(print, "x")
+    require("lunode.loop").run(5)
   end)
   world:run(1)
-  assert.matches("api_spec.lua:%d+: conn:write: an extra argument", node:output "stderr")
+  for _, name in ipairs { "conn:write", "loop.defer", "loop.run" } do
+    assert.matches("api_spec.lua:%d+: " .. name .. ": an extra argument", node:output "stderr")
+  end
 end)

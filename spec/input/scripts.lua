@@ -62,6 +62,29 @@ task.spawn(function()
   objects["sim.world"], objects["sim.history"] = world, require("lunode.sim.history").new { world = world }
   objects["sim.cluster"] = sim.new():cluster("node.lua", 1)
   objects["sim.workload"] = objects["sim.cluster"]:workload "register"
+  objects["sim.node"] = world:get "k"
+  local open = { -- on demand, because few cases need them
+    ["http.response"] = function() return http.get(url, { timeout = 60 }) end,
+    ["http.websocket"] = function()
+      local server = http.listen("127.0.0.1:0", { ["GET /"] = function(r) return r:websocket(nothing) end })
+      return http.websocket("ws://" .. server:address())
+    end,
+    ["process.program"] = function() return require("lunode.process").start { "true" } end,
+    ["socket.tcp"] = function() return require("lunode.socket").tcp() end,
+    ["service.shards"] = function() return require("lunode.service").shards { a = { address } } end,
+    ["service.member"] = function()
+      return require("lunode.service").start("service.lua", { dir = "member", listen = "127.0.0.1:0" })
+    end,
+    ["kv.node"] = function() return require("lunode.kv").start { dir = "kv.node", port = 0 } end,
+    ["repl.console"] = function() return require("lunode.repl").listen "console.sock" end,
+    ["sim.fault"] = function() return world:fault { kind = "pause", nodes = { "k" } } end,
+    ["etcd.lease"] = function() return objects["etcd.client"]:lease(5) end,
+    ["etcd.watch"] = function() return objects["etcd.client"]:watch("k", { on_reset = print, on_events = print }) end,
+  }
+  setmetatable(objects, { __index = function(_, name)
+    objects[name] = open[name] and assert(open[name]())
+    return rawget(objects, name)
+  end })
 STATEMENTS
 end)
 ]]
@@ -87,7 +110,7 @@ return require("lunode.service").define { name = "s", tables = { t = { fields = 
 local SERVE = [[
 return require("lunode.service").define { name = "s", read = { k = nothing }, watch = { "k" },
   serve = function(node)
-  objects["service.node"] = node
+  objects["service.node"], objects["service.watch"] = node, node:watch "k"
 STATEMENTS
 end }
 ]]

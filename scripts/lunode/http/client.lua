@@ -290,7 +290,10 @@ end
 ---@return lunode.http.response? response  the response, whatever its status
 ---@return string? err, lunode.code? code  "ETIMEDOUT", "ECONNREFUSED", "EMSGSIZE", "EPROTO", …
 ---@return boolean? unsent  true if nothing was sent to the server
-function methods:request(method, target, given)
+function methods:request(method, target, given, excess)
+  if excess then
+    ignored.argument("client:request", "put `body` or `callback` in the options", excess)
+  end
   if type(method) ~= "string" or not method:find "^%u+$" then
     error(('client:request: the method must be a token such as "GET", got %s'):format(tostring(method)), 2)
   elseif type(target) ~= "string" or not target:find "^/[^%c ]*$" then
@@ -320,7 +323,10 @@ end
 ---@param given? lunode.http.request_options
 ---@return lunode.http.response? response
 ---@return string? err, lunode.code? code
-function methods:get(target, given)
+function methods:get(target, given, excess)
+  if excess then
+    ignored.argument("client:get", "put `body` or `callback` in the options", excess)
+  end
   return self:request("GET", target, given)
 end
 
@@ -329,7 +335,10 @@ end
 ---@param given? lunode.http.request_options
 ---@return lunode.http.response? response
 ---@return string? err, lunode.code? code
-function methods:post(target, body, given)
+function methods:post(target, body, given, excess)
+  if excess then
+    ignored.argument("client:post", "put `body` or `callback` in the options", excess)
+  end
   if body and given and given.body and given.body ~= body then
     ignored.warn("client:post", "the argument `body` is ignored, because the options have one too")
   end

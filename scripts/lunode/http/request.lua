@@ -3,6 +3,7 @@
 
 local collections = require "lunode.collections"
 local handshake = require "lunode.http.handshake"
+local ignored = require "lunode.ignored"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
 local multipart = require "lunode.http.multipart"
@@ -164,7 +165,10 @@ local STATUS = { EMSGSIZE = 413, EPROTO = 400, ETIMEDOUT = 408 }
 ---Waits for the next chunk of the body. If it cannot be read, the handler is aborted and the client receives an error
 ---response.
 ---@return string? piece  nil at the end of the body
-function methods:read()
+function methods:read(excess)
+  if excess and type(excess) ~= "string" then -- `chunks` passes the previous chunk
+    ignored.argument("request:read", "remove it (a chunk has any size)", excess)
+  end
   local unread = self.unread
   if unread then
     self.unread = nil
@@ -187,7 +191,10 @@ end
 ---Iterates over the body: `for piece in request:chunks() do`.
 ---@return fun(request: lunode.http.request): string?
 ---@return lunode.http.request
-function methods:chunks()
+function methods:chunks(excess)
+  if excess then
+    ignored.argument("request:chunks", "set max_body or body_timeout in http.listen", excess)
+  end
   return self.read, self
 end
 
@@ -207,7 +214,10 @@ end
 
 ---Returns the whole body, except what `read` has consumed. Every call returns the same string. Fails as `read` does.
 ---@return string
-function methods:body()
+function methods:body(excess)
+  if excess then
+    ignored.argument("request:body", "set max_body or body_timeout in http.listen", excess)
+  end
   local unread = self.unread
   if unread then
     self.content, self.unread = unread, nil
@@ -229,7 +239,10 @@ end
 ---@return table<string, string> values  the last value of each field
 ---@return table<string, string[]> lists  all values of each field, in order
 ---@return table<string, lunode.http.upload[]> files  uploads by field name
-function methods:form()
+function methods:form(excess)
+  if excess then
+    ignored.argument("request:form", "set max_body or body_timeout in http.listen", excess)
+  end
   local content_type = self.headers["content-type"] or ""
   local kind = content_type:match("^[^;%s]*"):lower()
   local values, lists, files
@@ -261,7 +274,10 @@ end
 ---Decodes the body as JSON. If it is not valid JSON, the handler is aborted and the client receives 400; if it has more
 ---than 1,048,576 arrays and objects or 262,144 keys in large objects, 413. Both grow with `max_body` above 8 MiB.
 ---@return any
-function methods:json()
+function methods:json(excess)
+  if excess then
+    ignored.argument("request:json", "set max_body or body_timeout in http.listen", excess)
+  end
   local body = methods.body(self)
   local value, err, code = json.decode(body, M.json_limits(self, body))
   if code == "EMSGSIZE" then

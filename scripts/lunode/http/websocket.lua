@@ -42,6 +42,8 @@ local NORMAL, GOING_AWAY, NO_CODE, ABNORMAL, TOO_BIG = 1000, 1001, 1005, 1006, 1
 ---@field package on_progress fun()?  called when it closes, and for each message that is received after that
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.http.websocket" }
+metatable.__newindex = ignored.assignment("http.websocket or request:websocket",
+  { "max_message", "max_queue", "ping_interval" })
 
 -- ---------------------------------------------------------------- closing
 
@@ -281,7 +283,10 @@ end
 ---Iterates over the messages until it closes for any reason: `for message, kind in socket:messages() do`.
 ---@return fun(socket: lunode.http.websocket): string?, string?
 ---@return lunode.http.websocket
-function methods:messages()
+function methods:messages(excess)
+  if excess then
+    ignored.timeout("websocket:messages", excess)
+  end
   return self.receive, self
 end
 
@@ -300,7 +305,10 @@ end
 ---@return boolean? queued
 ---@return string? err, lunode.code? code  "EMSGSIZE": longer than `max_queue`, and the WebSocket stays open; after any
 ---  other error it is closed
-function methods:send(message, kind)
+function methods:send(message, kind, excess)
+  if excess then
+    ignored.argument("websocket:send", "put the values in a table", excess)
+  end
   if kind ~= nil and kind ~= "text" and kind ~= "binary" then
     error(('websocket:send: the kind must be "text" or "binary", got %s'):format(tostring(kind)), 2)
   elseif type(message) == "table" then
@@ -323,7 +331,10 @@ end
 ---@return boolean? ok
 ---@return string? err, lunode.code? code  "EBUSY": another task is waiting; after any other error the WebSocket is
 ---  closed
-function methods:drain()
+function methods:drain(excess)
+  if excess then
+    ignored.timeout("websocket:drain", excess)
+  end
   if self.close_code then
     return closed(self)
   end

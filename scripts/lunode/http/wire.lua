@@ -248,9 +248,9 @@ function M.send_stream(send, produce, length, chunked)
   local ok, err, code = true, nil, nil
   local unfinished = 0 -- writes that raised an error, which the function may have caught
   local closing <close> = setmetatable({}, { __close = function() open = false end }) -- luacheck: ignore 211
-  produce(function(piece, excess)
-    if excess ~= nil then
-      ignored.argument("write", "concatenate the strings", excess)
+  produce(function(piece, excess, excess2)
+    if excess or excess2 then
+      ignored.argument("write", "concatenate the strings", excess or excess2)
     end
     if type(piece) ~= "string" then
       error(("a body chunk must be a string, got a %s"):format(type(piece)), 2)

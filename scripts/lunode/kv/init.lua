@@ -14,6 +14,7 @@ local custom = require "lunode.kv.custom"
 local database = require "lunode.kv.data.db"
 local dispatch = require "lunode.kv.path.dispatch"
 local gate = require "lunode.kv.node.gate"
+local ignored = require "lunode.ignored"
 local key_use = require "lunode.kv.node.key_use"
 local limits = require "lunode.kv.node.limits"
 local logger = require "lunode.logger"
@@ -134,6 +135,7 @@ local REMEDIES = {
 ---@field stats lunode.kv.stats
 local methods = {}
 local node_mt = { __name = "lunode.kv.node", __index = methods }
+node_mt.__newindex = ignored.assignment("kv.start", options_of.NAMES)
 
 local function new_node(options)
   local self = setmetatable({

@@ -64,6 +64,7 @@ local OPTIONS = {
   cache = { 0, math.maxinteger }, engine = "string", overlay = { 1, 1 << 40 }, limit = { 1, 1 << 40 },
   segment = { 4096, 1 << 30 }, id = "string", cluster = "table", tls = "table",
 }
+M.NAMES = suggest.names(OPTIONS)
 local CLUSTER = {
   listen = "string", address = "string", init = "table", join = "string", name = "string", secret = "string",
   announce = "string", redirect = { "forward", "moved" }, redirect_port = { 0, 65535 },

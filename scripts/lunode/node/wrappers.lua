@@ -197,10 +197,10 @@ local function timer(set, fn, delay, on_time, ...)
   return object
 end
 
-local function defer(set, fn, deferred)
+local function defer(set, fn, deferred, excess)
   return fn(type(deferred) == "function" and function()
     return not set.is_closed and ownership.call(set, deferred)
-  end or deferred)
+  end or deferred, excess)
 end
 
 -- A script cannot wait while it loads, or in a rehearsal.

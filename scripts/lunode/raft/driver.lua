@@ -267,6 +267,7 @@ local OPTIONS = {
   "members", "node", "oldest_format", "on_answer", "on_failure", "on_link", "on_role", "on_room", "on_told",
   "protocol", "secret", "segment_size", "self_repair", "snapshot_bytes", "store", "tls",
 }
+metatable.__newindex = ignored.assignment("driver.open", OPTIONS)
 
 local function check(options)
   suggest.check("driver.open", options, OPTIONS, 3)

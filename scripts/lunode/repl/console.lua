@@ -7,6 +7,7 @@
 -- deadline, what does not wait after a second of one turn.
 
 local collections = require "lunode.collections"
+local ignored = require "lunode.ignored"
 local logger = require "lunode.logger"
 local secrets = require "lunode.secrets"
 local suggest = require "lunode.options.suggest"
@@ -48,6 +49,9 @@ local PIECE = 64 * 1024 -- bytes of output in one notification
 ---@field private callbacks lunode.server_options?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.repl.console" }
+
+local OPTIONS = { "frequent", "methods", "name", "prepare", "seconds", "turn" }
+metatable.__newindex = ignored.assignment("repl.listen", OPTIONS)
 
 -- ---------------------------------------------------------------- clients
 
@@ -238,7 +242,7 @@ function M.listen(path, objects, options, host)
   if type(path) ~= "string" or path == "" then
     error(("console.listen: expected a socket path, got %s"):format(tostring(path)), 2)
   end
-  suggest.check("repl.listen", options or {}, { "frequent", "methods", "name", "prepare", "seconds", "turn" }, 2)
+  suggest.check("repl.listen", options or {}, OPTIONS, 2)
   path = path:gsub("^unix:", "")
   local self = setmetatable({
     path = path, listener = nil, objects = objects or {}, options = options or {}, clients = {}, server = nil,

@@ -86,9 +86,9 @@ end
 
 ---Sends a chunk to the caller, waiting for flow control. Raises an error if the stream has ended.
 ---@param chunk string
-function methods:send(chunk, excess)
-  if excess ~= nil then
-    ignored.argument("ctx:send", "concatenate the strings", excess)
+function methods:send(chunk, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("ctx:send", "concatenate the strings", excess or excess2)
   end
   local ok, err = stream_of(self, "ctx:send"):send(chunk)
   return ok or error(err, 0)
@@ -96,7 +96,10 @@ end
 
 ---Receives the caller's next chunk. Raises an error if the stream ended abnormally.
 ---@return string? chunk  nil when the caller has finished sending
-function methods:receive()
+function methods:receive(excess)
+  if excess then
+    ignored.timeout("ctx:receive", excess)
+  end
   local chunk, err = stream_of(self, "ctx:receive"):receive()
   if err then
     error(err, 0)
@@ -105,7 +108,10 @@ function methods:receive()
 end
 
 ---Iterates over the caller's chunks: `for chunk in ctx:chunks() do`.
-function methods:chunks()
+function methods:chunks(excess)
+  if excess then
+    ignored.timeout("ctx:chunks", excess)
+  end
   stream_of(self, "ctx:chunks")
   return methods.receive, self
 end

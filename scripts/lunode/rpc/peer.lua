@@ -315,9 +315,9 @@ end
 ---@param args? any[]
 ---@return boolean? ok
 ---@return lunode.rpc.error? err
-function methods:notify(name, args, excess)
-  if excess ~= nil then
-    ignored.argument("peer:notify", "put all arguments in the list", excess)
+function methods:notify(name, args, excess, excess2)
+  if excess ~= nil or excess2 then
+    ignored.argument("peer:notify", "put all arguments in the list", excess or excess2)
   end
   local params = calls.notification_params(name, args, "peer:notify")
   if not self.user_timeout then

@@ -133,9 +133,9 @@ end
 ---@return boolean? ok
 ---@return lunode.rpc.error? err  "EPIPE": the stream has ended; "EMSGSIZE": the chunk exceeds the other side's window;
 ---  "EBUSY": another task is sending
-function methods:send(chunk, excess)
-  if excess ~= nil then
-    ignored.argument("stream:send", "concatenate the strings", excess)
+function methods:send(chunk, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("stream:send", "concatenate the strings", excess or excess2)
   end
   if type(chunk) ~= "string" then
     error(("stream:send: a chunk must be a string, got a %s"):format(type(chunk)), 2)
@@ -259,7 +259,10 @@ local function next_chunk(self)
 end
 
 ---Iterates over the chunks: `for chunk in stream:chunks() do`. Raises an error if the stream ends abnormally.
-function methods:chunks()
+function methods:chunks(excess)
+  if excess then
+    ignored.timeout("stream:chunks", excess)
+  end
   return next_chunk, self
 end
 

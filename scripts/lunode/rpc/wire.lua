@@ -64,6 +64,8 @@ local NO_ARGS = msgpack.array {}
 ---@field full boolean          the queue is above its high watermark
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.rpc.connection" }
+metatable.__newindex = ignored.assignment("rpc.serve or rpc.peer",
+  { "handler_timeout", "heartbeat_timeout", "max_in_flight", "max_message", "max_queued", "timeout" })
 M.methods = methods
 
 -- ---------------------------------------------------------------- sending
@@ -272,9 +274,9 @@ end
 
 ---Sends a notification, which has no reply.
 ---@return boolean? sent, lunode.rpc.error? err
-function methods:notify(name, args, excess)
-  if excess ~= nil then
-    ignored.argument("connection:notify", "put all arguments in the list", excess)
+function methods:notify(name, args, excess, excess2)
+  if excess ~= nil or excess2 then
+    ignored.argument("connection:notify", "put all arguments in the list", excess or excess2)
   end
   if self.accepted and not self.has_notified then -- TCP sends no keepalive probes while bytes are unacknowledged
     self.has_notified = true

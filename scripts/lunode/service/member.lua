@@ -12,6 +12,7 @@ local errors = require "lunode.rpc.errors"
 local executors = require "lunode.service.path.executor"
 local figures = require "lunode.service.protocols.figures"
 local gates = require "lunode.service.auth.gate"
+local ignored = require "lunode.ignored"
 local ledgers = require "lunode.service.path.ledger"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -117,6 +118,12 @@ local SMALL_OUTPUT = buggify.value("service RPC queued bytes", nil, 200)
 local methods = {}
 M.methods = methods
 local metatable = { __index = methods, __name = "lunode.service.member" }
+
+M.OPTIONS = {
+  "aclfile", "cache", "cluster", "dir", "engine", "http_listen", "http_max_body", "http_origins", "id",
+  "idempotency_window", "limits", "listen", "redis_listen", "requirepass", "settings", "source", "tls",
+}
+metatable.__newindex = ignored.assignment("service.start", M.OPTIONS)
 
 -- ---------------------------------------------------------------- operations
 

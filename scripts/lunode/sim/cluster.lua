@@ -21,6 +21,7 @@ local OPTIONS, RELOAD_OPTIONS = fields.set "settings env files programs pure", f
 ---  a member reads when it starts or reloads
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.cluster" }
+metatable.__newindex = ignored.assignment("world:cluster", OPTIONS)
 
 ---@class lunode.sim.cluster_options
 ---@field settings? table<string, any>  values of the script's settings

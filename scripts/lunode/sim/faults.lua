@@ -392,7 +392,10 @@ end
 
 ---Ends all active faults, as their `stop()` does. A node that `world:crash`, `world:kill` or `world:pause` stopped
 ---stays so until `world:restart` or `world:resume`.
-function methods:heal()
+function methods:heal(excess)
+  if excess then
+    ignored.argument("world:heal", "use fault:stop to end one fault", excess)
+  end
   for _, fault in ipairs { table.unpack(checked(self).faults) } do
     fault:stop()
   end

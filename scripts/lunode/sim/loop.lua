@@ -438,7 +438,10 @@ local function new_module(self)
     self:wake(world.now)
   end
 
-  function module.run()
+  function module.run(excess)
+    if excess then
+      node.env.require("lunode.ignored").argument("loop.run", "call loop.stop from a timer", excess)
+    end
     node:wait "run"
   end
 

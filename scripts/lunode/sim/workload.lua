@@ -6,6 +6,7 @@ local code = require "lunode.sim.code"
 local collections = require "lunode.collections"
 local fields = require "lunode.sim.fields"
 local histories = require "lunode.sim.history"
+local ignored = require "lunode.ignored"
 local progress = require "lunode.sim.progress"
 local random = require "lunode.sim.random"
 
@@ -44,6 +45,7 @@ local MODELS = {
 ---@field private plan table  shared with the clients
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.workload" }
+metatable.__newindex = ignored.assignment("world:workload", OPTIONS)
 
 local function node_at(world, address)
   local host = address:match "^[^:]*"

@@ -3,6 +3,7 @@
 
 local buffers = require "lunode.task.buffer"
 local collections = require "lunode.collections"
+local ignored = require "lunode.ignored"
 local loop = require "lunode.loop"
 local scheduler = require "lunode.task.scheduler"
 local suggest = require "lunode.options.suggest"
@@ -52,6 +53,7 @@ local MESSAGES = {
 ---@field private timeouts {b: number, t: number}  negative: none
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.socket.tcp" }
+metatable.__newindex = ignored.assignment("socket.tcp", { tls = true, timeout = "tcp:settimeout" })
 
 ---@param options? lunode.socket.options
 ---@return lunode.socket.tcp
@@ -163,7 +165,10 @@ end
 ---@param port integer|string
 ---@return 1? ok
 ---@return string? err  "connection refused", "timeout", …
-function methods:connect(host, port)
+function methods:connect(host, port, excess)
+  if excess then
+    ignored.timeout("tcp:connect", excess)
+  end
   local deadline = begin(self, "connect")
   if self.closed or self.link then
     return nil, self.closed and "closed" or "already connected"
@@ -243,6 +248,9 @@ end
 function methods:send(data, i, j)
   local deadline = begin(self, "send")
   local link, size = established(self), string.len(data)
+  if i and type(i) ~= "number" or j and type(j) ~= "number" then
+    error("tcp:send: the arguments after the data must be byte positions; concatenate the strings to send several", 2)
+  end
   i, j = i or 1, j or -1
   local sent = math.max(i < 0 and size + i + 1 or i, 1) - 1
   local last = math.min(j < 0 and size + j + 1 or j, size)

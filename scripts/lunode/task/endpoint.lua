@@ -34,7 +34,9 @@ end
 local function on_connected(conn, err, code)
   local stream = conn.data
   local task = stream.connector
-  stream.err, stream.code = err or false, code or false
+  if err then
+    stream.err, stream.code = err, code
+  end
   if task then
     stream.connector = false
     scheduler.wake(task, true)

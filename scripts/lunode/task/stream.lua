@@ -9,7 +9,7 @@ local ignored = require "lunode.ignored"
 local scheduler = require "lunode.task.scheduler"
 local suggest = require "lunode.options.suggest"
 
-local park, wake_now = scheduler.park, scheduler.wake_now
+local park, waiter, wake_now = scheduler.park, scheduler.waiter, scheduler.wake_now
 
 local M = {}
 
@@ -36,17 +36,24 @@ local LINE_LIMIT = 64 * 1024
 ---@field private held integer?        see `M.hold`; nil while the connection is not charged
 ---@field private gone boolean         the connection has closed
 ---@field private shut boolean         we have closed it
----@field private err string|false     why it has closed, where that was not in good order
----@field private code string|false
+---@field private err string?          why it has closed, where that was not in good order
+---@field private code string?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.task.stream" }
+
+-- Options such as `authenticated` and `protocol` are left out, because scripts give such names to their own fields.
+local OPEN = "task.connect or task.listen"
+metatable.__newindex = ignored.assignment("stream:set", {
+  idle_timeout = true, keepalive = true, nodelay = true, read_timeout = true, user_timeout = true, write_timeout = true,
+  cap = true, max_line = OPEN, max_message = OPEN,
+})
 
 ---A stream that waits for its connection; that must have `M.callbacks`, and the stream as its `data`.
 ---@param read_limit? integer
 ---@return lunode.task.stream
 function M.new(read_limit)
   return setmetatable({ -- `data`, `connector`, `err` and `code` are added when needed: a 17th field doubles the table
-    conn = nil,
+    conn = false,
     buffer = buffers.new(),
     read_limit = read_limit or READ_LIMIT,
     paused = false,
@@ -153,7 +160,10 @@ end
 
 local function on_close(conn, err, code)
   local stream = conn.data
-  stream.gone, stream.err, stream.code = true, err or false, code or false
+  stream.gone = true
+  if err then
+    stream.err, stream.code = err, code
+  end
   wake_reader(stream)
   wake_writer(stream)
   if stream.on_left then
@@ -277,11 +287,14 @@ end
 ---@return string? bytes  nil without an error at the end of the stream
 ---@return string? err, lunode.code? code  "EBUSY", "ECANCELED" (closed during the wait), "ENOTCONN" (closed before),
 ---  "ECONNRESET", …
-function methods:read(n)
+function methods:read(n, excess)
+  if excess then
+    ignored.timeout("stream:read", excess)
+  end
   if n then
     check_count(n, 1, "stream:read")
   end
-  local task = scheduler.waiter "stream:read"
+  local task = waiter "stream:read"
   if self.reader then
     return busy()
   elseif self.shut then
@@ -308,9 +321,12 @@ end
 ---@param n integer
 ---@return string? bytes
 ---@return string? err, lunode.code? code  "EOF", or an error of `read`
-function methods:read_exactly(n)
+function methods:read_exactly(n, excess)
+  if excess then
+    ignored.timeout("stream:read_exactly", excess)
+  end
   check_count(n, 0, "stream:read_exactly")
-  local task = scheduler.waiter "stream:read_exactly"
+  local task = waiter "stream:read_exactly"
   if self.reader then
     return busy()
   elseif self.shut then
@@ -357,14 +373,17 @@ end
 ---@return string? bytes
 ---@return string? err, lunode.code? code  "EMSGSIZE" (longer than `max`) or "EOF" (no separator); in both cases the
 ---  input remains readable
-function methods:read_until(separator, max)
+function methods:read_until(separator, max, excess)
+  if excess then
+    ignored.timeout("stream:read_until", excess)
+  end
   if type(separator) ~= "string" or separator == "" then
     error("stream:read_until: the separator must be a non-empty string", 2)
   end
   if max then
     check_count(max, 0, "stream:read_until")
   end
-  local task = scheduler.waiter "stream:read_until"
+  local task = waiter "stream:read_until"
   return read_until(self, task, separator, max or LINE_LIMIT, "message")
 end
 
@@ -372,11 +391,14 @@ end
 ---@param max? integer  maximum bytes, including a "\r" (default 64 KiB)
 ---@return string? line  nil without an error at the end of the stream
 ---@return string? err, lunode.code? code  "EMSGSIZE", or "EOF" within a line; in both cases the input remains readable
-function methods:read_line(max)
+function methods:read_line(max, excess)
+  if excess then
+    ignored.timeout("stream:read_line", excess)
+  end
   if max then
     check_count(max, 0, "stream:read_line")
   end
-  local task = scheduler.waiter "stream:read_line"
+  local task = waiter "stream:read_line"
   local line, err, code = read_until(self, task, "\n", max or LINE_LIMIT, "line")
   if line then
     return line:byte(-1) == 13 and line:sub(1, -2) or line
@@ -386,9 +408,8 @@ function methods:read_line(max)
   return nil
 end
 
-local function decoder_of(self, what)
-  return self.decoder
-    or error(("%s: the stream has no decoder; give one as an option, as in { decoder = \"line\" }"):format(what), 3)
+local function no_decoder(what)
+  return error(("%s: the stream has no decoder; give one as an option, as in { decoder = \"line\" }"):format(what), 3)
 end
 
 -- With what the decoder has said.
@@ -417,8 +438,11 @@ end
 ---Waits for the next message of the stream's `decoder` option ("line", "msgpack", "resp", …). Input that was passed to
 ---the decoder is no longer available to `read`.
 ---@return any ...  the message, as `on_message` receives it; nil without an error at the end of the stream
-function methods:receive()
-  return receive(self, decoder_of(self, "stream:receive"):next())
+function methods:receive(excess)
+  if excess then
+    ignored.timeout("stream:receive", excess)
+  end
+  return receive(self, (self.decoder or no_decoder "stream:receive"):next())
 end
 
 -- ---------------------------------------------------------------- writing
@@ -432,11 +456,11 @@ end
 ---@param data string|string[]
 ---@return boolean? ok
 ---@return string? err, lunode.code? code  "EBUSY": nothing was queued; "EPIPE": after shutdown; "ENOBUFS", …
-function methods:write(data, excess)
-  if excess ~= nil then
-    ignored.argument("stream:write", "pass the strings as a list", excess)
+function methods:write(data, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("stream:write", "pass the strings as a list", excess or excess2)
   end
-  local task = scheduler.waiter "stream:write"
+  local task = waiter "stream:write"
   if self.writer then
     return busy()
   elseif self.shut then
@@ -468,7 +492,7 @@ end
 ---@return true? ok
 ---@return string? err, lunode.code? code  "ETLS", after which the connection is closed; …
 function methods:start_tls(options)
-  local task = scheduler.waiter "stream:start_tls"
+  local task = waiter "stream:start_tls"
   scheduler.check_wait()
   if self.writer or self.reader then
     return busy()
@@ -496,11 +520,11 @@ end
 ---@param message any
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
-function methods:send(message, excess)
-  if excess ~= nil then
-    ignored.argument("stream:send", "put the values in a table", excess)
+function methods:send(message, excess, excess2)
+  if excess ~= nil or excess2 then
+    ignored.argument("stream:send", "put the values in a table", excess or excess2)
   end
-  local bytes = decoder_of(self, "stream:send"):encode(message)
+  local bytes = (self.decoder or no_decoder "stream:send"):encode(message)
   if not bytes then
     return true
   end

@@ -202,10 +202,8 @@ local function get(self)
   return value
 end
 
-local function check_value(value, what)
-  if value == nil then
-    error(what .. ": nil cannot be sent; to end a channel, close it", 3)
-  end
+local function refuse_nil(what)
+  error(what .. ": nil cannot be sent; to end a channel, close it", 3)
 end
 
 -- True, CLOSED, or nothing where it has to wait.
@@ -262,8 +260,13 @@ end
 ---@param seconds? number
 ---@return boolean? ok
 ---@return string? err, lunode.code? code  "EPIPE": closed; "ETIMEDOUT"
-function channel_methods:send(value, seconds)
-  check_value(value, "channel:send")
+function channel_methods:send(value, seconds, excess)
+  if excess then
+    ignored.argument("channel:send", "put the values in a table", excess)
+  end
+  if value == nil then
+    refuse_nil "channel:send"
+  end
   if seconds then
     check_seconds(seconds, "channel:send")
   end
@@ -286,11 +289,13 @@ end
 ---@param value any  not nil
 ---@return boolean? ok
 ---@return string? err, lunode.code? code  "EPIPE": closed; "EAGAIN": full
-function channel_methods:try_send(value, excess)
-  if excess ~= nil then
-    ignored.argument("channel:try_send", "put the values in a table", excess)
+function channel_methods:try_send(value, excess, excess2)
+  if excess ~= nil or excess2 then
+    ignored.argument("channel:try_send", "put the values in a table", excess or excess2)
   end
-  check_value(value, "channel:try_send")
+  if value == nil then
+    refuse_nil "channel:try_send"
+  end
   local result = offer(self, value)
   if result == CLOSED then
     return closed_for_sending()
@@ -338,7 +343,10 @@ end
 ---Iterates over the values until the channel is closed: `for value in channel:values() do`.
 ---@return fun(channel: lunode.task.channel): any
 ---@return lunode.task.channel
-function channel_methods:values()
+function channel_methods:values(excess)
+  if excess then
+    ignored.timeout("channel:values", excess)
+  end
   return function(channel)
     local task = waiter "channel:values"
     local value = fetch(channel)

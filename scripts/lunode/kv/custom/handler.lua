@@ -229,16 +229,16 @@ end
 
 local set, set_expiry, delete = db_methods.set, db_methods.set_expiry, db_methods.delete
 
-function db_methods:delete(key, excess)
-  if excess ~= nil then
-    ignored.argument("db:delete", "make one call for each", excess)
+function db_methods:delete(key, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("db:delete", "make one call for each", excess or excess2)
   end
   return delete(self, key)
 end
 
-function db_methods:set(key, text, at, excess)
-  if excess ~= nil then
-    ignored.argument("db:set", "use ctx:call for the options of SET", excess)
+function db_methods:set(key, text, at, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("db:set", "use ctx:call for the options of SET", excess or excess2)
   end
   return set(self, key, text, indexable(at))
 end

@@ -285,9 +285,9 @@ end
 ---@return boolean? room  false if more than 1 MiB is queued; wait for `on_writable`
 ---@return string? err, string? code  "ENOTCONN", or "EMSGSIZE" above 16 MiB: nothing was sent; "ENOBUFS": 64 MiB are
 ---  queued, and the connection closes
-function methods:write(id, value, excess)
-  if excess ~= nil then
-    ignored.argument("peers:write", "put the values in a table", excess)
+function methods:write(id, value, excess, excess2)
+  if excess ~= nil or excess2 then
+    ignored.argument("peers:write", "put the values in a table", excess or excess2)
   end
   local member = member_of(self, "peers:write")
   check_id(member, id, "peers:write")

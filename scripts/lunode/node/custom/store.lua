@@ -42,9 +42,9 @@ end
 
 ---@param key string
 ---@param value any  a string, number, boolean or a table of such values
-function methods:put(key, value, excess)
-  if excess ~= nil then
-    ignored.argument("store:put", "remove it (this store has no expiry)", excess)
+function methods:put(key, value, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("store:put", "remove it (this store has no expiry)", excess or excess2)
   end
   local row = row_of(self, key, "put")
   if value == nil then
@@ -54,9 +54,9 @@ function methods:put(key, value, excess)
 end
 
 ---@param key string
-function methods:delete(key, excess)
-  if excess ~= nil then
-    ignored.argument("store:delete", "make one call for each", excess)
+function methods:delete(key, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("store:delete", "make one call for each", excess or excess2)
   end
   local row = row_of(self, key, "delete")
   self[STORAGE]:write(row, false)
@@ -102,7 +102,10 @@ end
 
 ---Syncs the writes so far now, blocking the loop. Call it before sending a UDP datagram that depends on them, because
 ---datagrams leave at once.
-function methods:sync()
+function methods:sync(excess)
+  if excess then
+    ignored.argument("store:sync", "remove it (there is no callback or timeout)", excess)
+  end
   self[STORAGE]:sync()
 end
 

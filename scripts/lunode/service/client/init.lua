@@ -58,7 +58,7 @@ end
 ---`client:watch(prefix, options)` takes lunode.service.watch_options and returns a lunode.service.watch.
 ---@class lunode.service.client
 local methods = {}
-M.METHODS = methods
+M.METHODS, M.OPTIONS = methods, OPTIONS
 local metatable = { __name = "lunode.service.client" }
 metatable.__newindex = ignored.assignment("service.connect", OPTIONS)
 

@@ -32,6 +32,7 @@ M.IDLE = buggify.value("service idle watch", 15, 1)
 ---@field private err lunode.rpc.error?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.watch" }
+metatable.__newindex = ignored.assignment("client:watch", { "after" })
 
 ---@alias lunode.service.poll fun(args: any[], on_push: function?): lunode.service.changes?, lunode.rpc.error?
 

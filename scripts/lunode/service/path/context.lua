@@ -97,9 +97,9 @@ end
 ---@param name string
 ---@param args? any[]  at most 1 MiB as MessagePack
 ---@return string id  for `cancel`
-function methods:after(seconds, name, args, excess)
-  if excess ~= nil then
-    ignored.argument("ctx:after", "put all arguments in the list", excess)
+function methods:after(seconds, name, args, excess, excess2)
+  if excess ~= nil or excess2 then
+    ignored.argument("ctx:after", "put all arguments in the list", excess or excess2)
   end
   check(self, "ctx:after")
   check_writable "ctx:after"
@@ -193,7 +193,10 @@ end
 ---Iterates over the shard keys of this group, in an operation without a key, a timer or `migrate`: `for key in
 ---ctx:keys() do`. During each step, `ctx.store` contains the rows of that key.
 ---@return fun(): string?
-function methods:keys()
+function methods:keys(excess)
+  if excess then
+    ignored.argument("ctx:keys", "filter the keys in the loop", excess)
+  end
   check(self, "ctx:keys")
   if not op.machine.is_spread then
     error("ctx:keys: this requires `sharded = true` in the service definition", 2)

@@ -142,9 +142,9 @@ end
 ---Adds a record. Raises EEXIST if its id or a unique key is taken.
 ---@param record table  its `id` is a string of at most 256 bytes (default: `ctx:id()`, which sorts by creation)
 ---@return table record  a copy with its `id`
-function methods:insert(record, excess)
-  if excess ~= nil then
-    ignored.argument("table:insert", "make one call for each", excess)
+function methods:insert(record, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("table:insert", "make one call for each", excess or excess2)
   end
   local op = operation(self, "insert", true)
   local new, id = schemas.validate(self, record), record.id
@@ -178,9 +178,9 @@ end
 ---Adds a record, or replaces the one with the same id.
 ---@param record table  with an `id`
 ---@return table record  a copy
-function methods:put(record, excess)
-  if excess ~= nil then
-    ignored.argument("table:put", "make one call for each", excess)
+function methods:put(record, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("table:put", "make one call for each", excess or excess2)
   end
   local op = operation(self, "put", true)
   local new = schemas.validate(self, record, nil, replaced_by)
@@ -198,7 +198,10 @@ end
 ---@param id string
 ---@param changes table  `msgpack.null`, or null in JSON, removes an optional field
 ---@return table? record  as it is now; nil if there is none with this id
-function methods:update(id, changes)
+function methods:update(id, changes, excess)
+  if excess then
+    ignored.argument("table:update", "put all changes in one table", excess)
+  end
   local op = operation(self, "update", true)
   local old = load(self, op, check_id(self, id))
   local new = old and schemas.validate(self, changes, old)
@@ -214,9 +217,9 @@ end
 ---Deletes a record.
 ---@param id string
 ---@return boolean existed
-function methods:delete(id, excess)
-  if excess ~= nil then
-    ignored.argument("table:delete", "make one call for each", excess)
+function methods:delete(id, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("table:delete", "make one call for each", excess or excess2)
   end
   local op = operation(self, "delete", true)
   local row, old = stored(self, op, id)
