@@ -86,6 +86,34 @@ describe("a continuous backup", function()
     assert.is_truthy(err:find "give a time such as", err)
   end)
 
+  it("keeps the log for the slower of two backups, until that one moves on or is replaced", function()
+    node = lunode.kv {}
+    for n = 1, 4 do
+      set(n)
+    end
+    local script = tmp.write(tmp.dir() .. "/followers.lua", [[require("lunode.task").spawn(function(address)
+      local function connect()
+        local peer = require("lunode.rpc").peer(address, { timeout = 60 })
+        peer:call "console.hello"
+        return peer
+      end
+      local function retain(peer, index)
+        assert(peer:call("retain", { index }))
+        return peer:call("eval", { "node.replica.retained.index", {} }).text
+      end
+      local slow <close> = connect()
+      local fast <close> = connect()
+      print(retain(slow, 1), retain(fast, 3), retain(slow, 2))
+      slow:close()
+      for _ = 1, 100 do -- until the node has seen that
+        local new <close> = connect()
+        if retain(new, 4) == "3" then return print "replaced" end
+      end
+    end, ...)]])
+    assert.same({ 0, "1\t1\t2\nreplaced\n", "" },
+      { lunode.run { "run", script, "unix:" .. node.dir .. "/console.sock" } })
+  end)
+
   it("follows a member of a cluster, and becomes the data of a node by itself", function()
     local address = "127.0.0.1:" .. ports.free()
     node = lunode.kv { "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address }

@@ -19,6 +19,7 @@ local M = {}
 ---@field log fun(): lunode.log_handle
 ---@field last fun(): integer  index of the last entry that counts
 ---@field retain? fun(index: integer, seconds: number)  keeps the log behind it for so long
+---@field holds? table<table, { index: integer, ends: number }>  by the connection of each follower
 ---@field translate? fun(entry: lunode.log_entry, time: integer): table, integer  how a follower has an entry, and its
 ---  time; given that of the entry before
 
@@ -44,10 +45,23 @@ local function refuse(code, text, ...)
   error({ code = code, message = text:format(...) }, 0)
 end
 
-local function retain(source, index, seconds)
-  if source.retain then -- the log of a member is kept for others in any case
-    source.retain(index, seconds)
+-- Keeps the log for the slowest follower. A new connection replaces the closed ones, because it is usually the same
+-- follower, and a backup that keeps failing must not accumulate holds.
+local function retain(source, conn, index, seconds)
+  if not source.retain then -- the log of a member is kept for others in any case
+    return
   end
+  local holds, now, first = source.holds or {}, loop.now(), source.log():first()
+  local is_new = not holds[conn]
+  source.holds, holds[conn] = holds, { index = index, ends = now + seconds }
+  for other, hold in pairs(holds) do -- the result does not depend on the order
+    if hold.ends < now or hold.index + 1 < first or is_new and other.closed then
+      holds[other] = nil
+    else
+      index, seconds = math.min(index, hold.index), math.max(seconds, hold.ends - now)
+    end
+  end
+  source.retain(index, seconds)
 end
 
 -- Some entries behind an index; `time` is that of the entry before.
@@ -87,11 +101,12 @@ end
 
 ---Keeps the log, for a copy of the data that is about to be made.
 ---@param source lunode.node.followed
+---@param ctx lunode.rpc.context
 ---@param index? integer  keep the entries after this one (default: from now on)
 ---@return integer index  of the last entry
-function M.retain(source, index)
+function M.retain(source, ctx, index)
   local last = source.last()
-  retain(source, math.type(index) == "integer" and math.min(index, last) or last, COPY)
+  retain(source, ctx.conn, math.type(index) == "integer" and math.min(index, last) or last, COPY)
   return last
 end
 
@@ -189,7 +204,7 @@ function M.follow(source, ctx, index, head)
     if loop.now() >= due then
       arrived, under_way, due = under_way, sent, loop.now() + ARRIVAL
     end
-    retain(source, arrived, AWAY)
+    retain(source, ctx.conn, arrived, AWAY)
     local bytes = ""
     if source.last() > sent then
       local entries

@@ -129,8 +129,8 @@ local function add_backups(node, given)
     result.head = following.head(source, result.index)
     return result
   end
-  function given.methods.retain(_, index) -- of `lunode backup --continuous`, as are the next ones
-    return following.retain(source, index)
+  function given.methods.retain(ctx, index) -- of `lunode backup --continuous`, as are the next ones
+    return following.retain(source, ctx, index)
   end
   function given.methods.follow(ctx, index, head)
     return following.follow(source, ctx, index, head)
