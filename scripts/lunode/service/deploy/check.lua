@@ -1,5 +1,5 @@
 -- Compares new code with the stored records, the pending work and the users' rules, and warns of what is allowed but
--- probably not meant. state/versions.lua has what is refused. Changes nothing.
+-- probably not meant. state/versions.lua has what the leader refuses. Changes nothing.
 
 local collections = require "lunode.collections"
 local failures = require "lunode.service.path.failures"
@@ -111,6 +111,15 @@ local function add_table(list, machine, definition, before, table_)
   if #list == count and not (migrates or is_same or machine.is_migrating) then
     list[#list + 1] = select(2, pcall(first_misfit, machine, definition, table_))
   end
+end
+
+---Refuses a unique index that would not be built, unless the old code has the same mistake, which 0.4.0 accepted.
+---@param old lunode.service
+---@param new lunode.service
+---@return string?
+function M.unique(old, new)
+  local path = new.tables and suggest.unknown_key(new.tables.unenforced, old.tables and old.tables.unenforced or {})
+  return path and path .. ": two indexes have this name; rename or remove one"
 end
 
 ---Describes the users' rules that have no effect, because the code has nothing of that name.

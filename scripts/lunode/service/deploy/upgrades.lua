@@ -222,6 +222,7 @@ local function examine(self, found, is_reload)
       name)
   end
   local code, fault = codes.prepare(found, self.source, self.own)
+  fault = fault or check.unique((self.machine.code or self.own).definition, found.definition)
   local is_untried = code ~= self.own or is_reload and found.id ~= self.machine.code_id -- a start does not rehearse
   return code or found, fault or is_untried and self.member.serving:rehearse(code) or nil
 end
