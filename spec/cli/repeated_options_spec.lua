@@ -124,7 +124,15 @@ describe("a protection that is not used is reported:", function()
     local settings = parser.read(options_of "kv", { "--rename-command", "KEYS=" }, function(name)
       return name == "LUNODE_RENAME_COMMAND" and "FLUSHALL=" or nil
     end)
-    assert.error_matches(function() parser.report_unused(settings, error) end, "LUNODE_RENAME_COMMAND is not used")
+    assert.error_matches(function() parser.report_unused(settings, error) end,
+      "LUNODE_RENAME_COMMAND is not used.*; add FLUSHALL to it")
+  end)
+
+  it("each command that the command line enables again, without its secret name", function()
+    local read = reader(options_of "kv")
+    local settings, said = read('rename_command = "FLUSHALL=,CONFIG=secret,KEYS=k"', "--rename-command", "KEYS=")
+    assert.same({ KEYS = "" }, settings.rename_command)
+    assert.matches("whole list; add CONFIG, FLUSHALL to it, or clients can use the original name$", said)
   end)
 
   it("the password variable of a custom node", function()

@@ -336,6 +336,15 @@ local function from_outside(option, given, getenv)
   return path and { path }
 end
 
+-- Names the protections that end when one list replaces another.
+local function dropped(option, unused, used)
+  local names = {}
+  for _, name in ipairs(option.protects and unused and suggest.names(unused) or {}) do
+    names[#names + 1] = not used[name] and name or nil
+  end
+  return names[1] and ("; add %s to it, or clients can use the original name"):format(table.concat(names, ", ")) or ""
+end
+
 local function gather(list, words, getenv, loaded, is_lenient)
   local given = {}
   local position = M.scan(list, words, 1, function(option, text, word)
@@ -367,10 +376,11 @@ local function gather(list, words, getenv, loaded, is_lenient)
     if option.repeats and outside[option.name] and in_file[option.name] then
       warnings[#warnings + 1] = ("%s: %s is not used, because --%s or %s replaces the whole list"):format(path,
         M.config_key(option.name), option.name, M.variable(option.name))
+        .. dropped(option, in_file[option.name][1], value)
     end
     if option.repeats and given[option.name] and variable(option.name, getenv) then
       warnings[#warnings + 1] = ("%s is not used, because --%s replaces the whole list"):format(
-        M.variable(option.name), option.name)
+        M.variable(option.name), option.name) .. dropped(option, option.parse(variable(option.name, getenv)), value)
     end
     if found and (outside[option.overridden_by] or in_file[option.overridden_by]) then
       warnings[#warnings + 1] = ("%s is not used, because %s is also given"):format(option.name, option.overridden_by)
