@@ -22,6 +22,8 @@ struct ln_conn_options {
     bool queue_replies; /* messages are taken though the replies before them are not */
     struct ln_tls *tls; /* NULL: none */
     const char *server_name;
+    bool verifies;     /* the peer's certificate */
+    bool omits_verify; /* `tls` is given without that field */
     bool simulated; /* of a simulated process */
     /* LN_CLIENT */
     int64_t connect_timeout;

@@ -121,6 +121,11 @@ static int server_set_tls(lua_State *L) {
     ln_tls_take_option(L, LN_SERVER, 2, &options);
     if (box->server)
         ln_tcp_server_set_tls(box->server, options.tls);
+    if (box->options.verifies && !options.verifies && options.omits_verify)
+        ln_ignored(L, "server:set_tls",
+                   "client certificates are no longer verified, because it replaces all TLS "
+                   "options; pass `ca` again, or `verify = false`");
+    box->options.verifies = options.verifies;
     return 0;
 }
 

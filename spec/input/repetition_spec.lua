@@ -2,6 +2,7 @@
 -- fails here until it is tried, or is listed with the reason why a repetition loses nothing.
 
 local reference = require "spec.input.reference"
+local repeated_calls = require "spec.input.repeated_calls"
 local scripts = require "spec.input.scripts"
 local tmp = require "lunode.test.tmp"
 
@@ -29,6 +30,17 @@ end
 
 local function completed(method)
   return 'local op = $:invoke("p", "read", "k") ' .. twice("$:" .. method .. "(op)"), "^raised.*each operation once"
+end
+
+-- The second call replaces the value, which is its purpose.
+local function replaces(set, get)
+  return ('for _, v in ipairs { "1", "2" } do %s end assert(tostring((%s)) == "2")'):format(set, get), SILENT
+end
+
+-- Two tasks wait for one program.
+local function program(call, check)
+  return ('local p = @process.start { "echo", "a" } local function f() return %s end local other = task.spawn(f) '
+    .. "local a, b = f(), other:join() assert(%s)"):format(call, check), SILENT
 end
 
 local TILL_BOTH = "repeat task.sleep(0.001) until n[1] and n[2]"
@@ -106,6 +118,34 @@ local TRIED = {
   { "sim.history:unknown", completed "unknown" },
   { "sim.history:invoke", twice '$:invoke("q", "read", "k")', "^raised.*q" },
   { "socket.tcp:connect", "local s = @socket.tcp() " .. twice "s:connect(host, port)", "already connected" },
+  { "socket.tcp:settimeout", 'local s = @socket.tcp() s:settimeout(1) s:settimeout(2, "t") assert(s:gettimeout() == 1)',
+    SILENT },
+  { "socket.tcp:setoption", 'local s = @socket.tcp() s:setoption("keepalive", true) s:setoption("tcp-nodelay", true) '
+    .. "assert(s.settings.keepalive)", SILENT },
+  { "decoder_object:set", '$:set { max_line = 2 } $:set { max_args = 9 } $:feed "long\\n" return $:next()', "^raised" },
+  { "process.program:wait", program("p:wait()", "a == 0 and b == 0") },
+  { "process.program:read", program("p:read()", "(a or b) and a ~= b") },
+  { "process.program:chunks", program("p:chunks()(p)", "(a or b) and a ~= b") },
+  { "node.store:put", replaces('$:put("k", v)', '$:get "k"') },
+  { "service.store:put", replaces('$:put("k", v)', '$:get "k"') },
+  { "service.table:put", replaces('$:put { id = "k", n = v + 0 }', '$:get("k").n') },
+  { "service.table:update", replaces('$:update("k", { n = v + 0 }) $:update("k", {})', '$:get("k").n') },
+  { "kv.db:set", replaces('$:set("k", v)', '$:get "k"') },
+  { "store_handle:put", replaces('$:put("k", v)', '$:get "k"') },
+  { "store_handle:begin", replaces('$:begin() $:put("b", v) $:begin() $:rollback()', '$:get "b"') },
+  { "store_handle:advance", twice "$:advance(1)", "^raised.*index" },
+  { "log_handle:set_state", replaces("$:set_state(v + 0)", "$:state()") },
+  { "metrics.metric:set", replaces('@metrics.gauge("s"):set(v + 0)', "@metrics.values().s.value") },
+  { "metrics.writer:put", '@metrics.collect(function(w) w:put("w", "gauge", "", 1) w:put("w", "gauge", "", 2) end) '
+    .. "assert(@metrics.values().w.value == 3)", SILENT },
+  { "sim.world:at", both("$:at($.now, f)", "$:run(1)"), SILENT },
+  { "sim.world:when", both('$:when({ node = "k" }, f)', '$:restart "k" $:run(1)'), SILENT },
+  { "sim.world:drift_clock", replaces('$:drift_clock("k", v + 0)', '($:get("k").wall.rate - 1) | 0') },
+  { "sim.net:name", replaces('world.net:name("h", { v })', "world.net.by_name.h[1]") },
+  { "sim.world:swarm", 'local w = sim.new() w:node "a" local o = { intensity = 9 } '
+    .. "assert(#w:swarm(o) + #w:swarm(o) == #w.schedule)", SILENT },
+  { "socket.install", "@socket.install() local f = coroutine.wrap @socket.install() assert(f == coroutine.wrap)",
+    SILENT },
 }
 
 it("a repetition works, or is reported", function()
@@ -119,7 +159,10 @@ it("a repetition works, or is reported", function()
 end)
 
 it("each function is tried, or has one reason why not", function()
-  local listed, wrong = { ["node.self:replicate"] = true }, {} -- tried below, because it needs a cluster
+  local listed, wrong = reference.set "node.self:replicate sim.world:explore repl.prompt:run", {} -- tried below
+  for _, case in ipairs(repeated_calls) do
+    listed[case.id] = true
+  end
   for _, case in ipairs(TRIED) do
     listed[case[1]] = true
   end
@@ -135,6 +178,74 @@ it("each function is tried, or has one reason why not", function()
   end
   assert(not wrong[1], "add to TRIED or to repeatable.txt: " .. table.concat(wrong, " "))
   assert.same({}, listed)
+end)
+
+local SERVICE = [[return require("lunode.service").define { name = "s", watch = { "next" }, effects = { put = type },
+  read = { get = function(ctx, key) return ctx.store:get(key) or ctx:wait(key, 9) end },
+  write = {
+    put = function(ctx, key) ctx.store:put(key, (ctx.store:get(key) or 0) + 1) return key end,
+    twice = function(ctx, name)
+      for _ = 1, 2 do
+        if name == "after" then ctx:after(0, "put", { name })
+        else ctx[name](ctx, "put", { name }, { done = name == "effect" and "put" or nil }) end
+      end
+    end } }]]
+
+local RUNNER = [[return require("lunode.node").define { name = "n", start = function(self)
+  self.peers:serve { echo = function(_, value) return value end }
+  local env = { peers = self.peers, service = require("lunode.service").connect { %q }, endpoints = { %q } }
+  require("lunode.task").spawn(function()
+    for i, case in ipairs(require "spec.input.repeated_calls") do
+      local results = table.pack(select(2, pcall(case.fn, env)))
+      self.state[i] = ("%%s"):rep(results.n, " "):format(table.unpack(results, 1, results.n))
+    end
+  end)
+end }]]
+
+sim_it("a second waiter, callback or setting does not displace the first", { seeds = { 1 } }, function(world)
+  local dir, wrong = tmp.dir(), {}
+  local addresses = require("lunode.service").simulate(world, tmp.write(dir .. "/s.lua", SERVICE), { "s" })
+  local endpoints = require("lunode.etcd").simulate(world, "etcd").endpoints
+  world:node("kv", function() require("lunode.kv").start { dir = "d", host = "0.0.0.0", protected = false } end)
+  local cluster = world:cluster(tmp.write(dir .. "/n.lua", RUNNER:format(addresses[1], endpoints[1])), 1)
+  world:run(1)
+  local results = cluster:get("n1").state
+  world:run_until(function() return results[#repeated_calls] end, 100)
+  for i, case in ipairs(repeated_calls) do
+    local result = results[i] or "has not returned"
+    wrong[#wrong + 1] = not result:find("^" .. case.expected .. "$") and case.id .. ": " .. result or nil
+  end
+  assert(not wrong[1], table.concat(wrong, "\n"))
+end)
+
+it("a second `explore` keeps the faults that wait for the first one's nodes", function()
+  local function ticks()
+    local db = require("lunode.store").open "d"
+    require("lunode.loop").timer(0, function() return db:put("k", "v"), db:commit(true) end, 0.1)
+  end
+  local function is_hit(seed, names)
+    local world = require("lunode.sim").new { seed = seed }
+    for _, name in ipairs(names) do
+      world:explore { nodes = { world:node(name, ticks) }, kinds = { "crash" }, duration = 4 }
+    end
+    world:run(4)
+    return world:trace():find "after a syncs" ~= nil
+  end
+  local hits = 0
+  for seed = 1, 12 do
+    if is_hit(seed, { "a" }) then
+      hits = hits + 1
+      assert(is_hit(seed, { "a", "b" }), seed)
+    end
+  end
+  assert.is_true(hits > 0)
+end)
+
+it("running a prompt that runs already is reported", function()
+  local script = tmp.write(tmp.dir() .. "/p.lua", [[local prompt = require("lunode.repl").start {}
+    require("lunode.task").spawn(function() prompt:run() os.exit(0) end)]])
+  assert.matches("p.lua:2: prompt:run: it is already running",
+    (select(3, require("spec.support.lunode").run { "run", script })))
 end)
 
 sim_it("a second state machine is refused", { seeds = { 1 } }, function(world)

@@ -5,6 +5,7 @@
 
 local edit = require "lunode.edit"
 local histories = require "lunode.repl.history"
+local ignored = require "lunode.ignored"
 local inspect = require "lunode.repl.inspect"
 local loop = require "lunode.loop"
 local pointer = require "lunode.repl.pointer"
@@ -254,6 +255,9 @@ end
 
 ---Reads and evaluates until the end of the input. Must be called in a task.
 function methods:run()
+  if self.settled then
+    ignored.warn("prompt:run", "it is already running, and the earlier call never returns; use repl.start's `on_end`")
+  end
   while true do
     local code = read_code(self)
     if not code or code:find "^%s*exit%s*$" or code:find "^%s*quit%s*$" then

@@ -460,6 +460,7 @@ function M.plan(world, options)
     is_chase, kinds = false, {}
   end
   world.strategy = is_chase and "chase" or "storm" -- a calm seed chooses its tactic later
+  local earlier = (world.calm_at or 0) > world.now and world.activity -- of a plan that has not ended
   plan.victim, world.calm_at = rng:pick(plan.nodes), math.max(world.calm_at or 0, plan.to)
   local shares = plan.is_calm and CALM_SHARES or is_chase and chase.SHARES or {}
   for _, condition in ipairs(conditions.list) do
@@ -477,7 +478,11 @@ function M.plan(world, options)
   add_conditions(plan, traffic.conditions(plan, not options.kinds))
   add_requested(plan, waiting)
   if #waiting > 0 or on_send then
-    world.activity = triggers.listener(plan, waiting, on_send)
+    local listener = triggers.listener(plan, waiting, on_send)
+    world.activity = earlier and function(...)
+      earlier(...)
+      listener(...)
+    end or listener
   end
   if not options.kinds and #plan.nodes > 1 and rng:chance(0.7) then
     world.net:when_udp(function()
