@@ -24,7 +24,7 @@ struct ln_conn_options {
     const char *server_name;
     bool verifies;     /* the peer's certificate */
     bool omits_verify; /* `tls` is given without that field */
-    bool simulated; /* of a simulated process */
+    bool simulated;    /* of a simulated process */
     /* LN_CLIENT */
     int64_t connect_timeout;
     /* LN_SERVER */

@@ -167,6 +167,18 @@ for _, owner in ipairs { "conn:", "task.stream:" } do
   end)
 end
 
+for id, write in pairs {
+  ["conn: write"] = function(conn, value) conn:write(value) end,
+  ["resp. reply"] = require("lunode.resp").reply,
+  ["msgpack. write"] = require("lunode.msgpack").write,
+} do
+  case(id, ".*a1.*a2.*", function()
+    local near, far = streams()
+    together(function(i) write(near.conn, "a" .. i) end)
+    return far:read()
+  end)
+end
+
 case("server: hold release", "nil a", function()
   local near, far, server = streams()
   server:hold(2)
@@ -279,6 +291,11 @@ case("http.client: request get post", "1 2", function(name)
   end)
 end)
 
+case("http. request", "1 2", function()
+  local url = url_of(function(request) return request:body() end)
+  return together(function(i) return http.request("POST", url, { body = i }).body end)
+end)
+
 case("http.request: read chunks body json form", ".* busy: another task is using the stream", function(name)
   local _, request = ends(function(accept)
     return task.spawn(http.request, "POST", url_of(accept),
@@ -335,6 +352,11 @@ case("etcd.client: watch put", "1 2", function(_, env)
     function() assert(together(function(i) return (client:put("k", i)) end) == "nil nil") end)
 end)
 
+case("etcd.client: lease", "1 2", function(_, env)
+  local client = etcd.connect { endpoints = env.endpoints }
+  return both(function(f) client:lease(60):on_granted(f) end)
+end)
+
 case("etcd.lease: on_granted revoke", "1 2", function(name, env)
   local lease = etcd.connect { endpoints = env.endpoints }:lease(60)
   return both(function(f) lease[name](lease, f) end)
@@ -374,6 +396,31 @@ case("raft.driver: propose read change transfer", "1 2", function(name)
   local called = both(function(f) driver[name](driver, name == "read" and f or argument, f) end)
   driver:close()
   return called
+end)
+
+local function open_replica(dir, apply)
+  local replica = assert(require("lunode.replica").open { dir = dir, sync = "no", apply = apply, on_failure = error })
+  replica:recover()
+  return replica
+end
+
+case("replica: propose set_sync sync_log", "1 2", function(name)
+  local applied = {}
+  local replica = open_replica("replica-" .. name, function(entry) applied[#applied + 1] = entry.payload end)
+  together(function(i)
+    replica:set_sync(i == "1" and "always" or "no")
+    replica:propose(i, 0)
+    replica:sync_log()
+  end)
+  replica:close()
+  return table.unpack(applied)
+end)
+
+case("replica: retain", "2", function() -- its one reader has moved on
+  local replica = open_replica("retain", nothing)
+  together(function(i) replica:retain(i + 0, 9) end)
+  replica:close()
+  return replica.retained.index
 end)
 
 case("file. write", "true true 2", function()

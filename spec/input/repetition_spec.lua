@@ -144,6 +144,10 @@ local TRIED = {
   { "sim.net:name", replaces('world.net:name("h", { v })', "world.net.by_name.h[1]") },
   { "sim.world:swarm", 'local w = sim.new() w:node "a" local o = { intensity = 9 } '
     .. "assert(#w:swarm(o) + #w:swarm(o) == #w.schedule)", SILENT },
+  { "sim.workload:check", "$:stop() pcall($.check, $) $:check()", "^raised.*called before" },
+  { "sim.world:run", "local w = sim.new() w:at(0, w.run, w, 1) w:run(1)", "^raised.*already running" },
+  { "service.member:watch", 'local m = @service.start("service.lua", { dir = "w", listen = host .. ":0" }) '
+    .. "m:watch(true) local n = #loop.handles() m:watch(true) assert(#loop.handles() == n)", SILENT },
   { "socket.install", "@socket.install() local f = coroutine.wrap @socket.install() assert(f == coroutine.wrap)",
     SILENT },
 }
