@@ -23,6 +23,7 @@
 local buggify = require "lunode.buggify"
 local file_io = require "lunode.file_io"
 local guarded_log = require "lunode.raft.guarded_log" --[[@as lunode.raft.guarded_log]]
+local ignored = require "lunode.ignored"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local store = require "lunode.store"
@@ -156,6 +157,7 @@ local OPTIONS = {
   "apply", "cache", "dir", "engine", "hold", "limit", "on_failure", "on_room", "overlay", "release", "segment", "sync",
   "accept", -- internal: decides whose store it is, and returns the guard of the log, or nil and the error
 }
+replica_mt.__newindex = ignored.assignment("replica.open", OPTIONS)
 
 ---Opens the store and the log in a directory. Call `recover` next.
 ---@param options lunode.replica_options

@@ -177,7 +177,7 @@ local SOME_OPTIONS = {
   ["task.stream"] = "read_timeout idle_timeout max_line", ["socket.tcp"] = "tls timeout", ["etcd.lease"] = "ttl",
   ["http.websocket"] = "max_message max_queue ping_interval", ["rpc.connection"] = "timeout max_message",
   ["service.shards"] = "timeout password tls user", ["kv.node"] = "requirepass sync", ["etcd.watch"] = "on_events",
-  ["service.member"] = "requirepass settings", ["raft.driver"] = "on_role secret",
+  ["service.member"] = "requirepass settings", ["raft.driver"] = "on_role secret", ["replica"] = "cache",
   ["process.program"] = "timeout input", ["repl.console"] = "seconds", ["service.watch"] = "after",
   ["sim.cluster"] = "settings", ["sim.workload"] = "clients", ["sim.node"] = "drift", ["sim.fault"] = "duration",
 }
@@ -210,7 +210,7 @@ local PLAIN_TABLES = {
     page.history repl.prompt wall_clock.timer kv.save sim.random sim.net service.simulated_groups service.node
     service.context kv.ctx rpc.context]],
   ["its fields are the script's"] = "node.self",
-  ["its main options are fields, unseen by `__newindex`"] = "http.response rpc.stream sim.etcd sim.history replica",
+  ["its main options are fields, unseen by `__newindex`"] = "http.response rpc.stream sim.etcd sim.history",
   ["it gains fields for each request or event, which a check would slow"] = "http.request sim.world",
 }
 

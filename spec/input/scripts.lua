@@ -76,6 +76,7 @@ task.spawn(function()
       return require("lunode.service").start("service.lua", { dir = "member", listen = "127.0.0.1:0" })
     end,
     ["kv.node"] = function() return require("lunode.kv").start { dir = "kv.node", port = 0 } end,
+    ["replica"] = function() return require("lunode.replica").open { dir = "r", sync = "no", apply = nothing } end,
     ["repl.console"] = function() return require("lunode.repl").listen "console.sock" end,
     ["sim.fault"] = function() return world:fault { kind = "pause", nodes = { "k" } } end,
     ["etcd.lease"] = function() return objects["etcd.client"]:lease(5) end,
