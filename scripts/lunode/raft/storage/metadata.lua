@@ -104,6 +104,12 @@ local function restore(self, copy, reason)
   return self.store:commit(true)
 end
 
+-- The copy has no chunks. They are given up only if the damage is certain, and other members have the state.
+local function can_restore(copy, code)
+  return copy and DAMAGE[code]
+    and (msgpack.decode(copy.rows.snapshot).chunks == 0 or code == "ECORRUPT" and M.knows_peers(copy.rows))
+end
+
 local function open(self, copy)
   if copy then
     store_repair.mend(self.dir) -- opening reports what this cannot repair
@@ -119,16 +125,19 @@ local function open(self, copy)
       copy = nil -- of a namesake
     end
     if ok and store:failures() == 0 and not (copy and store:applied() < copy.applied) then
-      self.store, self.rows = store, rows
-      return true
+      if can_restore(copy, "ECORRUPT") then -- a corrupt block of deleted chunks would fail the first flush
+        err, code = select(2, store:scrub(math.maxinteger))
+      end
+      if code ~= "ECORRUPT" then
+        self.store, self.rows = store, rows
+        return true
+      end
     elseif store:failures() == 0 then
       err, code = ok and "the store has lost its last writes" or rows, "ECORRUPT"
     end
     store:close()
   end
-  -- The copy has no chunks. They are given up only if the damage is certain, and other members have the state.
-  local has_chunks = copy and msgpack.decode(copy.rows.snapshot).chunks > 0
-  if copy and DAMAGE[code] and (not has_chunks or code == "ECORRUPT" and M.knows_peers(copy.rows)) then
+  if can_restore(copy, code) then
     return restore(self, copy, err)
   end
   return nil, err, code
