@@ -117,7 +117,8 @@ local SENDERS = set [[conn:close conn:shutdown task.stream:close task.stream:shu
   log_handle:append udp_socket:send task.channel:send http.websocket:send service.store:put node.store:sync
   service.context:keys loop.defer loop.before_sleep loop.signal loop.run wall_clock.at process.start process.run
   process.program:read http.request:body http.request:form http.request:json http.request:chunks http.response:read
-  http.response:chunks http.request http.get http.client:request http.client:get http.client:post sim.world:heal]]
+  http.response:chunks http.request http.get http.client:request http.client:get http.client:post sim.world:heal
+  task.semaphore:release task.channel:close]]
 
 -- These also look past a nil.
 local PAST_NIL = set [[task.stream:write task.stream:send task.channel:try_send node.peers:write node.store:put

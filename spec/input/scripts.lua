@@ -42,7 +42,7 @@ task.spawn(function()
   objects["rpc.connection"] = objects["rpc.context"].conn
   objects["http.client"] = http.client(url)
   objects["task.stream"] = assert(task.connect(host, port, { decoder = "line" }))
-  objects["task.channel"] = task.channel(9)
+  objects["task.channel"], objects["task.semaphore"] = task.channel(9), task.semaphore(1)
   objects["conn"] = objects["task.stream"].conn
   objects["decoder_object"] = require("lunode.decoder").new { decoder = "line" }
   objects["etcd.client"] = require("lunode.etcd").connect { endpoints = { url }, timeout = 0.01 }

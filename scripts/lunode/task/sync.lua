@@ -132,7 +132,10 @@ function semaphore_methods:try_acquire()
 end
 
 ---Releases a permit, to the task that has waited longest if there is one.
-function semaphore_methods:release()
+function semaphore_methods:release(excess)
+  if excess and excess ~= 1 then
+    ignored.argument("semaphore:release", "call it once for each permit", excess)
+  end
   local node = take(self)
   if node then
     return wake(node, true)
@@ -360,7 +363,10 @@ function channel_methods:values(excess)
 end
 
 ---Closes the channel. Waiting senders fail; buffered values can still be received.
-function channel_methods:close()
+function channel_methods:close(excess)
+  if excess then
+    ignored.argument("channel:close", "send the value first", excess)
+  end
   if self.closed then
     return
   end
