@@ -124,7 +124,7 @@ function M.assignment(name, options)
   options = options[1] and collections.set_of(options) or options
   return function(object, key, value)
     if options[key] and not is_library(debug.getinfo(2, "S")) then
-      M.warn(type(options[key]) == "string" and options[key] or name,
+      M.warn(type(options[key]) == "string" and options[key] --[[@as string]] or name,
         "an assignment does not set the option '%s'; pass it to this function", key)
     end
     rawset(object, key, value)

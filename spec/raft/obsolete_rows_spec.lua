@@ -1,5 +1,5 @@
--- A table file also has deleted rows. Nothing looks them up, but flushes and compactions read them. The simulated engine
--- keeps no such rows, so this uses real files.
+-- A table file also has deleted rows. Nothing looks them up, but flushes and compactions read them. The simulated
+-- engine keeps no such rows, so this uses real files.
 
 local config = require "lunode.raft.core.config"
 local crypto = require "lunode.crypto"

@@ -36,7 +36,7 @@ local LINE_LIMIT = 64 * 1024
 ---@field private held integer?        see `M.hold`; nil while the connection is not charged
 ---@field private gone boolean         the connection has closed
 ---@field private shut boolean         we have closed it
----@field private err string?          why it has closed, where that was not in good order
+---@field private err string?          why it has closed, unless it closed normally
 ---@field private code string?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.task.stream" }
