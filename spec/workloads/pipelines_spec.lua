@@ -31,6 +31,17 @@ local function ask(world, address, commands)
   return replies
 end
 
+-- Two wrong clocks are a majority, and can put the log's time ahead by up to an hour for each jump. One cannot.
+local function pass_clock_jumps(world)
+  local jumps = 0
+  for _, entry in ipairs(world.schedule) do
+    jumps = jumps + (entry.kind == "clock_jump" and 1 or 0)
+  end
+  for _, name in ipairs(jumps > 1 and { "n1", "n2", "n3" } or {}) do
+    world:jump_clock(name, 3600 * jumps)
+  end
+end
+
 describe(SCRIPT, function()
   local options = common.options(2, 200, "cluster:reload skipped", "a fault interrupted cluster:reload")
   sim_it("is linearizable, keeps a pipeline's order and expires keys", options, function(world)
@@ -59,7 +70,8 @@ describe(SCRIPT, function()
     cluster:reload()
     workload:check()
     assert(not wrong, wrong)
-    for _ = 1, 100 do -- a clock that was ahead has set late deadlines
+    for second = 1, 110 do -- a clock that was ahead has set late deadlines
+      if second == 101 then pass_clock_jumps(world) end
       world:run(1)
       if ask(world, "n2:7000", reads) == ("$-1\r\n"):rep(#reads) then return end
     end
