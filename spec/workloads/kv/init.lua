@@ -114,6 +114,14 @@ local function check_cost(run)
   end
 end
 
+local function check_histories(run, ask)
+  calls.check(run, ask)
+  list_append.check(run.transactions, run.lists, ask)
+  assert(run.histories.register:check(kv_kit.register))
+  assert(run.histories.counter:check "counter")
+  assert(run.histories.list:check "list")
+end
+
 local function check(run)
   local world, deployment = run.world, run.deployment
   local function ask(words)
@@ -124,18 +132,14 @@ local function check(run)
     return reply
   end
   if deployment:cannot_bootstrap() then
-    return calls.check(run, function() -- it has no data, so it must have acknowledged nothing
+    return check_histories(run, function() -- it has no data, so it must have acknowledged nothing
       return {}
     end)
   end
   deployment:settle()
   world:run(1) -- for groups to learn each other's leaders, and for transactions in doubt
   deployment:settle()
-  calls.check(run, ask)
-  list_append.check(run.transactions, run.lists, ask)
-  assert(run.histories.register:check(kv_kit.register))
-  assert(run.histories.counter:check "counter")
-  assert(run.histories.list:check "list")
+  check_histories(run, ask)
   for _, key in ipairs(run.lists) do
     -- Custom commands are refused until a member that died before it could report its version is removed.
     ask(deployment:has_lost_data() and { "SET", key, "still serves" } or { "RUN", "SET", key, "still serves" })
