@@ -40,6 +40,7 @@ local function pass_clock_jumps(world)
   for _, name in ipairs(jumps > 1 and { "n1", "n2", "n3" } or {}) do
     world:jump_clock(name, 3600 * jumps)
   end
+  return jumps > 1
 end
 
 describe(SCRIPT, function()
@@ -71,7 +72,7 @@ describe(SCRIPT, function()
     workload:check()
     assert(not wrong, wrong)
     for second = 1, 110 do -- a clock that was ahead has set late deadlines
-      if second == 101 then pass_clock_jumps(world) end
+      if second == 101 and not pass_clock_jumps(world) then break end
       world:run(1)
       if ask(world, "n2:7000", reads) == ("$-1\r\n"):rep(#reads) then return end
     end
