@@ -267,19 +267,41 @@ local COLLECT = [[local function collect(name, value)
   require("lunode.metrics").collect(function(writer) writer:put(name, "gauge", "", value) end)
 end ]]
 
+local function collecting(body)
+  return tmp.write(tmp.dir() .. "/n.lua",
+    COLLECT .. ('return require("lunode.node").define { name = "n", start = function(self) %s end }'):format(body))
+end
+
 sim_it("a reload neither doubles nor drops a collected metric", { seeds = { 1 } }, function(world)
-  local function script(body)
-    return tmp.write(tmp.dir() .. "/n.lua",
-      COLLECT .. ('return require("lunode.node").define { name = "n", start = function() %s end }'):format(body))
-  end
-  local cluster = world:cluster(script 'collect("jobs", 1) collect("once", 7)', 1)
+  local cluster = world:cluster(collecting 'collect("jobs", 1) collect("once", 7)', 1)
   world:run(1)
-  cluster:reload(script 'collect("jobs", 10) collect("jobs", 20)')
+  cluster:reload(collecting 'collect("jobs", 10) collect("jobs", 20)')
   world:run(5)
   for _ = 1, 2 do
     local values = world:get("n1"):require("lunode.metrics").values()
     assert.same({ 30, 7 }, { values.jobs.value, values.once.value })
   end
+end)
+
+sim_it("a reload drops a collector that fails, unless it has metrics of its own", { seeds = { 1 } }, function(world)
+  local cluster = world:cluster(collecting [[collect("jobs", 1)
+    for _, name in ipairs { "jobs", "once", false } do
+      require("lunode.metrics").collect(function(writer)
+        assert(name and not self.state[name], "cannot collect")
+        writer:put(name, "gauge", "", 7)
+      end)
+    end]], 1)
+  world:run(1)
+  local metrics, state = world:get("n1"):require "lunode.metrics", cluster:get("n1").state
+  metrics.values()
+  cluster:reload(collecting 'collect("jobs", 10)')
+  world:run(5)
+  state.jobs, state.once = true, true
+  metrics.values()
+  state.once = nil
+  local first, second = metrics.values(), metrics.values()
+  assert.same({ 10, 7 }, { second.jobs.value, second.once.value })
+  assert.equal(first.lunode_metrics_errors_total.value, second.lunode_metrics_errors_total.value)
 end)
 
 it("a service collects a metric once after a reload, which starts `serve` twice", function()

@@ -6,22 +6,34 @@ local task = require "lunode.task"
 
 local M = {}
 
-local collectors = {} ---@type { set: any, fn: function, is_replaced: boolean? }[]  newest first
+---@type { set: any, fn: function, names: table<string, true>, is_replaced: boolean? }[]  newest first
+local collectors = {}
 
 local function run(collector, is_old, writer, written_by)
-  local filter, is_used, is_replaced = {}, false, false
+  local function is_taken(name)
+    return is_old and (written_by[name] or collector.set) ~= collector.set
+  end
+  local filter, names = {}, {}
   for _, method in ipairs { "put", "put_histogram" } do
     filter[method] = function(_, name, ...)
-      if is_old and (written_by[name] or collector.set) ~= collector.set then
-        is_replaced = true
-      else
-        is_used, written_by[name] = true, collector.set
+      names[name], collector.names[name] = true, true
+      if not is_taken(name) then
+        written_by[name] = collector.set
         writer[method](writer, name, ...)
       end
     end
   end
-  collector.fn(filter)
-  collector.is_replaced = is_replaced and not is_used
+  local ok, err = pcall(collector.fn, filter)
+  if task.is_interrupt(err) then
+    error(err, 0)
+  elseif ok then -- one that fails is judged by what it wrote before
+    collector.names = names
+  end
+  collector.is_replaced = next(collector.names) ~= nil or is_old and not ok and collectors[1].set ~= collector.set
+  for name in pairs(collector.names) do -- in any order
+    collector.is_replaced = collector.is_replaced and is_taken(name)
+  end
+  return not ok and tostring(err) or nil
 end
 
 local function run_all(writer)
@@ -29,12 +41,7 @@ local function run_all(writer)
   for _, is_old in ipairs { false, true } do
     for _, collector in ipairs(collectors) do
       if (collector.set.is_retired or collector.set.is_closed) == is_old then
-        local ok, err = pcall(run, collector, is_old, writer, written_by)
-        if task.is_interrupt(err) then
-          error(err, 0)
-        elseif not ok then
-          failures[#failures + 1] = tostring(err)
-        end
+        failures[#failures + 1] = run(collector, is_old, writer, written_by)
       end
     end
   end
@@ -55,7 +62,7 @@ function M.add(set, collect, fn)
   if not collectors[1] then
     collect(run_all)
   end
-  table.insert(collectors, 1, { set = set, fn = fn })
+  table.insert(collectors, 1, { set = set, fn = fn, names = {} })
 end
 
 return M
