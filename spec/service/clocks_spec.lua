@@ -62,6 +62,30 @@ describe("a service's time", function()
     expect_no_harm(follower)
   end)
 
+  for _, second in ipairs { "the leader", "another follower" } do
+    sim_it("ignores a jump on " .. second .. " after a correction that nobody has seen", { seeds = 1, full = 20 },
+      function(world)
+        local _, expect_no_harm, leader, follower, other = start(world, 3)
+        world:jump_clock(follower, DAYS)
+        world:run(1)
+        world:kill(follower)
+        world:jump_clock(follower, -DAYS)
+        world:jump_clock(second == "the leader" and leader or other, DAYS)
+        world:run(1)
+        expect_no_harm(leader)
+      end)
+  end
+
+  sim_it("follows a majority whose clocks jump one after the other", { seeds = 1, full = 20 }, function(world)
+    local cluster, _, leader, follower, other = start(world, 3)
+    local before = cluster:call(leader, "now")
+    for _, name in ipairs { follower, other } do
+      world:jump_clock(name, DAYS)
+      world:run(1)
+    end
+    assert.near(before + DAYS + 2, cluster:call(leader, "now"), 1)
+  end)
+
   -- A host's wall clock and monotonic clock have one oscillator, so the host alone cannot see that it is wrong.
   for _, case in ipairs { { "gains", rate = 1.04, jump = 0 }, { "is ahead and slow", rate = 0.96, jump = DAYS } } do
     sim_it("stays right on a member whose clock " .. case[1], { seeds = 1 }, function(world)

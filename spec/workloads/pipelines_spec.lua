@@ -31,16 +31,22 @@ local function ask(world, address, commands)
   return replies
 end
 
--- Two wrong clocks are a majority, and can put the log's time ahead by up to an hour for each jump. One cannot.
+-- Two clocks that are ahead at once are a majority, and can put the log's time ahead by up to an hour for each jump.
 local function pass_clock_jumps(world)
-  local jumps = 0
-  for _, entry in ipairs(world.schedule) do
-    jumps = jumps + (entry.kind == "clock_jump" and 1 or 0)
+  local jumps, overlap = {}, false
+  for _, jump in ipairs(world.schedule) do
+    local name = jump.kind == "clock_jump" and jump.text:match "clock of (%S+) jumps by %+"
+    if name then
+      for _, other in ipairs(jumps) do
+        overlap = overlap or other.name ~= name and jump.at <= other.to and other.at <= jump.at + jump.duration
+      end
+      jumps[#jumps + 1] = { name = name, at = jump.at, to = jump.at + jump.duration }
+    end
   end
-  for _, name in ipairs(jumps > 1 and { "n1", "n2", "n3" } or {}) do
-    world:jump_clock(name, 3600 * jumps)
+  for _, name in ipairs(overlap and { "n1", "n2", "n3" } or {}) do
+    world:jump_clock(name, 3600 * #jumps)
   end
-  return jumps > 1
+  return overlap
 end
 
 describe(SCRIPT, function()

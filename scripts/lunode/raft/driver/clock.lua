@@ -23,6 +23,7 @@ local REFRESH = buggify.value("raft clock refresh", 60, 0.3)
 ---@field own number  the offset of this member's clock
 ---@field offsets table<string, number>  upper bounds of the other members' offsets
 ---@field lower table<string, number>  their lower bounds, which are less by the round trip
+---@field doubted table<string, number>  the agreed offset, in place of a sample that awaits confirmation
 ---@field asked table<string, number>  when the questions were sent that are not answered yet
 ---@field agreed number  the offset that is in use
 ---@field config table?  whose voters have agreed on it
@@ -39,15 +40,17 @@ local metatable = { __index = methods, __name = "lunode.raft.clock" }
 function M.new(driver, send)
   local own = loop.time() - loop.clock()
   return setmetatable({
-    driver = driver, send = send, own = own, offsets = {}, lower = {}, asked = {}, agreed = own, config = nil,
+    driver = driver, send = send, own = own, offsets = {}, lower = {}, doubted = {}, asked = {}, agreed = own,
     changed_at = -math.huge, refresh_at = loop.clock() + REFRESH, has_warned = false, has_compared = false,
+    config = nil,
   }, metatable)
 end
 
 local function median_of(self, offsets)
   local config, votes = self.config, {}
   for _, id in ipairs(config and config.ids or {}) do
-    votes[#votes + 1] = config:is_voter(id) and (id == self.driver.id and self.own or offsets[id]) or nil
+    local vote = id == self.driver.id and self.own or self.doubted[id] or offsets[id]
+    votes[#votes + 1] = config:is_voter(id) and vote or nil
   end
   if #votes > 0 and #votes % 2 == 0 then -- a tie leaves the time as it was; after a start, that is the log's
     votes[#votes + 1] = self.has_compared and self.agreed or self.driver.time / 1000 - loop.clock()
@@ -60,6 +63,21 @@ local function agree(self)
   local low, high, count = median_of(self, self.lower), median_of(self, self.offsets)
   self.has_compared = self.has_compared or count > 1
   self.agreed = self.own > high + TOLERANCE and high or self.own < low - TOLERANCE and low or self.own
+end
+
+local function is_far(self, id, offset)
+  return self.offsets[id] and (offset > self.offsets[id] + TOLERANCE or offset < self.lower[id] - TOLERANCE)
+end
+
+-- A clock that was wrong may have been corrected since, so it forms a majority with a new jump only if a new sample
+-- confirms it.
+local function confirm_others(self, jumped)
+  for _, id in ipairs(not self.driver.closed and self.driver:others() or {}) do
+    if id ~= jumped and (self.doubted[id] or is_far(self, id, self.agreed)) then
+      self.doubted[id] = self.agreed
+      self:ask(id)
+    end
+  end
 end
 
 ---Asks another member for its clock.
@@ -87,7 +105,11 @@ function methods:was_answered(from, frame)
   if sent ~= self.asked[from] or type(time) ~= "number" or loop.clock() - sent > TOLERANCE then
     return
   end
-  self.asked[from], self.offsets[from], self.lower[from] = nil, time - sent, time - loop.clock()
+  if is_far(self, from, time - sent) then
+    confirm_others(self, from)
+  end
+  self.asked[from], self.doubted[from] = nil, nil
+  self.offsets[from], self.lower[from] = time - sent, time - loop.clock()
   agree(self)
 end
 
@@ -117,6 +139,7 @@ function methods:now()
   local config, change = driver:config(), time - now - self.own
   if change > CHANGE or change < -CHANGE then
     self.own, self.changed_at, self.config = time - now, now, config
+    confirm_others(self, driver.id)
     for _, id in ipairs(not driver.closed and driver:others() or {}) do
       self:ask(id, true)
     end
