@@ -136,8 +136,12 @@ local function add_backups(node, given)
     return following.follow(source, ctx, index, head)
   end
   given.frequent = { backed_up = true }
-  function given.methods.backed_up(_, since, to)
-    node.followed = following.span(since, to)
+  local slowest = { closed = true } -- its connection; a healthy backup must not hide a stuck one from the alert
+  function given.methods.backed_up(ctx, since, to)
+    local span = following.span(since, to)
+    if slowest.closed or slowest == ctx.conn or span.to < node.followed.to then
+      slowest, node.followed = ctx.conn, span
+    end
   end
 end
 
