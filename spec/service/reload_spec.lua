@@ -242,6 +242,7 @@ describe("a reload", function()
     world:run(1)
     assert.equal(1, cluster.install(tables:format "a"):deploy("n1").exit)
     assert.matches("tables.t.unique.a: two indexes", cluster:member("n1").machine.rejections[1].message)
+    assert.equal(0, cluster.install((tables:format "a":gsub("unique", "index"))):deploy("n1").exit)
   end)
 
   sim_it("runs the top level twice only for serve, and only the real one's timers", { seeds = 1 }, function(world)
