@@ -193,6 +193,27 @@ describe("a continuous backup", function()
     assert.equal("new", restored "n")
   end)
 
+  it("reconnects after a timeout, although the node is sending again", function()
+    node = lunode.kv {}
+    local copier = follow()
+    set "1"
+    wait_for(1)
+    copier:kill "TERM"
+    copier:wait(20)
+    set "2"
+    local script = tmp.write(tmp.dir() .. "/paused.lua", [[local streams = require "lunode.rpc.streams"
+      local open, path, out = streams.open, ...
+      function streams.open(...) -- the first stream times out at once, instead of after a pause of a minute
+        local stream = assert(open(...))
+        streams.open, stream.receive = open, function() return nil, { code = "ETIMEDOUT", message = "silence" } end
+        return stream
+      end
+      require("lunode.task").spawn(require("lunode.cli.continuous").run, path, out, 7, error, function() end)]])
+    lunode.start { "run", script, node.dir .. "/console.sock", out }
+    wait_for(2)
+    assert.equal("2", restored "n")
+  end)
+
   it("leaves no gap between one day's copy and the next", function()
     node = lunode.kv {}
     local copier = follow()

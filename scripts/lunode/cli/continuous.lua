@@ -255,7 +255,12 @@ local function follow(self, ends)
     end
     return handle:append(kind, payload, 0)
   end
-  for chunk in stream.receive, stream do
+  while true do
+    local chunk, broken = stream:receive()
+    if not chunk then -- after a timeout the node may still be sending, so its result could take an hour
+      broken = broken or select(2, stream:result())
+      return broken and broken.message, broken and broken.code or "EOF"
+    end
     self.told, self.delay = nil, RETRY
     local ok, err, code = read(chunk, take)
     if not ok then
@@ -265,8 +270,6 @@ local function follow(self, ends)
       return "a day has passed", "ETIME"
     end
   end
-  local _, err = stream:result()
-  return err and err.message, err and err.code or "EOF"
 end
 
 -- Begins the next day's copy. The old one is followed up to the start of the new one, so that there is no gap.
