@@ -236,16 +236,12 @@ function methods:lease(ttl, given)
   return leases.new(self, ttl, on_lost)
 end
 
-local WATCH_OPTIONS = {
-  on_reset = { "callback" }, on_events = { "callback" }, on_error = { "callback" }, from_revision = { "count" },
-}
-
 ---Watches all keys that start with a prefix, without missing changes.
 ---@param prefix string  "": all keys
 ---@param given lunode.etcd.watch_options
 ---@return lunode.etcd.watch
 function methods:watch(prefix, given)
-  local checked = options.check(given, WATCH_OPTIONS, "client:watch")
+  local checked = options.check(given, watches.OPTIONS, "client:watch")
   check_open(self, "client:watch")
   if type(prefix) ~= "string" then
     error(("client:watch: the prefix must be a string, got %s"):format(tostring(prefix)), 2)

@@ -10,6 +10,10 @@ local wire = require "lunode.etcd.wire"
 
 local M = {}
 
+M.OPTIONS = {
+  on_reset = { "callback" }, on_events = { "callback" }, on_error = { "callback" }, from_revision = { "count" },
+}
+
 local LASTING = 1 -- seconds after which a stream that breaks is asked for anew at once
 
 ---@class lunode.etcd.event
@@ -38,7 +42,7 @@ local LASTING = 1 -- seconds after which a stream that breaks is asked for anew 
 ---@field private follower lunode.task
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.etcd.watch" }
-metatable.__newindex = ignored.assignment("client:watch", { "from_revision", "on_error", "on_events", "on_reset" })
+metatable.__newindex = ignored.assignment("client:watch", M.OPTIONS)
 
 -- Calls back, and waits until that has returned. In a task of its own: so it may close the watch, and go on; and an
 -- error in it ends nothing else.

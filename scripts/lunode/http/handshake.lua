@@ -24,10 +24,7 @@ local M = {}
 ---@field timeout? number  seconds for connecting and the handshake (default 30)
 ---@field tls? lunode.tls_options  TLS options for wss, such as CA certificates other than the system's
 
-local OPTIONS = {
-  protocols = { "table", {} }, max_message = { "count", 1 << 20 }, max_queue = { "count", 4 << 20 },
-  ping_interval = { "seconds", 30 },
-}
+local OPTIONS = websocket.OPTIONS
 local CLIENT_OPTIONS = { headers = { "table", {} }, timeout = { "seconds", 30 }, tls = { "tls", true } }
 collections.merge(CLIENT_OPTIONS, OPTIONS)
 

@@ -13,6 +13,11 @@ local streams = require "lunode.task.stream"
 
 local M = {}
 
+M.OPTIONS = {
+  protocols = { "table", {} }, max_message = { "count", 1 << 20 }, max_queue = { "count", 4 << 20 },
+  ping_interval = { "seconds", 30 },
+}
+
 local CLOSE_TIMEOUT = 5 -- seconds in which the peer must take queued bytes or finish the closing handshake
 local MAX_UNREAD = 64 << 10 -- bytes of decoded messages above which the connection is not read
 local MESSAGE_COST = 64 -- bytes that each message counts in addition, so that empty ones are bounded too
@@ -42,8 +47,7 @@ local NORMAL, GOING_AWAY, NO_CODE, ABNORMAL, TOO_BIG = 1000, 1001, 1005, 1006, 1
 ---@field package on_progress fun()?  called when it closes, and for each message that is received after that
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.http.websocket" }
-metatable.__newindex = ignored.assignment("http.websocket or request:websocket",
-  { "max_message", "max_queue", "ping_interval" })
+metatable.__newindex = ignored.assignment("http.websocket or request:websocket", M.OPTIONS)
 
 -- ---------------------------------------------------------------- closing
 

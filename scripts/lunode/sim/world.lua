@@ -81,7 +81,6 @@ local KNOWN = {
 }
 
 local OPTIONS = fields.set "seed epoch budget errors trace keep compare latency bandwidth"
-local NODE_OPTIONS = fields.set "globals errors clock drift env files programs pure"
 
 local function check(options)
   fields.check("sim.new", options, OPTIONS, 3)
@@ -256,7 +255,7 @@ function methods:node(name, source, args, options)
   elseif source ~= nil and type(source) ~= "string" and type(source) ~= "function" then
     error(("world:node: expected a script path or a function, got a %s"):format(type(source)), 2)
   end
-  fields.check("world:node", options or {}, NODE_OPTIONS, 2)
+  fields.check("world:node", options or {}, nodes.OPTIONS, 2)
   local words = {}
   for i, word in ipairs(fields.list("world:node: args", args, 2) or {}) do
     words[i] = type(source) == "function" and word or tostring(word)

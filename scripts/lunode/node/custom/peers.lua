@@ -2,6 +2,7 @@
 -- links.lua.
 
 local calls = require "lunode.rpc.calls"
+local collections = require "lunode.collections"
 local errors = require "lunode.rpc.errors"
 local ignored = require "lunode.ignored"
 local link = require "lunode.node.custom.link"
@@ -22,8 +23,6 @@ M.CALLBACKS = { on_close = true, on_connect = true, on_members = true, on_read =
 ---@field package member lunode.node.custom.member
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.peers", __inspect = function() return {} end }
-metatable.__newindex = ignored.assignment("peers:listen",
-  setmetatable({ timeout = "peers:call", members = "peers:all", count = "peers:quorum" }, { __index = M.CALLBACKS }))
 
 function metatable.__text(self)
   return require("lunode.node.custom.peer_status").describe(self.member.links)
@@ -51,6 +50,8 @@ local RETRY_PAUSE = 0.001 -- seconds before a refusal is returned, so that a scr
 local TIMEOUT, MEMBERS = { "seconds", link.TIMEOUT }, { "table" }
 local CALL, ALL = { timeout = TIMEOUT }, { timeout = TIMEOUT, members = MEMBERS }
 local QUORUM = { timeout = TIMEOUT, members = MEMBERS, count = { "count" } }
+metatable.__newindex = ignored.assignment("peers:listen, call, all or quorum",
+  collections.merge(collections.merge({}, QUORUM), M.CALLBACKS))
 
 ---@return lunode.node.custom.member
 local function member_of(self, what)
