@@ -113,6 +113,7 @@ static struct server_box *check_server(lua_State *L) {
 
 /* The list that all connections share has the context now. */
 static int server_set_tls(lua_State *L) {
+    ln_check_excess(L, 3, "server:set_tls", "pass only one table");
     struct server_box *box = check_server(L);
     lua_settop(L, 2);
     lua_getiuservalue(L, 1, CALLBACKS);

@@ -42,7 +42,8 @@ local M = {}
 ---@param options? lunode.http.server_options
 ---@return lunode.http.server? server
 ---@return string? err, lunode.code? code
-function M.listen(address, routes, options)
+function M.listen(address, routes, options, excess)
+  ignored.after_options("http.listen", excess)
   return server.listen(address, routes, options)
 end
 
@@ -78,7 +79,8 @@ end
 ---@param url string  "http://HOST:PORT" or "https://…" (a path is ignored), or "unix:/path"
 ---@param options? lunode.http.client_options
 ---@return lunode.http.client
-function M.client(url, options)
+function M.client(url, options, excess)
+  ignored.after_options("http.client", excess)
   return client.new(url, options)
 end
 
@@ -180,7 +182,8 @@ end
 ---@return lunode.http.websocket? socket
 ---@return string? err, lunode.code? code  "ETIMEDOUT", "ECONNREFUSED", "EPROTO", …
 ---@return integer? status  the HTTP status if the server refused the upgrade
-function M.websocket(url, options)
+function M.websocket(url, options, excess)
+  ignored.after_options("http.websocket", excess)
   return handshake.connect(url, options)
 end
 

@@ -78,6 +78,15 @@ function M.argument(name, remedy, value, level)
   end
 end
 
+---Warns of a second table or a callback after a table of options. Hot paths test `excess` themselves.
+---@param name string  of the function
+---@param value any
+function M.after_options(name, value)
+  if value then
+    M.argument(name, "pass only one table", value, 2)
+  end
+end
+
 ---Warns of a number that is passed to a function that waits.
 ---@param name string  of the function
 ---@param value any

@@ -256,7 +256,8 @@ local metatable = {
 ---@param address string  "HOST:PORT", "[IPV6]:PORT" or "unix:/path"
 ---@param options? lunode.redis.options
 ---@return lunode.redis.client
-function M.connect(address, options)
+function M.connect(address, options, excess)
+  ignored.after_options("redis.connect", excess)
   local host, port = addresses.address(address, "redis.connect")
   options = addresses.check(options, OPTIONS, "redis.connect")
   options.persistent = true

@@ -2,6 +2,7 @@
 -- first use, so they cost nothing until then.
 
 local collections = require "lunode.collections"
+local ignored = require "lunode.ignored"
 
 local M = {}
 
@@ -12,7 +13,8 @@ local M = {}
 ---@param options? lunode.repl.console_options
 ---@return lunode.repl.console? console
 ---@return string? err, lunode.code? code
-function M.listen(path, objects, options)
+function M.listen(path, objects, options, excess)
+  ignored.after_options("repl.listen", excess)
   return require("lunode.repl.console").listen(path, objects, options)
 end
 

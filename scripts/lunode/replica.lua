@@ -163,7 +163,8 @@ replica_mt.__newindex = ignored.assignment("replica.open", OPTIONS)
 ---@param options lunode.replica_options
 ---@return lunode.replica? replica
 ---@return string? err, lunode.code? code
-function M.open(options)
+function M.open(options, excess)
+  ignored.after_options("replica.open", excess)
   suggest.check("replica.open", options, OPTIONS, 2)
   local self = setmetatable({
     dir = options.dir,

@@ -8,13 +8,15 @@
 --   world:run(10)
 --   print(world:trace { last = 20 })
 
+local ignored = require "lunode.ignored"
 local world = require "lunode.sim.world"
 
 local M = {}
 
 ---@param options? lunode.sim.options
 ---@return lunode.sim.world
-function M.new(options)
+function M.new(options, excess)
+  ignored.after_options("sim.new", excess)
   return world.new(options or {})
 end
 

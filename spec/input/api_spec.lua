@@ -98,7 +98,7 @@ end)
 
 -- A function's last parameter says what one more argument would have meant. After these it is no further payload: it
 -- belongs into a table or a callback, or it would be a second value for one setting.
-local FINAL = set [[… addresses b bounds callback callbacks capacity condition context count dir drift enabled event fn
+local FINAL = set [[… addresses b bounds callback capacity condition context count dir drift enabled event fn
   frees handler handlers help high indent index is_wanted j keep kind labels limit mark max max_bytes mode n nocase
   offset on_end permits port position prefix probability protocol read ready reason seconds seed signal signature since
   skew suffix sync term time to vote wait what block]]
@@ -106,11 +106,15 @@ local FINAL = set [[… addresses b bounds callback callbacks capacity condition
 -- These change nothing, and their result shows what they have used.
 local QUERIES = set [[base64 json msgpack resp http decoder kv.numbers page sim.random get exists hex from_hex
   base64url from_base64url random_bytes token keypair verify_password escape is_service is_interrupt of options_of at
-  as stream require room encode]]
+  as stream require room encode scan scan_prefix trace sim.html load_tls]]
+
+-- These end in a table of options and run for each request, which a check would slow.
+local HOT = set [[node.peers:call node.peers:all node.peers:quorum rpc.connection:call rpc.connection:open rpc.peer:call
+  rpc.peer:open service.context:effect service.context:send service.node:call service.client:call]]
 
 -- These take a diagnosis, for which `f(result, err, code)` is usual, or act on one thing in a visible way.
 local HARMLESS = set [[loop.report logger.traceback raft.driver:fail sim.history:ok sim.history:fail
-  sim.history:unknown sim.node:signal sim.etcd:end_lease repl.prompt:eval test.golden kv.ctx:notify]]
+  sim.history:unknown sim.node:signal sim.etcd:end_lease repl.prompt:eval test.golden test.prompt kv.ctx:notify]]
 
 -- These would lose data, a limit or a callback, although their last parameter, if they have one, does not show it.
 local SENDERS = set [[conn:close conn:shutdown task.stream:close task.stream:shutdown rpc.stream:finish
@@ -118,7 +122,7 @@ local SENDERS = set [[conn:close conn:shutdown task.stream:close task.stream:shu
   service.context:keys loop.defer loop.before_sleep loop.signal loop.run wall_clock.at process.start process.run
   process.program:read http.request:body http.request:form http.request:json http.request:chunks http.response:read
   http.response:chunks http.request http.get http.client:request http.client:get http.client:post sim.world:heal
-  task.semaphore:release task.channel:close]]
+  task.semaphore:release task.channel:close service.member:stop http.listen http.client http.websocket decoder.new]]
 
 -- These also look past a nil.
 local PAST_NIL = set [[task.stream:write task.stream:send task.channel:try_send node.peers:write node.store:put
@@ -135,8 +139,8 @@ it("an extra argument is reported once, wherever it could be data", function()
   local cases = {}
   for _, fn in ipairs(reference.functions) do
     local last = fn.params[#fn.params]
-    if last and not (OPTIONS[last.name] or FINAL[last.name] or QUERIES[fn.owner] or QUERIES[fn.name]
-      or HARMLESS[fn.id]) or SENDERS[fn.id] then
+    if last and not (FINAL[last.name] or QUERIES[fn.owner] or QUERIES[fn.name] or HARMLESS[fn.id] or HOT[fn.id])
+      or SENDERS[fn.id] then
       for _, extra in ipairs { '"x"', PAST_NIL[fn.id] and 'nil, "x"' } do
         cases[#cases + 1] = { fn.owner, ("for _ = 1, 2 do pcall(function() %s end) end"):format(call(fn, nil, extra)),
           "^%S+" .. fn.name .. ": an extra argument is ignored[^\n]*\n$" }
@@ -316,6 +320,10 @@ it("an option in the wrong table is reported", function()
     local source = 'local server = require("lunode.tcp_server").listen("127.0.0.1", 0, {}, { tls = {} }) '
       .. 'require("lunode.tcp_client").connect("127.0.0.1", select(2, server:sock()), {}, { tls = true })'
     cases[#cases + 1] = { owner, source, "^tcp_server.listen: an extra.*tcp_client.connect: an extra" }
+    for name in ("http.listen rpc.serve udp.bind file.read"):gmatch "%S+" do -- a node wraps these
+      source = ('pcall(require("lunode.%s").%s, 1, 2, 3, {})'):format(name:match "(.*)%.(.*)")
+      cases[#cases + 1] = { owner, source, "^" .. name .. ": an extra[^\n]*\n$" }
+    end
     source = 'local o = require "lunode.loop" o.defer(nothing%s) o.timer(0, nothing, nil%s) '
       .. 'require("lunode.process").start({ "true" }%s)'
     cases[#cases + 1] = { owner, source:gsub("%%s", ", {}"), "^loop.defer: an.*loop.timer: an.*process.start: an" }

@@ -294,7 +294,8 @@ end
 ---@param fn fun(socket: lunode.http.websocket)
 ---@param options? lunode.http.websocket_options
 ---@return any body, integer? status, table? headers  for the handler to return
-function methods:websocket(fn, options)
+function methods:websocket(fn, options, excess)
+  ignored.after_options("request:websocket", excess)
   if type(fn) ~= "function" then
     error(("request:websocket: expected a function, got a %s"):format(type(fn)), 2)
   end

@@ -382,7 +382,8 @@ end
 
 ---Changes the TLS options for new connections. Files that have changed are read again.
 ---@param tls lunode.tls_options
-function methods:set_tls(tls)
+function methods:set_tls(tls, excess)
+  ignored.after_options("server:set_tls", excess)
   self.listener:set_tls(tls)
 end
 

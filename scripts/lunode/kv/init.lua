@@ -469,7 +469,8 @@ end
 ---@return string? reason  the cause, if the code is ambiguous. For an address: "listen", "tls_listen",
 ---  "redirect_listen" or "cluster_listen". For the TLS files: "tls". For the directory (EFOREIGN): "member" (it belongs
 ---  to a member), "founders" (it has other initial members) or "data" (it has standalone data)
-function M.start(options)
+function M.start(options, excess)
+  ignored.after_options("kv.start", excess)
   local fault = options_of.fault(options)
   if fault then
     error(fault, 2)

@@ -66,7 +66,8 @@ local function listen_on_port(set, prefix, fn, host, port, first, second)
 end
 
 -- A UDP port cannot have two sockets, so the versions of a custom node share one.
-local function bind(set, fn, host, port, options)
+local function bind(set, fn, host, port, options, excess)
+  ignored.after_options("udp.bind", excess)
   local on_message = set.is_whole and type(options) == "table" and options.on_message
   if type(on_message) ~= "function" then
     return listen_on_port(set, "udp ", fn, host, port, options)
@@ -204,7 +205,8 @@ local function defer(set, fn, deferred, excess)
 end
 
 -- A script cannot wait while it loads, or in a rehearsal.
-local function read_file(set, fn, path, options)
+local function read_file(set, fn, path, options, excess)
+  ignored.after_options("file.read", excess)
   local text, err, code
   if type(path) ~= "string" or options and options.callback then
     return outside(set, fn, path, options)
@@ -230,9 +232,7 @@ local WRAPPERS = {
   ["lunode.socket"] = { tcp = client },
   ["lunode.tcp_client"] = {
     connect = function(set, fn, host, port, options, excess)
-      if excess ~= nil then
-        ignored.argument("tcp_client.connect", "pass only one table", excess)
-      end
+      ignored.after_options("tcp_client.connect", excess)
       if set.is_closed then -- without its callbacks, because `on_close` would connect again
         return set:add(close, fn(host, port, {}))
       end
@@ -246,7 +246,8 @@ local WRAPPERS = {
     client = function(set, fn, ...) -- it connects at its first request
       return M.bind_methods(set, { request = 3 }, set:add(nil, fn(...)))
     end,
-    listen = function(set, fn, address, routes, options)
+    listen = function(set, fn, address, routes, options, excess)
+      ignored.after_options("http.listen", excess)
       if type(routes) == "table" then
         routes = collections.merge({}, routes)
         for route, handler in pairs(routes) do -- replaces each
@@ -258,7 +259,8 @@ local WRAPPERS = {
   },
   ["lunode.rpc"] = {
     peer = client_with { call = 3 },
-    serve = function(set, fn, address, served, options)
+    serve = function(set, fn, address, served, options, excess)
+      ignored.after_options("rpc.serve", excess)
       set.served[served or set] = true
       return listen_on_address(set, stop_listening, fn, address, served, bind_callbacks(set, options))
     end,
@@ -278,9 +280,7 @@ local WRAPPERS = {
   },
   ["lunode.tcp_server"] = {
     listen = function(set, fn, host, port, options, excess)
-      if excess ~= nil then
-        ignored.argument("tcp_server.listen", "pass only one table", excess)
-      end
+      ignored.after_options("tcp_server.listen", excess)
       if type(options) == "table" then
         local on_connect = options.on_connect
         options = collections.merge({}, options)

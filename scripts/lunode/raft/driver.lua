@@ -423,7 +423,8 @@ end
 ---  …
 ---@return string? reason  the cause, if the code is ambiguous: as for storage.open; "cluster_listen" for the address;
 ---  "tls" for the TLS files
-function M.open(options)
+function M.open(options, excess)
+  ignored.after_options("driver.open", excess)
   local founders = check(options)
   local o = setmetatable({}, { __index = options })
   o.election_timeout = options.election_timeout or 1.0

@@ -408,7 +408,8 @@ end
 ---@param address string
 ---@param opts table?
 ---@return lunode.rpc.peer
-function M.new(address, opts)
+function M.new(address, opts, excess)
+  ignored.after_options("rpc.peer", excess)
   local host, port = options.address(address, "rpc.peer")
   local given = options.check(opts, OPTIONS, "rpc.peer")
   local self = setmetatable({

@@ -115,7 +115,8 @@ end
 ---@param opts table?
 ---@return lunode.rpc.server? server
 ---@return string? err, lunode.code? code
-function M.new(address, table_of_methods, opts)
+function M.new(address, table_of_methods, opts, excess)
+  ignored.after_options("rpc.serve", excess)
   local host, port = options.address(address, "rpc.serve")
   if type(table_of_methods) ~= "table" then
     error(("rpc.serve: expected a table of methods, got a %s"):format(type(table_of_methods)), 2)
@@ -158,7 +159,8 @@ end
 
 ---Changes the TLS options for new connections. Files that have changed are read again.
 ---@param tls lunode.tls_options
-function methods:set_tls(tls)
+function methods:set_tls(tls, excess)
+  ignored.after_options("server:set_tls", excess)
   self.listener:set_tls(tls)
 end
 

@@ -608,7 +608,10 @@ end
 
 ---Shuts down gracefully, in a separate task: stops accepting calls, finishes those in progress, and transfers
 ---leadership.
-function methods:stop()
+function methods:stop(excess)
+  if excess then
+    ignored.argument("member:stop", "remove it (it takes no timeout or callback)", excess)
+  end
   if self.ending or self.closed then
     return
   end

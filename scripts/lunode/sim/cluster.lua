@@ -155,7 +155,8 @@ end
 ---@param options? lunode.sim.reload_options
 ---@return true? ok
 ---@return string? err  why a member keeps its old code or has exited; the members after it are not reloaded
-function methods:reload(path, options)
+function methods:reload(path, options, excess)
+  ignored.after_options("cluster:reload", excess)
   options = options or {}
   fields.check("cluster:reload", options, RELOAD_OPTIONS, 2)
   local ids = fields.list("cluster:reload: members", options.members, 2)
@@ -209,7 +210,8 @@ end
 ---@param model "register"|"counter"|"set"|"list"
 ---@param options? lunode.sim.workload_options
 ---@return lunode.sim.workload
-function methods:workload(model, options)
+function methods:workload(model, options, excess)
+  ignored.after_options("cluster:workload", excess)
   return (workloads.start(self.world, self, model, options or {}, "cluster:workload"))
 end
 

@@ -355,7 +355,8 @@ end
 ---"bandwidth", "udp", "reset", "half_open", "slow_reader" and "accept_failures".
 ---@param options lunode.sim.fault_options
 ---@return lunode.sim.fault
-function methods:fault(options)
+function methods:fault(options, excess)
+  ignored.after_options("world:fault", excess)
   local name = checked(self) and type(options) == "table" and options.kind
   local kind = kinds[name or error('world:fault: expected a table with a kind, such as { kind = "crash" }', 2)]
   if not kind and self:has_fault(options.kind) then
@@ -386,7 +387,8 @@ end
 ---{"a", "b"} }` blocks traffic from a to b. With `duration`, it heals after that many seconds.
 ---@param options table
 ---@return lunode.sim.fault
-function methods:partition(options)
+function methods:partition(options, excess)
+  ignored.after_options("world:partition", excess)
   return checked(self).net:partition(options)
 end
 
@@ -405,7 +407,8 @@ end
 ---Injects a random schedule of faults, derived from the seed. The schedule is also in `world.schedule`.
 ---@param options? lunode.sim.swarm_options
 ---@return lunode.sim.planned[]
-function methods:swarm(options)
+function methods:swarm(options, excess)
+  ignored.after_options("world:swarm", excess)
   local schedule = swarm.plan(checked(self), options or {}) -- no tail call: errors name the caller of this
   self.planned_at = self.now
   return schedule
@@ -415,7 +418,8 @@ end
 ---`pairs`, and the values of `lunode.buggify`. It needs no tuning. Call it after creating the nodes and before running
 ---them. The faults end by themselves, and are listed in `world.schedule`.
 ---@param options? lunode.sim.explore_options
-function methods:explore(options)
+function methods:explore(options, excess)
+  ignored.after_options("world:explore", excess)
   explore.plan(checked(self), options or {})
   self.planned_at = self.now
 end

@@ -316,7 +316,8 @@ end
 ---within a minute, or if a member has exited or does not answer. A member may refuse calls, or be down because of the
 ---test. Last, it writes each key and through each member, and warns if that does not succeed within a minute.
 ---@param limits? { steps: integer?, configurations: integer? }  of the search, as for `history:check`
-function methods:check(limits)
+function methods:check(limits, excess)
+  ignored.after_options("workload:check", excess)
   fields.check("workload:check", limits or {}, LIMITS, 2)
   local world, plan = self.world, self.plan
   if plan.unread then

@@ -13,6 +13,7 @@ local collections = require "lunode.collections"
 local faults = require "lunode.sim.faults"
 local fields = require "lunode.sim.fields"
 local futures = require "lunode.sim.explore.futures"
+local ignored = require "lunode.ignored"
 local nodes = require "lunode.sim.node"
 local properties = require "lunode.sim.properties"
 local random = require "lunode.sim.random"
@@ -247,7 +248,8 @@ end
 ---@param args? (string|number)[]
 ---@param options? lunode.sim.node_options
 ---@return lunode.sim.node
-function methods:node(name, source, args, options)
+function methods:node(name, source, args, options, excess)
+  ignored.after_options("world:node", excess)
   if type(name) ~= "string" or not name:find("^[%w_][%w_.-]*$") then
     error(("world:node: expected a name of letters, digits, _, . and -, got %s"):format(tostring(name)), 2)
   elseif self.by_name[name] then
@@ -275,7 +277,8 @@ end
 ---@param members? integer  (default 3)
 ---@param options? lunode.sim.cluster_options
 ---@return lunode.sim.cluster
-function methods:cluster(path, members, options)
+function methods:cluster(path, members, options, excess)
+  ignored.after_options("world:cluster", excess)
   local cluster = require("lunode.sim.cluster").start(self, path, members or 3, options or {})
   self.member_ids = cluster.ids
   return cluster
@@ -286,7 +289,8 @@ end
 ---@param model "register"|"counter"|"set"|"list"
 ---@param options? lunode.sim.workload_options
 ---@return lunode.sim.workload
-function methods:workload(addresses, model, options)
+function methods:workload(addresses, model, options, excess)
+  ignored.after_options("world:workload", excess)
   local workloads = require "lunode.sim.workload"
   return (workloads.start(self, workloads.cluster_at(self, addresses), model, options or {}, "world:workload"))
 end

@@ -2,6 +2,7 @@
 
 local collections = require "lunode.collections"
 local decoders = require "lunode.decoder"
+local ignored = require "lunode.ignored"
 local scheduler = require "lunode.task.scheduler"
 local streams = require "lunode.task.stream"
 local tcp_client = require "lunode.tcp_client"
@@ -56,7 +57,8 @@ end
 ---  KiB)
 ---@return lunode.task.stream? stream
 ---@return string? err, lunode.code? code
-function M.connect(host, port, options)
+function M.connect(host, port, options, excess)
+  ignored.after_options("task.connect", excess)
   local task = scheduler.waiter "task.connect"
   scheduler.check_wait()
   local all, read_limit, decoding = connection_options(options, "task.connect")

@@ -1,6 +1,7 @@
 -- `on_message` callbacks that can wait. The connection keeps the order and applies backpressure: see
 -- bindings/io/conn_messages.c.
 
+local ignored = require "lunode.ignored"
 local loop = require "lunode.loop"
 local scheduler = require "lunode.task.scheduler"
 local suggest = require "lunode.options.suggest"
@@ -101,7 +102,8 @@ end
 ---@param fn fun(conn: lunode.conn, ...): any, any?
 ---@param options? {batch?: integer}  batch: the maximum number of messages in one call
 ---@return fun(conn: lunode.conn, ...)
-function M.handler(fn, options)
+function M.handler(fn, options, excess)
+  ignored.after_options("task.handler", excess)
   scheduler.check_function(fn, "task.handler")
   suggest.check("task.handler", options or {}, { "batch" }, 2)
   local limit = (options or {}).batch

@@ -491,7 +491,8 @@ end
 ---@param options lunode.tls_options|true
 ---@return true? ok
 ---@return string? err, lunode.code? code  "ETLS", after which the connection is closed; …
-function methods:start_tls(options)
+function methods:start_tls(options, excess)
+  ignored.after_options("stream:start_tls", excess)
   local task = waiter "stream:start_tls"
   scheduler.check_wait()
   if self.writer or self.reader then
@@ -607,7 +608,8 @@ end
 
 ---Sets options of the connection, and `read_limit`.
 ---@param options table
-function methods:set(options)
+function methods:set(options, excess)
+  ignored.after_options("stream:set", excess)
   if type(options) ~= "table" then
     error(("stream:set: expected a table, got a %s"):format(type(options)), 2)
   end

@@ -210,7 +210,8 @@ end
 
 ---Receives the values that members send with `write`. Call it in `start`.
 ---@param callbacks lunode.node.peer_callbacks
-function methods:listen(callbacks)
+function methods:listen(callbacks, excess)
+  ignored.after_options("peers:listen", excess)
   member_of(self, "peers:listen"):register("peers:listen", callbacks)
 end
 

@@ -142,7 +142,8 @@ end
 ---@param addresses string[]  "HOST:PORT" of some or all members
 ---@param options? lunode.service.client_options
 ---@return lunode.service.client
-function M.connect(addresses, options)
+function M.connect(addresses, options, excess)
+  ignored.after_options("service.connect", excess)
   suggest.check("service.connect", options or {}, suggest.names(OPTIONS), 2)
   if type(addresses) ~= "table" or #addresses == 0 then
     error('service.connect: expected a list of addresses, such as { "10.0.0.1:7000", "10.0.0.2:7000" }', 2)
