@@ -128,13 +128,14 @@ end
 ---The `__newindex` of an object, on which `object.timeout = 1` would look like a change of that option.
 ---@param name string  of the function that takes the options
 ---@param options table  a list or a set; a string in a set names another function, which takes that option
+---@param format? string  the warning, with a %s for the key
 ---@return fun(object: table, key: any, value: any)
-function M.assignment(name, options)
+function M.assignment(name, options, format)
   options = options[1] and collections.set_of(options) or options
   return function(object, key, value)
     if options[key] and not is_library(debug.getinfo(2, "S")) then
       M.warn(type(options[key]) == "string" and options[key] --[[@as string]] or name,
-        "an assignment does not set the option '%s'; pass it to this function", key)
+        format or "an assignment does not set the option '%s'; pass it to this function", key)
     end
     rawset(object, key, value)
   end

@@ -185,6 +185,7 @@ local SOME_OPTIONS = {
   ["service.member"] = "requirepass settings", ["raft.driver"] = "on_role secret", ["replica"] = "cache",
   ["process.program"] = "timeout input", ["repl.console"] = "seconds", ["service.watch"] = "after",
   ["sim.cluster"] = "settings", ["sim.workload"] = "clients", ["sim.node"] = "drift", ["sim.fault"] = "duration",
+  ["sim.world"] = "latency bandwidth keep compare", ["http.request"] = "status body",
 }
 
 it("an assignment of an option or of a row is reported", function()
@@ -193,7 +194,7 @@ it("an assignment of an option or of a row is reported", function()
     local assign = 'local o, k = objects["' .. owner .. '"], "%s" o[k] = 1 assert(o[k] == 1) o[k] = nil'
     cases[#cases + 1] = { owner, assign:format "authenticated", "^$" }
     for name in names:gmatch "%S+" do
-      cases[#cases + 1] = { owner, assign:format(name), "^[^\n]*does not set the option '" .. name .. "'[^\n]*\n$" }
+      cases[#cases + 1] = { owner, assign:format(name), "^[^\n]*does not set the %S+ '?" .. name .. "[^\n]*\n$" }
     end
   end
   for _, fn in ipairs(reference.functions) do
@@ -213,10 +214,9 @@ end)
 local PLAIN_TABLES = {
   ["it has no options or rows"] = [[task task.event task.semaphore task.channel metrics.metric metrics.writer
     page.history repl.prompt wall_clock.timer kv.save sim.random sim.net service.simulated_groups service.node
-    service.context kv.ctx rpc.context]],
+    kv.ctx rpc.context]],
   ["its fields are the script's"] = "node.self",
   ["its main options are fields, unseen by `__newindex`"] = "http.response rpc.stream sim.etcd sim.history",
-  ["it gains fields for each request or event, which a check would slow"] = "http.request sim.world",
 }
 
 it("each other type refuses an assignment, or is listed with the reason why not", function()
@@ -225,7 +225,8 @@ it("each other type refuses an assignment, or is listed with the reason why not"
   for _, fn in ipairs(reference.functions) do
     if fn.is_method and not is_covered[fn.owner] and not SOME_OPTIONS[fn.owner] then
       is_covered[fn.owner] = true
-      cases[#cases + 1] = { fn.owner, ('(objects["%s"] or {}).timeout = 1'):format(fn.owner), "^raised" }
+      cases[#cases + 1] = { fn.owner, ('(objects["%s"] or {}).timeout = 1'):format(fn.owner),
+        fn.owner == "service.context" and "^ctx: the field 'timeout' is lost" or "^raised" }
     end
   end
   assert.is_true(#cases >= 10)
@@ -274,6 +275,8 @@ it("input that would go unused in its combination is reported, and correct input
     { "process", 'for _ in require("lunode.process").start { "echo" }:chunks() do end', "^$" },
     { "logger", 'logger.info("got", 5)', "^logger.info: an extra argument" },
     { "rpc.peer", 'objects["rpc.peer"].data = 1 assert(objects["rpc.peer"].data == 1)', "^$" },
+    { "service.context", "ctx.user = 1 assert(ctx.user == 1)", "^ctx: [^\n]*\n$" },
+    { "sim", "local w = sim.new() w:run(1) w.latency = 1", "^sim.new: an assignment" },
     { "service.context", "ctx.store.k = nil", "^raised.*stores nothing" },
     { "crypto", 'for _ = 1, 110 do require("lunode.crypto").sha256("a", 1) end', "^crypto.sha256" },
     { "crypto", 'require("lunode.crypto").sha256("a", 1)', "^$" }, -- the stack is now rarely searched

@@ -12,7 +12,7 @@ local task_streams = require "lunode.task.stream"
 local urls = require "lunode.http.url"
 local wire = require "lunode.http.wire"
 
-local encode_body, time = wire.encode_body, loop.time
+local encode_body, rawset, time = wire.encode_body, rawset, loop.time
 
 local M = {}
 
@@ -85,7 +85,9 @@ end
 local methods = {}
 
 local function decode_query(self, name)
-  self.query, self.query_lists = urls.decode_query(self.query_text or "")
+  local query, lists = urls.decode_query(self.query_text or "")
+  rawset(self, "query", query)
+  rawset(self, "query_lists", lists)
   return self[name]
 end
 
@@ -116,6 +118,8 @@ function M.class(options, cors)
   collections.merge(shared, methods)
   return {
     __name = "lunode.http.request",
+    __newindex = ignored.assignment("request", { "body", "status" }, -- hot paths avoid it with rawset
+      "an assignment does not set the response's %s; return body, status, headers from the handler"),
     __index = function(self, name)
       local value = shared[name]
       if value == nil and LAZY[name] then
@@ -220,7 +224,8 @@ function methods:body(excess)
   end
   local unread = self.unread
   if unread then
-    self.content, self.unread = unread, nil
+    rawset(self, "content", unread)
+    self.unread = nil
     return unread
   elseif self.left == 0 then
     return self.content or ""
@@ -375,9 +380,10 @@ end
 -- Decides whether the connection stays open, and returns the header that says so.
 local function persistence(self, given)
   local closes = wire.has_token(given.connection, "close")
-  self.keep = self.keep and not closes and not self.unframed
+  local keep = self.keep and not closes and not self.unframed
     and (self.complete or not self.err and not self.expects and self.left - self.size <= MOST_UNREAD)
-  if not self.keep then
+  rawset(self, "keep", keep)
+  if not keep then
     return closes and "" or "Connection: close\r\n"
   end
   return self.old and not wire.has_token(given.connection, "keep-alive") and "Connection: keep-alive\r\n" or ""
@@ -437,7 +443,8 @@ function methods:respond(body, status, headers)
   local is_small = #bytes <= SMALL_BODY
   local message = STATUS_LINES[status] .. own .. (given.date and "" or date_line()) .. persistence(self, given)
     .. (kind and not given["content-type"] and TYPE_LINES[kind] or "") .. frame .. "\r\n" .. (is_small and bytes or "")
-  self.begun, self.expects = true, false
+  rawset(self, "begun", true)
+  rawset(self, "expects", false)
   if is_small and not streams then
     return write(self, message)
   end

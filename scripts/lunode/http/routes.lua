@@ -118,9 +118,9 @@ function methods:find(method, path)
     handler = handler_of(entry, method)
     local found = handler and { path:match(entry.pattern) }
     if found and found[1] then
-      local params = {}
-      for i, name in ipairs(entry.names) do
-        params[name] = urls.unescape(found[i])
+      local params, names = {}, entry.names
+      for i = 1, #names do
+        params[names[i]] = urls.unescape(found[i])
       end
       return handler, params
     end

@@ -133,7 +133,7 @@ local function ask(self, request, is_whole)
     return wire.too_long(request) .. "\n", 413
   end
   if params then
-    request.params = params
+    rawset(request, "params", params)
   end
   local done, body, status, headers = request.guard:call(self.options.handler_timeout, handler, request)
   if not done and (request.reader.stream.ended or request.reader.stream.gone) then
@@ -155,7 +155,9 @@ local function answer(self, request, is_whole)
     requests.switch(request, body, headers)
     return false, body
   end
-  request.keep = request.keep and not self.closing
+  if self.closing then
+    request.keep = false
+  end
   request:respond(body, status, headers)
   return request.keep and not self.closing and request:pass_over()
 end

@@ -83,6 +83,10 @@ local KNOWN = {
 
 local OPTIONS = fields.set "seed epoch budget errors trace keep compare latency bandwidth"
 
+-- Each event sets `current`, which a check of assignments would slow.
+local running_metatable = collections.merge({}, metatable)
+metatable.__newindex = ignored.assignment("sim.new", OPTIONS)
+
 local function check(options)
   fields.check("sim.new", options, OPTIONS, 3)
   for name, kind in pairs(KNOWN) do
@@ -360,7 +364,8 @@ function methods:drive(limit, predicate)
   self.running = true
   local restore = code.lend_require(self)
   watchdog.start(self.budget)
-  local ok, value = pcall(spin, self, limit, predicate)
+  local ok, value = pcall(spin, setmetatable(self, running_metatable), limit, predicate)
+  setmetatable(self, metatable)
   watchdog.stop()
   restore()
   self.running = false

@@ -25,6 +25,12 @@ local op = NONE ---@type lunode.service.operation
 local methods = {}
 rows.context_metatable.__index = methods
 
+-- It only warns, because a handler may pass a value to its helpers in this way.
+function rows.context_metatable.__newindex(ctx, key, value)
+  ignored.warn("ctx", "the field '%s' is lost when this call returns; use ctx.store:put or a local variable", key)
+  rawset(ctx, key, value)
+end
+
 -- `now` is looked up on demand: a call that has seen the time must log it, so that no later leader goes below it.
 setmetatable(methods, { __index = function(_, name)
   if name == "now" then
