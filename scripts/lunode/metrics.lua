@@ -9,6 +9,7 @@ local http = require "lunode.http"
 local ignored = require "lunode.ignored"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local scheduler = require "lunode.task.scheduler"
 local secrets = require "lunode.secrets"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
@@ -412,6 +413,7 @@ end
 ---code's functions write only the metrics that the new code does not.
 ---@param fn fun(writer: lunode.metrics.writer)
 function M.collect(fn)
+  scheduler.check_function(fn, "metrics.collect")
   collectors[#collectors + 1] = fn
 end
 

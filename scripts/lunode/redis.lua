@@ -12,6 +12,7 @@ local ignored = require "lunode.ignored"
 local links = require "lunode.redis.link"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
+local scheduler = require "lunode.task.scheduler"
 local sessions = require "lunode.redis.session"
 local task = require "lunode.task"
 
@@ -145,6 +146,7 @@ end
 ---@param name string
 ---@param ... string|number
 function methods:send(callback, name, ...)
+  scheduler.check_function(callback, "client:send")
   local words = check_words(tostring(name), name, ...)
   task.spawn(function()
     callback(self:call(table.unpack(words, 1, words.n)))

@@ -23,6 +23,9 @@ end
 ---@param on_end? fun()  called when the user exits
 ---@return lunode.repl.prompt prompt
 function M.start(objects, on_end)
+  if on_end then
+    require("lunode.task.scheduler").check_function(on_end, "repl.start")
+  end
   local task = require "lunode.task"
   local budget = require "lunode.budget"
   local peers = require("lunode.repl.peers").new()

@@ -168,6 +168,18 @@ it("a timeout or a last chunk is reported by a function that takes none", functi
   check(cases)
 end)
 
+it("a callback that is no function is refused at the call", function()
+  local cases = {}
+  for i, source in ipairs {
+    '$:propose("k", 5)', "$:read(5)", '$:change({ kind = "remove", id = "k" }, 5)', '$:transfer("k", 5)',
+    'objects["redis.client"]:send("GET", "k")', 'require("lunode.metrics").collect {}',
+    'require("lunode.repl").start({}, {})',
+  } do
+    cases[i] = { "raft", source:gsub("%$", 'objects["raft.driver"]'), "^raised %S*user.lua:%d+: .*expected a function" }
+  end
+  check(cases)
+end)
+
 -- By the function that takes an object's options.
 local OBJECTS = {
   ["etcd.connect"] = "etcd.client", ["http.client"] = "http.client", ["http.listen"] = "http.server",

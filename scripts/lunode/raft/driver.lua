@@ -528,6 +528,7 @@ end
 -- With a function, asks; without one, waits in a task for what it would be called with.
 local function ask(fn, method, requests_of, what, ...)
   if fn then
+    scheduler.check_function(fn, "the driver's callback")
     return method(requests_of, what, fn, ...)
   end
   scheduler.check_wait()
@@ -551,6 +552,9 @@ end
 ---@return any result, lunode.rpc.error? err  without `fn`
 function methods:propose(payload, fn, context, prefix)
   local via = self.forwarding or self.requests
+  if type(fn) == "function" then -- the hot path
+    return via:propose(payload, fn, context, prefix)
+  end
   return ask(fn, via.propose, via, payload, context, prefix)
 end
 
