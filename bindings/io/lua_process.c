@@ -258,7 +258,7 @@ bool ln_to_callback(lua_State *L, int index) {
 }
 
 void ln_check_callback(lua_State *L, int index) {
-    if (!ln_to_callback(L, index))
+    if (!lua_isfunction(L, index) && !ln_to_callback(L, index))
         luaL_checktype(L, index, LUA_TFUNCTION);
 }
 

@@ -9,6 +9,7 @@ local ignored = require "lunode.ignored"
 local scheduler = require "lunode.task.scheduler"
 local suggest = require "lunode.options.suggest"
 
+local math_type = math.type
 local park, waiter, wake_now = scheduler.park, scheduler.waiter, scheduler.wake_now
 
 local M = {}
@@ -277,7 +278,7 @@ local function not_open()
 end
 
 local function check_count(count, least, what)
-  if math.type(count) ~= "integer" or count < least then
+  if math_type(count) ~= "integer" or count < least then
     error(("%s: expected a number of bytes, at least %d, got %s"):format(what, least, suggest.non_number(count)), 3)
   end
 end
