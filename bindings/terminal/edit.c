@@ -174,12 +174,15 @@ static void on_turn(struct ln_job *job) {
     read_input(box);
 }
 
-static int start_watching(struct watcher_box *box) {
+static int start_watching(lua_State *L, struct watcher_box *box) {
     int rc = LN_OK;
     if (!box->is_file && !ln_io_active(&box->io)) {
         rc = ln_io_start(box->loop, &box->io, STDIN_FILENO, EPOLLIN, on_input);
         box->is_file = rc == -EPERM;
     }
+    if (rc == -EEXIST)
+        luaL_error(L, "another prompt is reading the standard input; call repl.start only once, "
+                      "or after prompt:leave()");
     if (!box->is_file)
         return rc;
     ln_loop_defer(box->loop, &box->job, on_turn);
@@ -193,7 +196,7 @@ static int edit_watch(lua_State *L) {
     luaL_setmetatable(L, WATCHER_TYPE);
     lua_pushvalue(L, 1);
     lua_setiuservalue(L, -2, 1);
-    int rc = start_watching(box);
+    int rc = start_watching(L, box);
     if (rc != LN_OK)
         return ln_push_failure(L, rc, NULL);
     box->ref = ln_pin(L, -1);
@@ -207,7 +210,7 @@ static int watcher_pause(lua_State *L) {
 
 static int watcher_resume(lua_State *L) {
     struct watcher_box *box = check_watcher(L);
-    int rc = box->ref == LUA_NOREF ? LN_OK : start_watching(box); /* else it has ended */
+    int rc = box->ref == LUA_NOREF ? LN_OK : start_watching(L, box); /* else it has ended */
     if (rc != LN_OK)
         return luaL_error(L, "cannot watch the standard input: %s", ln_status_text(rc));
     return 0;

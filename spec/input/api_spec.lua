@@ -16,7 +16,7 @@ local ARGUMENTS = {
   position = "1", private_key = '("k"):rep(32)', record = '{ id = "k" }', routes = "{}", seconds = "1", source = "nil",
   target = '"/"', ttl = "5", url = "url", world = "sim.new()", ready = "nil",
   delay = "3600", interval = "nil", expiry = "nil", kind = "nil", given = "nil", options = "nil", n = "1", max = "nil",
-  ["loop.signal name"] = '"WINCH"',
+  callbacks = "{}", machine = "{}", ["loop.signal name"] = '"WINCH"',
   ["http.websocket url"] = '"ws" .. url:sub(5)', ["node.peers:call id"] = "self.id",
   ["node.peers:write id"] = "self.id", ["service.table:page name"] = "nil", ["sim.world:node name"] = '"new"',
   ["sim.world:workload addresses"] = '{ "k:7000" }',
@@ -177,6 +177,7 @@ it("a callback that is no function is refused at the call", function()
   } do
     cases[i] = { "raft", source:gsub("%$", 'objects["raft.driver"]'), "^raised %S*user.lua:%d+: .*expected a function" }
   end
+  cases[#cases + 1] = { "node.self", 'require("lunode.metrics").collect {}', cases[1][3] }
   check(cases)
 end)
 

@@ -252,6 +252,14 @@ it("running a prompt that runs already is reported", function()
     (select(3, require("spec.support.lunode").run { "run", script })))
 end)
 
+it("a second prompt is refused", function()
+  local dir = tmp.dir()
+  tmp.write(dir .. "/p.lua", 'for _ = 1, 2 do require("lunode.repl").start {} end')
+  local with_open_input = { "sh", "-c", 'mkfifo in && exec "$@" <>in', "sh" }
+  assert.matches("another prompt is reading the standard input",
+    (select(3, require("spec.support.lunode").run { "run", "p.lua", cwd = dir, wrapper = with_open_input })))
+end)
+
 sim_it("a second state machine is refused", { seeds = { 1 } }, function(world)
   world:cluster(tmp.write(tmp.dir() .. "/n.lua", [[return require("lunode.node").define { name = "n",
     start = function(self)
