@@ -159,7 +159,7 @@ local function answer(self, request, is_whole)
     request.keep = false
   end
   request:respond(body, status, headers)
-  return request.keep and not self.closing and request:pass_over()
+  return request.keep and not self.closing and (is_whole or request:pass_over())
 end
 
 -- Tells an error of a handler's, with the traceback that its task has kept of it.

@@ -82,7 +82,7 @@ function M.decode_query(text, max_fields)
     local middle = field:find("=", 1, true) or #field + 1
     M.add_field(values, lists, http_parser.unescape(field:sub(1, middle - 1), true),
       http_parser.unescape(field:sub(middle + 1), true))
-    left, position = left - 1, text:match("^&*()", stop)
+    left, position = left - 1, stop > #text and stop or text:match("^&*()", stop)
   end
   return values, lists
 end
