@@ -2,26 +2,12 @@
 -- object a stray assignment. A new function fails here until it reports them, or is listed with the reason why not.
 -- spec/cli/repeated_options_spec.lua does the same for the options of nodes.
 
+local call = require "spec.input.call"
 local reference = require "spec.input.reference"
 local scripts = require "spec.input.scripts"
 local wait = require "lunode.test.wait"
 
 local check, set = scripts.check, reference.set
-
--- The source of an argument, by "FUNCTION PARAMETER" or "PARAMETER". All others are "k".
-local ARGUMENTS = {
-  address = '"127.0.0.1:0"', addresses = "{ address }", args = "{}", callback = "nothing", fn = "nothing",
-  clusters = "{ a = { address } }", file = '"service.lua"', handler = "nothing", host = "host", members = "1",
-  method = '"GET"', methods = "{}", model = '"register"', objects = "{}", path = '"node.lua"', port = "port",
-  position = "1", private_key = '("k"):rep(32)', record = '{ id = "k" }', routes = "{}", seconds = "1", source = "nil",
-  target = '"/"', ttl = "5", url = "url", world = "sim.new()", ready = "nil",
-  delay = "3600", interval = "nil", expiry = "nil", kind = "nil", given = "nil", options = "nil", n = "1", max = "nil",
-  callbacks = "{}", machine = "{}", ["loop.signal name"] = '"WINCH"',
-  ["http.websocket url"] = '"ws" .. url:sub(5)', ["node.peers:call id"] = "self.id",
-  ["node.peers:write id"] = "self.id", ["service.table:page name"] = "nil", ["sim.world:node name"] = '"new"',
-  ["sim.world:workload addresses"] = '{ "k:7000" }',
-  ["node.self:listen name"] = false, ["node.self:bind name"] = false, ["redis.connect address"] = "address",
-}
 
 -- Fields without which a table is refused before its unknown key is seen.
 local REQUIRED = {
@@ -35,18 +21,6 @@ local REQUIRED = {
   ["service.start"] = 'dir = "s", listen = "127.0.0.1:0",',
   ["sim.world:fault"] = 'kind = "reset",',
 }
-
--- A script that visibly requires lunode.node would be run as a node.
-local function call(fn, replaced, source)
-  local list = {}
-  for _, param in ipairs(fn.params) do
-    local own = ARGUMENTS[fn.id .. " " .. param.name]
-    list[#list + 1] = param == replaced and source or own ~= false and (own or ARGUMENTS[param.name] or '"k"') or nil
-  end
-  list[#list + 1] = not replaced and source or nil
-  return (fn.is_method and 'objects["%s"]:%s(%s)' or 'require("lunode." .. "%s").%s(%s)'):format(fn.owner, fn.name,
-    table.concat(list, ", "))
-end
 
 local OPTIONS = set "callbacks change command definition given limits machine match options opts tls txn view"
 

@@ -4,6 +4,7 @@ local tmp = require "lunode.test.tmp"
 
 local M = {
   functions = {}, -- { id = "node.store:put" or "rpc.peer", owner, name, is_method, params = { { name, type }, … } }
+  by_id = {},
   fields = {}, -- by the name of a type: { { name, type }, … }
 }
 
@@ -26,6 +27,7 @@ for module in tmp.read "docs/reference/README.md":gmatch "%(lunode%.([%w_.]*)%.m
         table.insert(last.params, last.params[word])
       end
       table.insert(M.functions, last)
+      M.by_id[last.id] = last
     elseif param and last and last.params[param] then
       last.params[param].type = param_type
     elseif field then

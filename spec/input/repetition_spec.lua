@@ -1,6 +1,7 @@
 -- A function that registers, declares, opens or answers something is tried twice. A new function of the reference
 -- fails here until it is tried, or is listed with the reason why a repetition loses nothing.
 
+local source_of = require "spec.input.call"
 local reference = require "spec.input.reference"
 local repeated_calls = require "spec.input.repeated_calls"
 local scripts = require "spec.input.scripts"
@@ -152,6 +153,17 @@ local TRIED = {
     SILENT },
 }
 
+for condition, lines in (tmp.read "spec/input/twice.txt" .. "\n"):gmatch "\n%[(.-)%](.-)\n\n" do
+  for owner, names in lines:gmatch "\n(%S+) ([^\n]*)" do
+    for name, arguments in names:gmatch "([%w_]+)(%S*)" do
+      local source = source_of(reference.by_id[owner .. name])
+      source = arguments == "" and source or source:gsub("%b()$", arguments)
+      TRIED[#TRIED + 1] = { owner .. name, ("local function f() local r, e = %s assert(r or not e, e) return r end "
+        .. "local a, b = f(), f() assert(%s)"):format(source, condition), SILENT }
+    end
+  end
+end
+
 it("a repetition works, or is reported", function()
   local cases = {}
   for i, case in ipairs(TRIED) do
@@ -163,7 +175,7 @@ it("a repetition works, or is reported", function()
 end)
 
 it("each function is tried, or has one reason why not", function()
-  local listed, wrong = reference.set "node.self:replicate sim.world:explore repl.prompt:run", {} -- tried below
+  local listed, wrong = reference.set "node.self:replicate sim.world:explore repl.prompt:run repl.start", {} -- below
   for _, case in ipairs(repeated_calls) do
     listed[case.id] = true
   end
@@ -180,7 +192,7 @@ it("each function is tried, or has one reason why not", function()
     wrong[#wrong + 1] = not listed[fn.id] and fn.id or nil
     listed[fn.id] = nil
   end
-  assert(not wrong[1], "add to TRIED or to repeatable.txt: " .. table.concat(wrong, " "))
+  assert(not wrong[1], "add to TRIED, twice.txt or repeatable.txt: " .. table.concat(wrong, " "))
   assert.same({}, listed)
 end)
 
@@ -256,8 +268,9 @@ it("a second prompt is refused", function()
   local dir = tmp.dir()
   tmp.write(dir .. "/p.lua", 'for _ = 1, 2 do require("lunode.repl").start {} end')
   local with_open_input = { "sh", "-c", 'mkfifo in && exec "$@" <>in', "sh" }
-  assert.matches("another prompt is reading the standard input",
-    (select(3, require("spec.support.lunode").run { "run", "p.lua", cwd = dir, wrapper = with_open_input })))
+  local process = require("spec.support.lunode").start { "run", "p.lua", cwd = dir, wrapper = with_open_input }
+  require("lunode.test.wait").till(function() return process:stderr():find "traceback" end, 60)
+  assert.matches("another prompt is reading the standard input", process:stderr())
 end)
 
 sim_it("a second state machine is refused", { seeds = { 1 } }, function(world)

@@ -64,6 +64,11 @@ task.spawn(function()
   objects["sim.workload"] = objects["sim.cluster"]:workload "register"
   objects["sim.node"] = world:get "k"
   local open = { -- on demand, because few cases need them
+    ["task"] = function() return task.spawn(task.sleep, 3600) end,
+    ["task.event"] = task.event,
+    ["sim.random"] = function() return world:stream "k" end,
+    ["metrics.metric"] = function() return require("lunode.metrics").counter "k" end,
+    ["wall_clock.timer"] = function() return require("lunode.wall_clock").at(loop.time() + 3600, nothing) end,
     ["http.response"] = function() return http.get(url, { timeout = 60 }) end,
     ["http.websocket"] = function()
       local server = http.listen("127.0.0.1:0", { ["GET /"] = function(r) return r:websocket(nothing) end })
@@ -76,8 +81,8 @@ task.spawn(function()
       return require("lunode.service").start("service.lua", { dir = "member", listen = "127.0.0.1:0" })
     end,
     ["kv.node"] = function() return require("lunode.kv").start { dir = "kv.node", port = 0 } end,
-    ["replica"] = function() return require("lunode.replica").open { dir = "r", sync = "no", apply = nothing } end,
-    ["repl.console"] = function() return require("lunode.repl").listen "console.sock" end,
+    ["replica"] = function() return require("lunode.replica").open { dir = "o", sync = "no", apply = nothing } end,
+    ["repl.console"] = function() return require("lunode.repl").listen "o.sock" end,
     ["sim.fault"] = function() return world:fault { kind = "pause", nodes = { "k" } } end,
     ["etcd.lease"] = function() return objects["etcd.client"]:lease(5) end,
     ["etcd.watch"] = function() return objects["etcd.client"]:watch("k", { on_reset = print, on_events = print }) end,
@@ -118,7 +123,7 @@ end }
 
 local COMMAND = [[
 require("lunode.kv").command("RUN", { arity = 1, flags = { "write" }, run = function(ctx)
-  objects["kv.db"] = ctx.db
+  objects["kv.ctx"], objects["kv.db"] = ctx, ctx.db
 STATEMENTS
   return 1
 end })
