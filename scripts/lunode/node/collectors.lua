@@ -1,13 +1,14 @@
 -- The functions that scripts pass to `metrics.collect`. A reload registers them again, and equal series are summed, so
 -- replaced code must not write a metric that newer code writes. It keeps its other metrics, because a script may
--- register a function only at its first start.
+-- register a function only at its first start. Code that was refused, or only tried, keeps none.
 
-local task = require "lunode.task"
+local scheduler = require "lunode.task.scheduler"
 
 local M = {}
 
 ---@type { set: any, fn: function, names: table<string, true>, is_replaced: boolean? }[]  newest first
 local collectors = {}
+local is_registered = false
 
 local function run(collector, is_old, writer, written_by)
   local function is_taken(name)
@@ -24,7 +25,7 @@ local function run(collector, is_old, writer, written_by)
     end
   end
   local ok, err = pcall(collector.fn, filter)
-  if task.is_interrupt(err) then
+  if scheduler.is_interrupt(err) then
     error(err, 0)
   elseif ok then -- one that fails is judged by what it wrote before
     collector.names = names
@@ -36,20 +37,25 @@ local function run(collector, is_old, writer, written_by)
   return not ok and tostring(err) or nil
 end
 
+local function has_ended(set)
+  return set.is_retired or set.is_closed
+end
+
 local function run_all(writer)
+  local kept = {} -- a new list, because a concurrent scrape may be waiting inside the old one
+  for _, collector in ipairs(collectors) do
+    local is_refused = has_ended(collector.set) and not collector.set.has_run
+    kept[#kept + 1] = not (collector.is_replaced or is_refused) and collector or nil
+  end
+  collectors = kept
   local written_by, failures = {}, {}
   for _, is_old in ipairs { false, true } do
     for _, collector in ipairs(collectors) do
-      if (collector.set.is_retired or collector.set.is_closed) == is_old then
+      if has_ended(collector.set) == is_old then
         failures[#failures + 1] = run(collector, is_old, writer, written_by)
       end
     end
   end
-  local kept = {} -- a new list, because a concurrent scrape may be waiting inside the old one
-  for _, collector in ipairs(collectors) do
-    kept[#kept + 1] = not collector.is_replaced and collector or nil
-  end
-  collectors = kept
   if failures[1] then
     error(table.concat(failures, "; "), 0)
   end
@@ -59,7 +65,9 @@ end
 ---@param collect function  metrics.collect
 ---@param fn fun(writer: lunode.metrics.writer)
 function M.add(set, collect, fn)
-  if not collectors[1] then
+  scheduler.check_function(fn, "metrics.collect")
+  if not is_registered then
+    is_registered = true
     collect(run_all)
   end
   table.insert(collectors, 1, { set = set, fn = fn, names = {} })

@@ -52,6 +52,7 @@ local MAX_NOTED = 256 -- files
 ---@field listeners table<string, lunode.node.listener>  by address; not those on port 0
 ---@field predecessors lunode.node.resources[]  sets whose listening sockets it takes over
 ---@field is_rehearsal boolean  it is closed before the loop runs again, so it must not take or connect to anything
+---@field has_run boolean?  its code has been in service, and not only tried
 ---@field is_retired boolean
 ---@field is_closed boolean
 ---@field is_displaced boolean  other code has taken one of its top-level listeners
@@ -332,7 +333,7 @@ function methods:take_over(seconds, last)
   for _, fn in ipairs(self.on_take_over) do
     fn()
   end
-  self.predecessors, self.on_take_over = {}, {}
+  self.predecessors, self.on_take_over, self.has_run = {}, {}, true
   self.versions.running = self.is_whole and self or self.versions.running
   listeners.commit(self, M.GRACE)
   if old then
@@ -373,7 +374,7 @@ function M.close_unused(name, user, running, upcoming, prepared)
     local before = used[user] and used[user][1] or running
     used[user] = { running, upcoming, prepared }
     if running and before then
-      running.versions, before.versions.running = before.versions, running
+      running.versions, before.versions.running, running.has_run = before.versions, running, true
     end
   end
   for i = #in_use, 1, -1 do

@@ -226,12 +226,7 @@ local WRAPPERS = {
   ["lunode.process"] = { run = outside, start = outside },
   ["lunode.etcd"] = { connect = client_with { call = 2, lease = 2, watch = 2 } },
   ["lunode.loop"] = { timer = timer, defer = defer, before_sleep = callback, signal = callback },
-  ["lunode.metrics"] = {
-    collect = function(set, fn, collector)
-      scheduler.check_function(collector, "metrics.collect")
-      collectors.add(set, fn, collector)
-    end,
-  },
+  ["lunode.metrics"] = { collect = collectors.add },
   ["lunode.redis"] = { connect = client_with { send = 1, subscribe = 2, psubscribe = 2 } },
   ["lunode.service"] = { connect = client, shards = client },
   ["lunode.socket"] = { tcp = client },
