@@ -236,6 +236,7 @@ it("input that would go unused in its combination is reported, and correct input
     { "conn", connect:format "on_read = nothing, max_message = 9", "^max_message: .*without `decoder`" },
     { "conn", connect:format 'decoder = "resp", on_short_message = nothing', "without `names`" },
     { "conn", connect:format 'decoder = "line", max_line = 9', "^$" },
+    { "task", "local s = task.semaphore(1) s:acquire() s:release(1)", "^$" },
     { "task", 'task.connect(host, port, { decoder = "line", max_line = 9 })', "^$" },
     { "http", 'http.client(url .. "?key=k")', "path and query are ignored" },
     { "http", 'http.client(url .. "/v1")', "path and query are ignored" },
