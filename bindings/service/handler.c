@@ -191,6 +191,12 @@ static int handler_run(lua_State *L) {
     lua_pushboolean(L, 0);
     set_field(L, OPERATION, UP(ctx), FALSE);
     set_field(L, OPERATION, UP(store), FALSE);
+    GET_FIELD(L, CTX, store);
+    if (!lua_rawequal(L, STORE, -1)) {
+        lua_getfield(L, EXECUTOR, "warn_of_replaced_store");
+        lua_pushvalue(L, HANDLER);
+        lua_call(L, 1, 0);
+    }
     int type = lua_type(L, RESULT);
     bool is_done = GET_FIELD(L, OPERATION, failure) != LUA_TSTRING && lua_toboolean(L, OK) &&
                    lua_isnil(L, MESSAGE) &&

@@ -141,4 +141,22 @@ function M.assignment(name, options, format)
   end
 end
 
+---The `__newindex` of a `ctx` that lasts for one call. A handler may pass a value to its helpers in such a field.
+---@param method string  that stores a value
+---@return fun(ctx: table, key: any, value: any)
+function M.context_field(method)
+  return function(ctx, key, value)
+    M.warn("ctx", "the field '%s' is lost when this call returns; use %s or a local variable", key, method)
+    rawset(ctx, key, value)
+  end
+end
+
+---Warns after `self.store = {}`, which `__newindex` does not see. A correct script may put a wrapper there.
+---@param position string  of the code that has run
+---@param field string
+function M.replaced_store(position, field)
+  M.warn(position .. ": " .. field, "it was replaced, which neither stores nor deletes any row; use its methods put "
+    .. "and delete, and keep other values in a variable")
+end
+
 return M

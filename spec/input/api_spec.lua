@@ -201,7 +201,7 @@ end)
 local PLAIN_TABLES = {
   ["it has no options or rows"] = [[task task.event task.semaphore task.channel metrics.metric metrics.writer
     page.history repl.prompt wall_clock.timer kv.save sim.random sim.net service.simulated_groups service.node
-    kv.ctx rpc.context]],
+    rpc.context]],
   ["its fields are the script's"] = "node.self",
   ["its main options are fields, unseen by `__newindex`"] = "http.response rpc.stream sim.etcd sim.history",
 }
@@ -213,7 +213,7 @@ it("each other type refuses an assignment, or is listed with the reason why not"
     if fn.is_method and not is_covered[fn.owner] and not SOME_OPTIONS[fn.owner] then
       is_covered[fn.owner] = true
       cases[#cases + 1] = { fn.owner, ('(objects["%s"] or {}).timeout = 1'):format(fn.owner),
-        fn.owner == "service.context" and "^ctx: the field 'timeout' is lost" or "^raised" }
+        (fn.owner == "service.context" or fn.owner == "kv.ctx") and "^ctx: the field 'timeout' is lost" or "^raised" }
     end
   end
   assert.is_true(#cases >= 10)
@@ -264,6 +264,7 @@ it("input that would go unused in its combination is reported, and correct input
     { "logger", 'logger.info("got", 5)', "^logger.info: an extra argument" },
     { "rpc.peer", 'objects["rpc.peer"].data = 1 assert(objects["rpc.peer"].data == 1)', "^$" },
     { "service.context", "ctx.user = 1 assert(ctx.user == 1)", "^ctx: [^\n]*\n$" },
+    { "kv.ctx", "ctx.user = 1 assert(ctx.user == 1)", "^ctx: [^\n]*ctx:call[^\n]*\n$" },
     { "sim", "local w = sim.new() w:run(1) w.latency = 1", "^sim.new: an assignment" },
     { "service.context", "ctx.store.k = nil", "^raised.*stores nothing" },
     { "crypto", 'for _ = 1, 110 do require("lunode.crypto").sha256("a", 1) end', "^crypto.sha256" },
@@ -327,6 +328,29 @@ it("a shutdown hook that is assigned to `self` is reported", function()
   local _, process = scripts.run(scripts.with "node.self", { "function self:stop() end" })
   wait.till(function() return process:stderr():find "self.stop.*\n" end, 60)
   assert.matches("warn user.lua:%d+: self.stop: it is not called", process:stderr())
+end)
+
+it("a store that is replaced is reported once", function()
+  local log_later = {
+    ["node.self"] = 'require("lunode.loop").defer(function() logger.info "has returned" end)',
+    ["service.context"] = 'ctx:after(0, "paid", { "id", "coupon", "has returned" })',
+  }
+  for _, case in ipairs {
+    { "node.self", "self.store = {} self.store.k = 1", "user.lua:%d+: self.store: it was replaced" },
+    { "node.self", 'require("lunode.loop").defer(function() self.store = {} end)',
+      "user.lua: self.store: it was replaced" },
+    { "service.context", "ctx.store = {} ctx.store.k = 1", "user.lua:%d+: ctx.store: it was replaced" },
+    { "node.self", "self.store = self.store or {}" },
+    { "service.context", "ctx.store = ctx.store or {}" },
+  } do
+    local _, process = scripts.run(scripts.with(case[1]), { case[2], log_later[case[1]] })
+    wait.till(function() return process:stderr():find "has returned" end, 60)
+    process:kill "TERM"
+    assert.equal(0, process:wait(60))
+    local log = process:stderr()
+    assert.equal(case[3] and 1 or 0, select(2, log:gsub("it was replaced", "")), log)
+    assert.matches(case[3] or "all were tried", log)
+  end
 end)
 
 it("an argument after a nil reaches a scheduled call", function()

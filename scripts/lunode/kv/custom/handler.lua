@@ -283,13 +283,12 @@ end, __newindex = collections.no_assignment }
 
 local ctx_metatable = { __name = "lunode.kv.ctx", __index = function(self, name)
   if name == "db" then
-    self.db = setmetatable({ [OWNER] = self }, db_metatable)
-    return self.db
+    return rawset(self, "db", setmetatable({ [OWNER] = self }, db_metatable)).db
   elseif name == "session" and self == facade then
     return outer_session
   end
   return ctx_methods[name] or self[OWNER][name]
-end }
+end, __newindex = ignored.context_field "ctx:call" }
 
 -- ---- running
 

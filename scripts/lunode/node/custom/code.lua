@@ -27,6 +27,7 @@ local AFTER_SIGNAL = 1 -- seconds of CPU time
 ---@field find fun(name: string): string?
 ---@field settings lunode.node.setting[]
 ---@field start fun(self: lunode.node.self)
+---@field start_position string  "FILE:LINE" of the script's function
 ---@field stop? fun(self: lunode.node.self)
 
 ---@param value any
@@ -91,7 +92,7 @@ function M.load(path, read, running, limit)
   end, code, text, find_module)
   if ok and M.is_definition(result) then
     code.name, code.settings, code.stop = result.name, result.settings, result.stop
-    code.start = ownership.bind(opened, result.start)
+    code.start, code.start_position = ownership.bind(opened, result.start), blame.definition(result.start)
     return code
   end
   opened:discard()

@@ -1,6 +1,7 @@
 -- A running custom node: it runs the script's `start`, switches to new code at a reload, and shuts down. The same code
 -- runs in a process (cli/custom) and in a simulation (sim/cluster).
 
+local blame = require "lunode.blame"
 local codes = require "lunode.node.custom.code"
 local collections = require "lunode.collections"
 local ignored = require "lunode.ignored"
@@ -63,6 +64,7 @@ local POLL = 0.01 -- seconds
 ---@field draining table<lunode.node.resources, true>  of replaced code, whose handlers are still running
 ---@field cluster lunode.raft.driver?  of `self:replicate`
 ---@field replicated lunode.node.custom.replicated?
+---@field was_store_replaced boolean?  the script has assigned to `self.store`, which has been reported
 ---@field is_stopping boolean
 ---@field closed boolean
 local methods = {}
@@ -86,9 +88,15 @@ local members = setmetatable({}, { __mode = "k" }) -- by `self`, whose fields ar
 -- `function self:stop()` looks like a shutdown hook. A `__newindex` would slow the script's other assignments.
 local function check_stop(code, assigned)
   if type(assigned) == "function" and not code.stop then
-    local info = debug.getinfo(assigned, "S")
-    ignored.warn(("%s:%d: self.stop"):format(info.short_src, info.linedefined),
+    ignored.warn(blame.definition(assigned) .. ": self.stop",
       "it is not called at shutdown; pass `stop` to node.define")
+  end
+end
+
+local function check_store(self, position)
+  if rawget(self.self, "store") ~= self.store and not self.was_store_replaced then
+    self.was_store_replaced = true
+    ignored.replaced_store(position, "self.store")
   end
 end
 
@@ -320,6 +328,7 @@ local function run(self, code)
   elseif self.cluster and self.cluster:is_within_entry() then
     return "the state machine is in the middle of an entry; try again"
   end
+  check_store(self, self.options.file)
   local staged, old_values, old_ports = {}, self.values, self.ports
   self.saved = self.replicated and self.replicated:save()
   if self.replicated and not (self.saved or self.replicated.callbacks.attach) and next(self.self.state) == nil then
@@ -344,6 +353,7 @@ local function run(self, code)
     switch(self, code, staged)
     membership.commit(self)
     check_stop(code, rawget(self.self, "stop"))
+    check_store(self, code.start_position)
   end
   self.saved = nil
   return err, exit_code
@@ -505,6 +515,7 @@ function methods:close()
     return
   end
   self.closed, self.is_stopping = true, true
+  check_store(self, self.options.file)
   if self.code and not self.code.resources.is_retired then
     self.code.resources:discard()
   end

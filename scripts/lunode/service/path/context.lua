@@ -24,12 +24,7 @@ local op = NONE ---@type lunode.service.operation
 ---@field now number  the service's clock in seconds since the epoch; it never decreases
 local methods = {}
 rows.context_metatable.__index = methods
-
--- It only warns, because a handler may pass a value to its helpers in this way.
-function rows.context_metatable.__newindex(ctx, key, value)
-  ignored.warn("ctx", "the field '%s' is lost when this call returns; use ctx.store:put or a local variable", key)
-  rawset(ctx, key, value)
-end
+rows.context_metatable.__newindex = ignored.context_field "ctx.store:put"
 
 -- `now` is looked up on demand: a call that has seen the time must log it, so that no later leader goes below it.
 setmetatable(methods, { __index = function(_, name)

@@ -1,10 +1,12 @@
 -- Runs handlers, one at a time, under limits and in time slices (lunode.runner). Whatever a handler does, returns or
 -- raises becomes the outcome of that one call. Does not decide what runs, or on which rows.
 
+local arguments = require "lunode.service.tables.arguments"
 local blame = require "lunode.blame"
 local buggify = require "lunode.buggify"
 local contexts = require "lunode.service.path.context"
 local errors = require "lunode.rpc.errors"
+local ignored = require "lunode.ignored"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -229,6 +231,12 @@ end
 ---or any other as MessagePack in the second place; or an error in the third. REQUIRES: called from the body.
 ---@type fun(self: lunode.service.executor, handler: function, args: table, is_quiet?: boolean): any, string?, table?
 methods.run = rows.run
+
+---Called by `run`.
+---@param handler function  that has assigned to `ctx.store`
+function methods.warn_of_replaced_store(handler)
+  ignored.replaced_store(blame.definition(arguments.unwrap(handler)), "ctx.store")
+end
 
 ---The end of `run`, unless the handler has returned only a small result. The last arguments are from runner:call.
 ---@param handler function
