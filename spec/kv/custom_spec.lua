@@ -88,6 +88,19 @@ for _, sync in ipairs { "no", "always" } do
       assert.same({}, logged)
     end)
 
+    it("tells a subcommand its name in each form, without a warning", function()
+      local function word(ctx)
+        return ctx.word
+      end
+      kv.command("C.SUB", { arity = -2, replace = true })
+      define("C.SUB|PLAIN", word, { arity = 2 })
+      define("C.SUB|LIST", word, { arity = 2, variadic = true })
+      kv.command("C.SUB|PARSED", { arity = 3, flags = { "write" }, grammar = "string", replace = true, run = word })
+      assert.same({ "Plain", "List", "Parsed" },
+        { call { "C.SUB", "Plain" }, call { "C.SUB", "List" }, call { "C.SUB", "Parsed", "k" } })
+      assert.same({}, logged)
+    end)
+
     it("refuses an assignment to ctx.db, which would store nothing", function()
       define("C.ASSIGN", function(ctx, part)
         return select(2, pcall(function() (ctx.db[part] or ctx.db).key = "value" end))

@@ -83,25 +83,30 @@ local function parser_of(options)
   return grammar.new(text, types), text
 end
 
--- run(ctx, args) for every handler. A subcommand's gets the arguments after its own name.
+-- run(ctx, args) for every handler. A subcommand's gets the arguments after its own name, and that name as it was sent
+-- in `ctx.word`. It is set raw, because the ctx of a custom command warns of assignments.
 local function list_form(options, is_subcommand)
   local run, first = options.run, is_subcommand and 2 or 1
   local parse = options.grammar and parser_of(options)
   if parse then
     return function(ctx, args)
-      ctx.word = args[first - 1]
+      if is_subcommand then
+        rawset(ctx, "word", args[1])
+      end
       return run(ctx, parse(args, first, ctx))
     end
   elseif options.variadic and not is_subcommand then
     return run
   elseif options.variadic then
     return function(ctx, args)
-      ctx.word = args[1]
+      rawset(ctx, "word", args[1])
       return run(ctx, table.move(args, 2, #args, 1, {}))
     end
   end
   return function(ctx, args)
-    ctx.word = args[first - 1] -- a subcommand's name as it was sent
+    if is_subcommand then
+      rawset(ctx, "word", args[1])
+    end
     return run(ctx, unpack(args, first, #args < MOST_PARAMETERS and #args or MOST_PARAMETERS))
   end
 end
