@@ -135,6 +135,17 @@ function M.roll_back_at_rest(run, serve)
   end
 end
 
+local function metadata_file(host)
+  return (host.node.disk.files or {})["data/METADATA"] or ""
+end
+
+-- Several faults can destroy both copies of the metadata before the member restores either, and its identity with them.
+local function check_identity(host, earlier_file)
+  local file, store = metadata_file(host), host.node.disk.journals.data
+  host.damaged_file = #file < #earlier_file and file or host.damaged_file
+  host.has_lost_identity = host.has_lost_identity or file == host.damaged_file and not (store and store.records[1])
+end
+
 ---Draws the kind of damage, if any, into `run.damage`.
 ---@return string[]? also  for world:explore
 function M.draw(run)
@@ -159,6 +170,10 @@ function M.draw(run)
         return fault(world, { kind = "reset", id = options.id, nodes = options.nodes })
       elseif host then
         host.has_bad_disk = true
+        local earlier_file = metadata_file(host)
+        local started = fault(world, options)
+        check_identity(host, earlier_file)
+        return started
       end
       return fault(world, options)
     end
@@ -189,9 +204,9 @@ function M.settle_dispute(run, group)
   end
 end
 
----Whether the documented remedy for the host is to remove it: its disk is lost, or its log is corrupt.
+---Whether the documented remedy for the host is to remove it: its disk or identity is lost, or its log is corrupt.
 function M.needs_replacement(run, host)
-  return host.has_bad_disk
+  return host.has_lost_identity or host.has_bad_disk
     and (run.damage == "disk_lost" or run.damage == "bit_rot" and (host.failed_at or 0) > run.ends)
 end
 
