@@ -5,7 +5,9 @@ local tmp = require "lunode.test.tmp"
 -- From the top down. A module may require its own layer and those below. All other modules (the I/O modules and small
 -- utilities) form the lowest layer.
 local LAYERS = {
-  "cli datadir test",
+  "cli test",
+  "datadir",
+  "command",
   "kv service",
   "groups",
   "node acl workers",

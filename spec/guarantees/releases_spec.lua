@@ -2,7 +2,7 @@
 
 local data = require "spec.support.data"
 local deploys = require "spec.guarantees.deploys"
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local lunode = require "spec.support.lunode"
 local packs = require "lunode.cli.deploy_pack"
 local process = require "lunode.test.process"

@@ -149,7 +149,7 @@ user ann on ">two words" >"\x41b" '>back\slash' "~a\"b" +@all
   it("is read as Redis reads it, or refused", function()
     local function password_of(text)
       local entries, err = require("lunode.options.config").load(tmp.write(tmp.dir() .. "/redis.conf", text),
-        require "lunode.cli.redis_config")
+        require "lunode.command.redis_config")
       for _, entry in ipairs(entries or {}) do
         err = entry.key == "requirepass" and entry.value or err
       end

@@ -1,7 +1,7 @@
 -- Applies options/parser to the subcommands that are not nodes: they have arguments, and no config file.
 -- A request for help and a usage error end the process, because nothing is open yet.
 
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local options = require "lunode.options.parser"
 local suggest = require "lunode.options.suggest"
 

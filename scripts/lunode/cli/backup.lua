@@ -2,9 +2,9 @@
 
 local arguments = require "lunode.cli.arguments"
 local backup = require "lunode.datadir.backup"
-local files = require "lunode.cli.files"
-local interruptible = require "lunode.cli.interruptible"
-local layouts = require "lunode.cli.up_layout"
+local files = require "lunode.command.files"
+local interruptible = require "lunode.command.interruptible"
+local layouts = require "lunode.command.up_layout"
 local online = require "lunode.datadir.online"
 local parts = require "lunode.datadir.parts"
 

@@ -1,7 +1,7 @@
 -- `lunode cluster recover`: tells what a surviving member has and what may be lost, asks, and makes it a cluster of its
 -- own. How, lunode.raft.recover knows.
 
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local recover = require "lunode.raft.admin.recover"
 local task = require "lunode.task"
 

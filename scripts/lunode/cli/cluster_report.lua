@@ -3,7 +3,7 @@
 local canonical = require "lunode.kv.cluster.canonical"
 local collections = require "lunode.collections"
 local contents = require "lunode.raft.repair.contents"
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local keys = require "lunode.kv.keys"
 local logger = require "lunode.logger"
 local readable = require "lunode.datadir.kinds.kv_text"

@@ -3,7 +3,7 @@
 
 local codes = require "lunode.codes"
 local dial_options = require "lunode.cli.dial_options"
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
 local maps = require "lunode.groups.map"

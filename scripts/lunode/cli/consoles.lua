@@ -1,7 +1,7 @@
 -- Finds the consoles that a command line names: sockets, data directories, those of `lunode up`, and HOST:DIR.
 
-local files = require "lunode.cli.files"
-local layouts = require "lunode.cli.up_layout"
+local files = require "lunode.command.files"
+local layouts = require "lunode.command.up_layout"
 
 local M = {}
 

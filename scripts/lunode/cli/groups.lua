@@ -1,7 +1,7 @@
 -- The verbs of `lunode cluster` about groups that share the slots: shows them, and has slots moved. It asks a node,
 -- with GROUPS, which has the map changed. The groups move slots by themselves, also when this program has ended.
 local claims = require "lunode.groups.claims"
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
 local orders = require "lunode.groups.orders"

@@ -1,7 +1,7 @@
 -- What `lunode cluster groups` shows, and what a plan would move, as text. Asks nobody.
 local align = require("lunode.repl.listing").align
 local claims = require "lunode.groups.claims"
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local maps = require "lunode.groups.map"
 local replacement = require "lunode.groups.replacement"
 local sorted = require "lunode.sorted"

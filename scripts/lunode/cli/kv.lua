@@ -8,7 +8,7 @@ local process = require "lunode.node.process"
 local M = {}
 
 M.options = kind.options --[[@as table]]
-M.options.other_format = require "lunode.cli.redis_config"
+M.options.other_format = require "lunode.command.redis_config"
 
 M.help = ([[
 usage: lunode kv [OPTION…]

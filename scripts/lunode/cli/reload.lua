@@ -1,8 +1,8 @@
 -- `lunode reload`: finds the members that are to read their own files again. cli/rollout switches them.
 
 local arguments = require "lunode.cli.arguments"
-local files = require "lunode.cli.files"
-local layouts = require "lunode.cli.up_layout"
+local files = require "lunode.command.files"
+local layouts = require "lunode.command.up_layout"
 local rollouts = require "lunode.cli.rollout"
 
 local M = {}

@@ -7,7 +7,7 @@ local loop = require "lunode.loop"
 local task = require "lunode.task"
 local text_file = require "lunode.text_file"
 
-local complain = require("lunode.cli.files").report
+local complain = require("lunode.command.files").report
 
 local M = {}
 

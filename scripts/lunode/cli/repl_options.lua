@@ -1,7 +1,7 @@
 -- What `lunode repl` and `lunode attach` take alike: -e, -f, --format, and words; and how they go about it.
 
 local arguments = require "lunode.cli.arguments"
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local options = require "lunode.options.parser"
 local text_file = require "lunode.text_file"
 

@@ -2,8 +2,8 @@
 
 local arguments = require "lunode.cli.arguments"
 local backup = require "lunode.datadir.backup"
-local files = require "lunode.cli.files"
-local interruptible = require "lunode.cli.interruptible"
+local files = require "lunode.command.files"
+local interruptible = require "lunode.command.interruptible"
 local moments = require "lunode.datadir.moment"
 
 local M = {}

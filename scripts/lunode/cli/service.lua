@@ -4,7 +4,7 @@ local kinds = require "lunode.service.kind"
 local node_options = require "lunode.node.process.options"
 local options = require "lunode.options.parser"
 local process = require "lunode.node.process"
-local redis_config = require "lunode.cli.redis_config"
+local redis_config = require "lunode.command.redis_config"
 
 local M = {}
 

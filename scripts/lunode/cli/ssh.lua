@@ -1,9 +1,9 @@
 -- Reaches consoles on another machine through the user's `ssh`, which forwards Unix sockets in a private directory.
 -- No port is opened, and the other machine needs only a shell.
 
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local json = require "lunode.json"
-local layouts = require "lunode.cli.up_layout"
+local layouts = require "lunode.command.up_layout"
 local posix = require "lunode.posix"
 local process = require "lunode.process"
 local task = require "lunode.task"

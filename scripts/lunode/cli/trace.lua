@@ -2,7 +2,7 @@
 
 local arguments = require "lunode.cli.arguments"
 local dial_options = require "lunode.cli.dial_options"
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local loop = require "lunode.loop"
 local options = require "lunode.options.parser"
 local task = require "lunode.task"

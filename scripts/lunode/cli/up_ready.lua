@@ -2,7 +2,7 @@
 -- the nodes' status ports only, so it needs neither the clients' password nor their certificates.
 local etcd = require "lunode.etcd"
 local http = require "lunode.http"
-local layouts = require "lunode.cli.up_layout"
+local layouts = require "lunode.command.up_layout"
 local maps = require "lunode.groups.map"
 local topology = require "lunode.groups.topology"
 

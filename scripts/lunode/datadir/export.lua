@@ -1,7 +1,7 @@
 -- Writes a consistent state of a node or a sharded deployment to an RDB file, which appears only when it is complete.
 
 local file = require "lunode.datadir.rdb_file"
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local outputs = require "lunode.redis.rdb.output"
 local posix = require "lunode.posix"
 local stores = require "lunode.datadir.export_stores"

@@ -5,7 +5,7 @@
 -- log/WATERMARK = "INDEX TIME\n": the entries up to INDEX hold every write that was acknowledged before TIME.
 
 local directory = require "lunode.datadir.directory"
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local fs = require "lunode.fs"
 local log = require "lunode.log"
 local marks = require "lunode.node.marks"

@@ -1,7 +1,7 @@
 -- What the log of a node that does not run has behind its store, to its end or up to an index: read without its lock,
 -- and without a change to it. Functions raise errors.
 
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local log = require "lunode.log"
 local must = files.must
 

@@ -1,7 +1,7 @@
 -- Gives the directories that root's `lunode backup` and `lunode restore` create to the user who runs the node. Data
 -- directories are private to their owner, so the node could not open them otherwise.
 
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local posix = require "lunode.posix"
 
 local M = {}

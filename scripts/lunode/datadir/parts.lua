@@ -1,6 +1,6 @@
 -- The parts of a custom node's data directory: store/ and raft/. Its backup is one store, like that of any node.
 
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local fs = require "lunode.fs"
 local must = files.must
 

@@ -3,7 +3,7 @@
 
 local bytes = require "lunode.rdb_bytes"
 local database = require "lunode.kv.data.db"
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local function_rows = require "lunode.kv.commands.function_rows"
 local keys = require "lunode.kv.keys"
 local loop = require "lunode.loop"

@@ -6,7 +6,7 @@
 --   local text = tmp.read(dir .. "/out")     -- nil where there is no such file
 
 local cleanup = require "lunode.test.cleanup"
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local fs = require "lunode.fs"
 local posix = require "lunode.posix"
 

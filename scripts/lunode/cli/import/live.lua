@@ -2,7 +2,7 @@
 -- reached the replication offset of each. Raises an error otherwise.
 
 local expiries = require "lunode.cli.import.expiries"
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local loop = require "lunode.loop"
 local source = require "lunode.cli.import.source"
 local task = require "lunode.task"

@@ -1,6 +1,6 @@
 -- Reads the source once before anything is written, so that an import that cannot succeed leaves the node unchanged.
 
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local sorted = require "lunode.sorted"
 
 local M = {}

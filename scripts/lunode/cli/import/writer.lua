@@ -2,7 +2,7 @@
 
 local codes = require "lunode.codes"
 local collections = require "lunode.collections"
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local rdb = require "lunode.redis.rdb"
 local rebuild = require "lunode.redis.rebuild"
 local registry = require "lunode.kv.command"

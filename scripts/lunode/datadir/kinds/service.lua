@@ -4,6 +4,7 @@ local deferred = require "lunode.service.state.deferred"
 local executors = require "lunode.service.path.executor"
 local keys = require "lunode.kv.keys"
 local machines = require "lunode.service.state.machine"
+local redis_config = require "lunode.command.redis_config"
 local replica = require "lunode.replica"
 local scan = require "lunode.datadir.kinds.scan"
 local service_followed = require "lunode.service.backup.followed"
@@ -89,8 +90,8 @@ local function own_check(store, config)
   elseif not code or not code.definition.check then
     return {}, machine.code_failure and "the script does not load here: " .. machine.code_failure
   end
-  local values, missing = require("lunode.cli.service").source { config and "--config=" .. config }
-    :read(code.definition.settings)
+  local source = require("lunode.service.kind").source({ config and "--config=" .. config }, redis_config)
+  local values, missing = source:read(code.definition.settings)
   code.settings = values or {}
   local list, failure = executors.observe(machine, nil, code.definition.check, TIMES)
   if failure and missing then

@@ -1,6 +1,6 @@
 -- Work of a command that ends in good order at Ctrl-C.
 
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local loop = require "lunode.loop"
 local task = require "lunode.task"
 

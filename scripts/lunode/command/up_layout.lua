@@ -1,6 +1,6 @@
 -- The layout of a `lunode up` cluster: its nodes, their ports and command lines, and the manifest that records the
 -- layout in the data directory. Starts nothing.
-local files = require "lunode.cli.files"
+local files = require "lunode.command.files"
 local file = require "lunode.file"
 local fs = require "lunode.fs"
 local json = require "lunode.json"

@@ -157,11 +157,11 @@ end
 
 local INTERVAL = 0.1 -- seconds
 
----@class lunode.cli.progress
+---@class lunode.command.progress
 local methods = {}
-local progress_mt = { __name = "lunode.cli.progress", __index = methods }
+local progress_mt = { __name = "lunode.command.progress", __index = methods }
 
----@return lunode.cli.progress
+---@return lunode.command.progress
 function M.progress()
   return setmetatable({
     shows = require("lunode.edit").is_terminal(2),
