@@ -34,8 +34,7 @@ local QUIET, AGAIN = 10, 300 -- seconds before the states are compared, and afte
 ---@field private facts lunode.raft.facts
 ---@field private current lunode.node.custom.span
 ---@field private previous lunode.node.custom.span?  the last one before it that has entries
----@field is_on_trial boolean  the code of the next `switch` may yet be refused
----@field private unconfirmed lunode.node.custom.span?  such code with a higher version, which is not announced yet
+---@field private unconfirmed lunode.node.custom.span?  code on trial with a higher version, which is not announced yet
 ---@field private probe lunode.node.custom.probe?
 ---@field private compares_at number?  on the leader
 ---@field private is_mixed boolean
@@ -58,7 +57,7 @@ function M.new(driver, id)
   end
   local self = setmetatable({
     driver = driver, current = span, previous = kept.previous, is_mixed = false, probe = nil, compares_at = nil,
-    logged = nil, is_on_trial = false, unconfirmed = nil,
+    logged = nil, unconfirmed = nil,
   }, metatable)
   self.facts = facts.listen(driver, WORD, function() return self:fact_of(driver.id) end, function(from, told)
     driver:set_format(from, told.current.version)
@@ -112,9 +111,10 @@ end
 ---This code applies the entries from now on.
 ---@param id string
 ---@param version integer
-function methods:switch(id, version)
+---@param is_trial boolean?  the code may yet be refused
+function methods:switch(id, version, is_trial)
   self.unconfirmed = nil
-  if self.is_on_trial and version > self.current.version then -- one entry of that version would prevent the undo
+  if is_trial and version > self.current.version then -- one entry of that version would prevent the undo
     self.unconfirmed = { id = id, version = version }
     return
   end

@@ -88,8 +88,7 @@ local function new_globals(code, pools)
   return globals
 end
 
----@return boolean ok, any yielded
-local function run_start(code, self, pools)
+local function new_thread(code, self, pools)
   local thread = coroutine.create(function()
     local text = code.sources[1]:gsub("^#[^\n]*", "")
     assert(load(text, "@" .. code.file, "t", new_globals(code, pools)))().start(self)
@@ -99,34 +98,35 @@ local function run_start(code, self, pools)
     error("start takes too long", 0)
   end
   debug.sethook(thread, abort, "", MAX_INSTRUCTIONS)
-  return coroutine.resume(thread)
+  return thread
 end
 
+---Runs `start` until it calls `self:replicate`, because it may change the machine's state afterwards.
 ---@param code lunode.node.custom.code
 ---@param known table  the fields of `self` that are plain values
 ---@return lunode.node.machine?  nil if the script needs more than stand-ins to get there
-function M.machine(code, known)
+---@return function finish  runs the rest. Returns the handlers of all ports, unless `start` needs more than stand-ins,
+---  and the pools that it has started
+function M.begin(code, known)
   local self = collections.merge(stand_in(), known)
-  self.state = {}
-  function self.replicate(_, machine)
-    coroutine.yield(machine)
-  end
-  local ok, machine = run_start(code, self, {})
-  return ok and machine or nil
-end
-
----@param code lunode.node.custom.code
----@param known table
----@return table<string, any>? handlers  of all ports; nil if `start` needs more than stand-ins
----@return lunode.workers.plan[] pools  that the script has started, as far as it has run
-function M.handlers(code, known)
-  local self, handlers = collections.merge(stand_in(), known), {}
+  local handlers, pools = {}, {}
   self.state = {}
   function self.serve(_, name, given)
     collections.merge(handlers, given or name)
   end
-  local pools = {}
-  return run_start(code, self, pools) and handlers or nil, pools
+  function self.replicate(_, machine)
+    coroutine.yield(machine)
+    return stand_in()
+  end
+  local thread = new_thread(code, self, pools)
+  local ok, machine = coroutine.resume(thread)
+  local function finish()
+    while coroutine.status(thread) == "suspended" do
+      ok = coroutine.resume(thread)
+    end
+    return ok and handlers or nil, pools
+  end
+  return ok and machine or nil, finish
 end
 
 return M

@@ -1,0 +1,98 @@
+-- Passes releases between the members of a cluster, because a log has only their names. A service needs this only for a
+-- process that starts: its log has the whole release.
+--
+--   "release" generation name [bytes]
+
+local loop = require "lunode.loop"
+local releases = require "lunode.node.release"
+local startup = require "lunode.node.release.startup"
+local stores = require "lunode.node.release.store"
+local task = require "lunode.task"
+
+local M = {}
+
+local RESEND = 10 -- seconds before a member is sent the same release again
+
+local is_newer = stores.is_newer
+
+---@class lunode.node.release_exchange
+---@field package member lunode.node.release_member
+---@field peers lunode.node.peer_channel
+---@field announced table<string, string>  by id, the name of the release that a member has last announced
+---@field package sent table<string, { generation: integer, at: number }>  by id
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.node.release_exchange" }
+
+---@return boolean
+function methods:passes_bytes()
+  local member = self.member
+  return not member.deployer.logged and self.peers.is_open() and startup.is_authenticated(member.settings.cluster)
+end
+
+function methods:announce()
+  local store = self.member.store
+  if self.member.log or self:passes_bytes() then
+    for _, id in ipairs(self.peers.connected()) do
+      self.peers.tell(id, store.generation, store.name)
+    end
+  end
+end
+
+local function receive(member, record, bytes)
+  local log = member.log
+  local is_reloading = member.staged and not member.staged.bytes -- which would switch back; the sender tries again
+  local is_replaced = log and is_newer(log:committed(), record)
+  if is_reloading or is_replaced or not is_newer(record, member.store) then
+    return nil
+  end
+  local release, err
+  if record.name ~= releases.FILES then
+    release, err = releases.decode(bytes)
+  end
+  if not err and log and is_newer(record, log:latest()) and member:running() ~= record.name then
+    err = member:switch(release) -- first, because no deploy may have checked it here, and the old code can still serve
+  end
+  return err or member:commit(release, record.generation)
+end
+
+local function send(self, to)
+  local own, last = self.member.store, self.sent[to]
+  if not last or last.generation ~= own.generation or loop.now() > last.at + RESEND then
+    self.sent[to] = { generation = own.generation, at = loop.now() }
+    self.peers.tell(to, own.generation, own.name, own.current and own.current.bytes or "")
+  end
+end
+
+local function on_message(self, from, generation, name, bytes)
+  local member = self.member
+  if member.deployer.logged or math.type(generation) ~= "integer" or type(name) ~= "string" then
+    return
+  end
+  self.announced[from] = name
+  local own, theirs = member.store, { generation = generation, name = name }
+  if not bytes and is_newer(theirs, own) then
+    self.peers.tell(from, own.generation, own.name) -- so that it sends its release
+  elseif not self:passes_bytes() then
+    return
+  elseif bytes then
+    task.spawn(member.in_background, member, receive, theirs, bytes)
+  elseif is_newer(own, theirs) then
+    send(self, from)
+  end
+end
+
+---@param member lunode.node.release_member
+---@return lunode.node.release_exchange
+function M.open(member)
+  local runtime = member.node.runtime
+  local self = setmetatable({ member = member, announced = {}, sent = {} }, metatable)
+  self.peers = runtime:channel("release", function(...) on_message(self, ...) end)
+  if runtime.driver then
+    runtime.driver:answer_guests(function(question)
+      return startup.answer(member.store, member.settings.cluster, question)
+    end)
+  end
+  return self
+end
+
+return M
