@@ -21,6 +21,8 @@ local ATTEMPTS = 5   -- to change a map that changes meanwhile
 local NOT_CONFIRMED = "not confirmed, so nothing was changed; --yes skips the confirmation"
 local NOT_ADDED = "group %s exists and is down, and another cluster waits under its name; nothing was changed. Restart "
   .. "the group's own nodes, or run `lunode cluster replace-group %s`, which shows what would be lost"
+local RELEASES_DIFFER = "the groups run different releases, so nothing was changed; see `lunode cluster groups`, and "
+  .. "run `lunode deploy` with the members of all groups"
 local NOT_IN_TIME = "not finished after %g s; it continues in the background, see `lunode cluster groups`"
 
 ---Sends a command to a node. Returns the reply; or nil, a message, and the error's code if the node has replied.
@@ -276,10 +278,18 @@ local function is_lost(given, ask, name)
   return group and group.waiting and group.waiting.is_down
 end
 
+-- Later groups take their release from one with slots, so the first one must not have missed a deploy.
+local function has_other_release(ask, map, name)
+  local state = survey.run(map, maps.names(map), ask)[name]
+  return state ~= nil and state.release_differs
+end
+
 local function change(given, ask, words)
   local before, after = plan(given, ask, words)
   if not before then
     return files.complain(after)
+  elseif words[1] == "add-group" and not before.slots[1] and has_other_release(ask, before, words[2]) then
+    return files.complain(RELEASES_DIFFER)
   end
   local moves, slots = shown.new_moves(before, after)
   if words[1] ~= "cancel" then

@@ -72,17 +72,18 @@ local function ask_group(group, ask)
   return found
 end
 
--- After an interrupted deploy, each group agrees with its own log. One without slots reports a difference itself.
-local function compare_releases(states)
-  local holders, names = {}, {}
+-- After an interrupted deploy, each group agrees with its own log. One without slots reports a difference itself,
+-- unless no group has slots yet.
+local function compare_releases(map, states)
+  local compared, names = {}, {}
   for _, state in pairs(states) do -- in any order
-    if state.release and state.slots > 0 then
-      holders[#holders + 1] = state
+    if state.release and (state.slots > 0 or not map.slots[1]) then
+      compared[#compared + 1] = state
       names[state.release] = true
     end
   end
   if sorted.keys(names)[2] then
-    for _, state in ipairs(holders) do
+    for _, state in ipairs(compared) do
       state.release_differs = true
     end
   end
@@ -100,7 +101,7 @@ function M.run(map, names, ask)
     local permit <close> = permits:acquire() -- luacheck: ignore 211
     states[name] = map.groups[name] and ask_group(map.groups[name], ask)
   end)
-  compare_releases(states)
+  compare_releases(map, states)
   return states
 end
 
