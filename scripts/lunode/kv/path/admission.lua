@@ -132,8 +132,12 @@ end
 
 -- Whether a command gets a reply although the session wants none. CLIENT REPLY's own are its to give.
 local function is_answered(session, name, silence)
-  return name == "client|reply" and not session:is_listener() or SUBSCRIBING[name] and not session.multi
-    or name == "reset" and silence == "off"
+  if name == "client|reply" then
+    return not session:is_listener()
+  elseif name == "reset" then
+    return silence == "off"
+  end
+  return SUBSCRIBING[name] and not session.multi
 end
 
 ---A command has come: whether it gets no reply is in session.quiet from now on.
