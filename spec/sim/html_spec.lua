@@ -174,6 +174,7 @@ describe("the page of a trace", function()
     assert.equal(4, count(plots, "<title>&lt;b&gt;split"))
     assert.equal(8, count(plots, '<path d="M[%d. LMH]+"'))
     assert.matches("<figcaption>messages per operation: [%d.]+ %(gossip ", plots)
+    assert.matches(" ms; lower bound: visibility ", plots)
   end)
 
   it("is drawn for a world in which nothing has happened, and for one with ten thousand records", function()

@@ -299,6 +299,28 @@ describe("workload:stats", function()
     end
   end)
 
+  it("prints a figure that a short run understates as a lower bound", function()
+    for _, delay in ipairs { 0.3, 2.0, 10.0, 45.0 } do
+      local stats = stats_of("eventual_set", delay, { rate = 50 })
+      local text = tostring(stats)
+      local spreading, writes = text:match "\nlower bound: messages, as (%d+) of (%d+) writes"
+      assert.near(math.min(1, delay / 4), spreading / writes, 0.1, text) -- the clients run for four seconds
+      local bounds = text:match "\nlower bound: visibility (.*max)\n"
+      for name, seconds in pairs(stats.visibility) do
+        assert.is_true(seconds < delay + 0.01, text)
+        assert.is_truthy(seconds > 0.9 * delay or bounds:find(name), text)
+      end
+      assert.is_true(delay > 2 or bounds == "max", text)
+    end
+  end)
+
+  it("prints no bound for the messages once every write has spread", function()
+    local workload, world = start("eventual_set", 1, {}, { rate = 20 })
+    world:run(1)
+    workload:check()
+    assert.not_matches("lower bound: messages", tostring(workload:stats()))
+  end)
+
   it("is also there for a linearizable model, at a rate", function()
     local world = sim.new()
     local workload = world:cluster("examples/dynamo.lua", 3):workload("register", { protocol = "redis", rate = 50 })

@@ -10,6 +10,7 @@ local visibility = require "lunode.sim.workload_visibility"
 local M = {}
 
 local INTERVALS = 50 -- of a plot
+local TOLERANCE = 1.1 -- a percentile that may be higher by more than this factor is printed as a bound
 
 ---In virtual seconds. The table is empty without a sample.
 ---@class lunode.sim.percentiles
@@ -21,7 +22,8 @@ local INTERVALS = 50 -- of a plot
 ---@class lunode.sim.workload_stats
 ---@field operations integer  the calls before the final reads
 ---@field failed integer  those of them that did not succeed
----@field messages number  messages between the members per operation, without lunode's own handshakes and pings
+---@field messages number  between the members per operation, until the clients stop; without lunode's handshakes and
+---  pings
 ---@field by_kind table<string, number>  the same for each RPC method, "reply", or type of message
 ---@field latency lunode.sim.percentiles  of the successful operations
 ---@field visibility lunode.sim.percentiles  from the call of a successful write until all members show it, or until
@@ -87,6 +89,32 @@ local function percentiles(samples)
   return { p50 = at(50), p95 = at(95), p99 = at(99), max = at(100) }
 end
 
+-- Returns further lines, which name the figures that the run may understate.
+local function describe_bounds(stats, delays, limits, ended)
+  local highest, spreading = {}, 0
+  for write, limit in pairs(limits) do
+    table.insert(highest, math.max(limit, write.returned_at - write.called_at))
+    if limit == math.huge or write.called_at + delays[write] > ended then
+      spreading = spreading + 1
+    end
+  end
+  if not highest[1] then
+    return ""
+  end
+  local at_most, names = percentiles(highest), {}
+  for _, name in ipairs { "p50", "p95", "p99" } do
+    if at_most[name] > TOLERANCE * stats.visibility[name] then
+      table.insert(names, name)
+    end
+  end
+  table.insert(names, "max") -- the slowest write may lie between any two reads
+  local text = "\nlower bound: visibility " .. table.concat(names, ", ")
+  if spreading == 0 then
+    return text
+  end
+  return ("%s\nlower bound: messages, as %d of %d writes were still spreading"):format(text, spreading, #highest)
+end
+
 local function describe(stats)
   local kinds, lines = {}, {}
   for i, kind in ipairs(sorted.keys(stats.by_kind)) do
@@ -116,18 +144,22 @@ local function add_operation(stats, op, delay)
   end
 end
 
+local function estimate_visibility(plan)
+  local checker = plan.model.checker
+  if checker and checker.lacks then
+    return visibility.estimate(plan.turns.keys, checker)
+  end
+  return {}, {}
+end
+
 -- Returns the statistics of each of the equal intervals into which `count` divides the run, and their length.
-local function measure(self, count)
+local function measure(self, count, delays)
   local length, list = math.max((self.plan.stopped_at or self.world.now) - self.began, 1e-9) / count, {}
   for i = 1, count do
     list[i] = { operations = 0, failed = 0, messages = 0, by_kind = {}, latency = {}, visibility = {} }
   end
   local function at(time)
     return list[math.min(count, math.floor((time - self.began) / length) + 1)]
-  end
-  local checker, delays = self.plan.model.checker, {}
-  if checker and checker.lacks then
-    delays = visibility.estimate(self.plan.turns.keys, checker)
   end
   for _, op in ipairs(self.plan.history.operations) do
     if not op.is_final then
@@ -155,14 +187,18 @@ end
 
 ---@return lunode.sim.workload_stats
 function methods:stats()
-  return setmetatable(measure(self, 1)[1], { __tostring = describe })
+  local delays, limits = estimate_visibility(self.plan)
+  local list, length = measure(self, 1, delays)
+  local text = describe(list[1]) .. describe_bounds(list[1], delays, limits, self.began + length)
+  return setmetatable(list[1], { __tostring = function() return text end })
 end
 
 ---Returns what the trace page plots: the statistics of each interval, and the lines that sum them up.
 ---@return { began: number, length: number, intervals: lunode.sim.workload_stats[], summary: string }
 function methods:series()
-  local intervals, length = measure(self, math.max(1, math.min(INTERVALS, #self.plan.history.operations // 10)))
-  return { began = self.began, length = length, intervals = intervals, summary = describe(self:stats()) }
+  local count = math.max(1, math.min(INTERVALS, #self.plan.history.operations // 10))
+  local intervals, length = measure(self, count, (estimate_visibility(self.plan)))
+  return { began = self.began, length = length, intervals = intervals, summary = tostring(self:stats()) }
 end
 
 return M

@@ -73,13 +73,15 @@ end
 ---@param keys lunode.sim.workload.key[]
 ---@param checker lunode.sim.history.checker  with `lacks`
 ---@return table<table, number> seconds  by successful write. Each is 0, or an age at which a read has missed a write
+---@return table<table, number> limits  for each, the next higher age at which a sweep has found a write, or math.huge.
+---  The reads cannot tell apart the delays between the two
 function M.estimate(keys, checker)
-  local bounds, lows = {}, {}
+  local bounds, lows, highs = {}, {}, {}
   for _, key in ipairs(keys) do
     add_bounds(bounds, key, checker)
   end
   for _, bound in ipairs(bounds) do
-    lows[bound.low] = true
+    lows[bound.low], highs[bound.high] = true, true
   end
   local delays = sorted.keys(lows)
   local informative = {} -- bounds that allow every delay would only slow the fit down
@@ -95,7 +97,11 @@ function M.estimate(keys, checker)
     local from, to = sums[bound.first - 1], sums[bound.last]
     estimates[bound.write] = delays[collections.lower_bound(sums, from + (to - from) * (i * GOLDEN_RATIO % 1))]
   end
-  return estimates
+  local ages, limits = sorted.keys(highs), {}
+  for write, delay in pairs(estimates) do
+    limits[write] = ages[collections.lower_bound(ages, delay)] or math.huge
+  end
+  return estimates, limits
 end
 
 return M

@@ -39,7 +39,9 @@ function plot(figure, caption, unit, series) {
 if (T.plots) {
   const P = T.plots, ms = (name, p) => [p, i => i[name][p] === undefined ? undefined : i[name][p] * 1000];
   const kinds = [...new Set(P.intervals.flatMap(i => i.by_kind.map(k => k.kind)))].sort();
-  const captions = P.summary.split("\n");
+  const [operations, messages, latency, visibility, visibilityBound, messagesBound] = P.summary.split("\n");
+  const captions = [[operations], [messages, messagesBound], [latency], [visibility, visibilityBound]]
+    .map(parts => parts.filter(Boolean).join("; "));
   $("plots").hidden = false;
   [
     [" per s", [["called", i => i.operations / P.length], ["failed", i => i.failed / P.length]]],
