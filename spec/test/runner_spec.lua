@@ -197,7 +197,7 @@ describe("a run of specs", function()
   it("fails where a file leaves something active", function()
     fails(
       'require("lunode.loop").timer(1000, function() end) it("a", function() end)',
-      "the file left this active",
+      "the file left this active (close it, or pass a function that does to test.cleanup ",
       "1 passed, 1 failed\n"
     )
   end)

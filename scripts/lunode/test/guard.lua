@@ -25,7 +25,7 @@ end
 local function add_left(who)
   local left = handles.left()
   if left then
-    local remedy = "close it, or register a function that does with lunode.test.cleanup.add"
+    local remedy = "close it, or pass a function that does to test.cleanup of lunode.test"
     errors[#errors + 1] = ("%s left this active (%s):\n%s"):format(who, remedy, left)
   end
 end
