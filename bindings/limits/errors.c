@@ -139,7 +139,9 @@ static __attribute__((noinline)) void record(lua_State *L) {
         return;
     errors.examples = now == errors.second ? errors.examples + 1 : 1;
     errors.second = now;
-    if (errors.examples <= MAX_EXAMPLES && lua_checkstack(L, LUA_MINSTACK))
+    /* Only push_example's three slots: after a stack overflow, the collector may have taken back
+     * the room that Lua adds for the error. */
+    if (errors.examples <= MAX_EXAMPLES && lua_checkstack(L, 3))
         (void)ln_probe_notify(L, &errors, push_example, &(struct example){L, level});
 }
 
