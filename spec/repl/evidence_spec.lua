@@ -21,6 +21,7 @@ local function start(script)
 end
 
 describe("errors()", function()
+  -- A finalizer that is called on the full stack would overflow it a second time, so the collector stops.
   it("counts each error once, whatever catches it, and leaves out cancellations", function()
     local eval = start [[
       for _ = 1, 5000 do pcall(function() error { code = "EBUSY" } end) end
@@ -31,7 +32,7 @@ describe("errors()", function()
           error "ends a task" end) end)
       task.spawn(function() task.with_timeout(0, function() task.sleep(60) end) end)
       pcall(function() task.semaphore(0) end)
-      local function overflow() return 1 + overflow() end pcall(overflow)]]
+      local function overflow() return 1 + overflow() end collectgarbage "stop" pcall(overflow)]]
     local counts = {}
     for _, one in ipairs(json.decode(eval("errors()", "--format", "json"))) do
       counts[one.place] = one.count .. " " .. (one.message or "(no example)"):sub(1, 18)
@@ -41,6 +42,14 @@ describe("errors()", function()
       ["app.lua:3"] = "1 in a coroutine", ["app.lua:6"] = "1 ends a task", ["app.lua:8"] = "1 task.semaphore: th",
       ["app.lua:9"] = "1 stack overflow",
     }, counts)
+  end)
+
+  it("has an example of a stack overflow after the collector has shrunk the stack", function()
+    local eval = start [[
+      local function overflow() return 1 + overflow() end
+      collectgarbage()
+      require("lunode.probe").start_coverage() pcall(overflow)]]
+    assert.matches("app.lua:1: stack overflow", eval "errors()")
   end)
 
   it("tells apart errors that alternate, and a line's own error from that of the function it calls", function()
@@ -301,6 +310,34 @@ describe("diff", function()
       assert.equal(1, #differences, i)
       assert.matches("^%[1%]", differences[1].path)
     end
+  end)
+
+  local function compare(...)
+    local diff, ids, texts = require "lunode.repl.diff", {}, {}
+    for i, value in ipairs { ... } do
+      local lines = {}
+      diff.send({ format = { is_shared = true }, print = function(text) table.insert(lines, text) end }, value)
+      ids[i], texts["n" .. i] = "n" .. i, lines
+    end
+    local rows = diff.compare(ids, texts)
+    return getmetatable(rows).__text(rows)
+  end
+
+  it("shows which members agree if their values are shortened to the same text", function()
+    for _, prefix in ipairs { ("x"):rep(50), ("x"):rep(100000), "token " } do
+      assert.matches('%(variant 1%) .*%(variant 2%) .*%(variant 1%) +"y" +nil\n',
+        compare({ prefix .. "a" }, { prefix .. "b" }, { prefix .. "a" }, { "y" }, {}))
+    end
+  end)
+
+  it("names the paths that it cannot compare", function()
+    local function state()
+      return { { lock = require("lunode.task").semaphore(1) }, io.stdout, ("a"):gmatch ".", coroutine.create(print),
+        require("lunode.msgpack").null, set = { [{}] = true } }
+    end
+    assert.equal("0 of 4 paths differ on n1, n2\nthese cannot be compared, and may differ: "
+      .. "set[{}], [1].lock, [2], [3], [4]; choose data, such as rows()", compare(state(), state()))
+    assert.matches("1 of 2 paths differ on n1, n2$", compare({ print }, {}))
   end)
 
   it("masks a value once, however deep it is", function()

@@ -125,6 +125,10 @@ it("the tools say what they leave out, and diff matches rows by key", function()
   for _, code in ipairs { "diff(self.store:scan())", "diff(rows)", "diff(pairs(list))", "diff(function() end)" } do
     assert.matches("cannot be compared; choose data", attach(dir, "a", "b", "-e", code))
   end
+  for _, format in ipairs { "lua", "json" } do
+    assert.matches("may differ: a.scan, store;",
+      attach(dir, "a", "b", "--format", format, "-e", "diff { store = self.store, a = { scan = self.store:scan() } }"))
+  end
   assert.matches("0 of 1 paths differ", attach(dir, "a", "b", "-e", "diff(fail)"))
   local out = attach(dir, "a", "b", "-e", 'diff(rows "k/000")')
   assert.matches('%["k/00003"%][^\n]*nil\n1 of %d+ paths differ', out)
@@ -165,4 +169,23 @@ it("a service lists its sessions and scheduled calls, and its variable hides the
   assert.matches("^nil,.*service.failures takes", attach(dir, "a", "-e", 'failures "OTHER"'))
   assert.matches("^%[%]\nfalse\n%[{.*" .. SECRET,
     attach(dir, "a", "--format", "json", "-e", "failures()", "-e", 'failures("DROP", "1")', "-e", 'failures "PENDING"'))
+end)
+
+it("failures says that a list has ended at its limit of items or bytes", function()
+  local dir = tmp.dir()
+  tmp.write(dir .. "/app.lua", [[return require("lunode.service").define { name = "app",
+    private = { later = function() end },
+    write = { plan = function(ctx, count, seconds, bytes)
+      for _ = 1, count do ctx:after(seconds, "later", { ("x"):rep(bytes) }) end
+    end } }]])
+  start(dir, "a", { "run", "app.lua" })
+  assert.matches("999\n$", attach(dir, "a", "-e", "app:plan(999, 9000, 1)", "-e", '#failures "PENDING"'))
+  attach(dir, "a", "-e", "app:plan(3, 9000, 1)")
+  local note = "there may be more items than these 1000; pass the last cursor to continue\n$"
+  assert.matches("\n" .. note, attach(dir, "a", "-e", 'failures "PENDING"'))
+  assert.matches("^1000\nnote: " .. note, attach(dir, "a", "-e", '#failures "PENDING"'))
+  assert.matches("}%]\nnote: " .. note, attach(dir, "a", "--format", "json", "-e", 'failures "PENDING"'))
+  assert.matches("^2\n", attach(dir, "a", "-e", '#failures("PENDING", failures("PENDING")[1000].cursor)'))
+  attach(dir, "a", "-e", "for _ = 1, 10 do app:plan(1, 900, 500000) end")
+  assert.matches("^9\nnote: there may be more", attach(dir, "a", "-e", '#failures "PENDING"'))
 end)

@@ -13,11 +13,23 @@ local M = {}
 
 local MAX_VALUES, MAX_DEPTH, MAX_KEY = 100000, 32, 60
 local BATCH = 16 << 10 -- bytes; the console would split a much longer text, even inside a character
-local SHOWN = 30
+local SHOWN, SHOWN_SKIPPED = 30, 5
+local SCALARS = collections.set_of { "string", "number", "boolean" }
 local BRIEF = { depth = 1, items = 3, bytes = 40, size = 60, width = math.huge }
 
 local function is_data(value)
   return type(value) == "table" and not secrets.is_opaque(value)
+end
+
+-- Whether a value looks the same on all members, whatever data it leads to, as a store or its iterator does.
+local function hides_data(value)
+  if type(value) == "function" then
+    local info = debug.getinfo(value, "S")
+    return not locals.place(info.source, info.linedefined)
+  elseif type(value) == "userdata" then
+    return inspect.inspect(value) ~= "null"
+  end
+  return type(value) == "thread" or secrets.is_opaque(value)
 end
 
 -- Redacted and shortened values look alike, so members compare this.
@@ -102,6 +114,13 @@ local function entries_of(walk, value, depth)
   return entries
 end
 
+local function send_line(walk, line)
+  walk.lines[#walk.lines + 1], walk.bytes = line, walk.bytes + #line
+  if walk.bytes > BATCH then
+    walk.flush()
+  end
+end
+
 -- Sends the value's line after those inside it, and returns its text. A table's text is made of its entries' texts,
 -- because masking is the costly part. `secret` is the name that makes the value one.
 local function visit(walk, path, value, secret, depth)
@@ -121,6 +140,9 @@ local function visit(walk, path, value, secret, depth)
         follows = "password"
       end
     end
+    if hides_data(item) or not SCALARS[type(key)] then -- different tables are the same step of a path
+      send_line(walk, path .. name .. "\t?\n")
+    end
     walk.ancestors[value] = true
     local text = visit(walk, path .. name, item, hides, depth + 1)
     walk.ancestors[value] = nil
@@ -138,25 +160,13 @@ local function visit(walk, path, value, secret, depth)
   else
     shown = text_of(value, secret)
   end
-  local line = ("%s\t%s\t%s\n"):format(path, digest(value), shown)
-  walk.lines[#walk.lines + 1], walk.bytes = line, walk.bytes + #line
-  if walk.bytes > BATCH then
-    walk.flush()
-  end
+  send_line(walk, ("%s\t%s\t%s\n"):format(path, digest(value), shown))
   walk.pause()
   return shown
 end
 
--- Whether a value looks the same on all members, whatever data it leads to, as a store or its iterator does.
-local function hides_data(value)
-  if type(value) == "function" then
-    local info = debug.getinfo(value, "S")
-    return not locals.place(info.source, info.linedefined)
-  end
-  return type(value) == "userdata" or secrets.is_opaque(value)
-end
-
----In a member: sends a line "PATH\tDIGEST\tTEXT" for the value, and for each value inside it.
+---In a member: sends a line "PATH\tDIGEST\tTEXT" for the value, and for each value inside it. A line "PATH\t?" says
+---that equal digests prove nothing there.
 ---@param session table  a lunode.repl.session
 ---@param value any
 function M.send(session, value)
@@ -189,38 +199,88 @@ local function is_inside(differing, path)
   return false
 end
 
+local function name_of(path)
+  return path == "" and "(the value)" or (path:gsub("^%.", ""))
+end
+
+-- Numbers the different values that are shortened to the same text, to show which members agree.
+local function tell_apart(row, ids)
+  local variants, values = {}, {} -- digests by text; texts by id
+  for _, id in ipairs(ids) do
+    local text = row.values[id]
+    if text then
+      variants[text] = variants[text] or {}
+      if not collections.index_of(variants[text], row.digests[id]) then
+        table.insert(variants[text], row.digests[id])
+      end
+    end
+  end
+  for id, text in pairs(row.values) do
+    values[id] = text
+    if variants[text][2] and text ~= "(redacted)" then -- that is the whole cell of a secret in every tool
+      values[id] = ("%s (variant %d)"):format(text, collections.index_of(variants[text], row.digests[id]))
+    end
+  end
+  return values
+end
+
+local function describe_skipped(names)
+  local shown = table.move(names, 1, SHOWN_SKIPPED, 1, {})
+  if #names > #shown then
+    table.insert(shown, inspect.more(#names - #shown))
+  end
+  return ("these cannot be compared, and may differ: %s; choose data, such as rows()"):format(table.concat(shown, ", "))
+end
+
 ---In `lunode attach`: compares the members' lines.
 ---@param ids string[]
 ---@param texts table<string, string[]>  by id
 ---@return { path: string, values: table<string, string> }[]  a listing
 function M.compare(ids, texts)
-  local by_path, differing, rows, total = {}, {}, {}, 0
+  local by_path, differing, hidden, total = {}, {}, {}, 0
   for _, id in ipairs(ids) do
-    for path, sum, text in table.concat(texts[id]):gmatch "([^\t\n]*)\t(%x+)\t([^\n]*)\n" do
-      total = total + (by_path[path] and 0 or 1)
-      local row = by_path[path] or { values = {}, digest = sum, equal = 0 }
-      by_path[path], row.values[id], row.equal = row, text, row.equal + (sum == row.digest and 1 or 0)
-      differing[path] = row.equal < #ids or nil
+    for path, sum, text in table.concat(texts[id]):gmatch "([^\t\n]*)\t([%x?]+)\t?([^\n]*)\n" do
+      if sum == "?" then
+        hidden[path] = true
+      else
+        total = total + (by_path[path] and 0 or 1)
+        local row = by_path[path] or { values = {}, digests = {}, first = sum, equal = 0 }
+        by_path[path], row.values[id], row.digests[id] = row, text, sum
+        row.equal = row.equal + (sum == row.first and 1 or 0)
+        differing[path] = row.equal < #ids or nil
+      end
     end
   end
+  local rows, skipped = {}, {}
   for _, path in ipairs(sorted.keys(differing)) do
-    rows[#rows + 1] = not is_inside(differing, path) and { path = path, values = by_path[path].values } or nil
+    if not is_inside(differing, path) then
+      table.insert(rows, { path = path, values = tell_apart(by_path[path], ids) })
+    end
+  end
+  for _, path in ipairs(sorted.keys(hidden)) do
+    if not differing[path] then
+      table.insert(skipped, name_of(path))
+    end
   end
   local function cells_of(row)
-    local cells = { row.path == "" and "(the value)" or row.path:gsub("^%.", "") }
+    local cells = { name_of(row.path) }
     for i, id in ipairs(ids) do
       cells[i + 1] = row.values[id] or "nil"
     end
     return cells
   end
-  return listing.new(rows, function()
-    local summary = ("%d of %d paths differ on %s"):format(#rows, total, table.concat(ids, ", "))
+  listing.new(rows, function()
+    local summary = ("%d of %d paths differ on %s"):format(#rows, total - #skipped, table.concat(ids, ", "))
     if not rows[1] then
       return summary
     end
     local text = listing.columns(rows, { "PATH", table.unpack(ids) }, cells_of, SHOWN)
     return text:gsub(" in the returned table$", "; --format json prints all") .. "\n" .. summary
   end)
+  if skipped[1] then
+    listing.cut(rows, describe_skipped(skipped))
+  end
+  return rows
 end
 
 return M

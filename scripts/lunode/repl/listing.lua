@@ -29,12 +29,16 @@ end
 
 local last_cuts = setmetatable({}, { __mode = "k" }) -- notes by task
 
----Marks a listing whose table is incomplete. Its text and its JSON say so, and `diff` refuses it.
+---Marks a listing whose table is incomplete. The prompt prints the note, and `diff` refuses it.
 ---@param value table
 ---@param note string  what is missing, and how to get it
-function M.cut(value, note)
+---@param has_more? boolean  more records are certain to follow, so the JSON ends with an item that says so
+function M.cut(value, note, has_more)
   local meta = getmetatable(value)
-  meta.__cut, meta.__omitted, meta.__is_bound = note, 1, true
+  meta.__cut = note
+  if has_more then
+    meta.__omitted, meta.__is_bound = 1, true
+  end
   local worker = task.current()
   if worker then
     last_cuts[worker] = note

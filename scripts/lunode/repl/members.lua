@@ -168,6 +168,7 @@ local function fetch_paths(self, code, home)
   return table.concat(parts)
 end
 
+-- Returns the note for which JSON has no place.
 local function print_diff(self, outcomes, format)
   local ids = {}
   for i, member in ipairs(self.list) do
@@ -176,6 +177,7 @@ local function print_diff(self, outcomes, format)
   if ids[2] then
     local rows = diff.compare(ids, self.paths)
     print(format.json and json.encode(rows) or getmetatable(rows).__text(rows, format.terminal and format.width or nil))
+    return format.json and getmetatable(rows).__cut or nil
   end
 end
 
@@ -205,9 +207,9 @@ function methods:eval(code, format)
     outcomes[1].status = outcomes[1].status == "down" and "error" or outcomes[1].status
     return outcomes[1]
   end
-  print_diff(self, outcomes, format)
+  local note = print_diff(self, outcomes, format)
   local writers = {}
-  local groups, by_error, width, failed, has_output, note = {}, {}, INDENT, {}, false, nil
+  local groups, by_error, width, failed, has_output = {}, {}, INDENT, {}, false
   for i, member in ipairs(self.list) do
     local outcome = outcomes[i]
     local key = outcome.status ~= "ok" and not format.json and outcome.text or i

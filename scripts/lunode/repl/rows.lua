@@ -33,7 +33,7 @@ function M.list(stores, prefix)
   end)
   listing.key_by(rows, "key")
   if is_cut then
-    listing.cut(rows, ("the store has more rows than these %d; choose a prefix"):format(MAX_ROWS))
+    listing.cut(rows, ("the store has more rows than these %d; choose a prefix"):format(MAX_ROWS), true)
   end
   return rows
 end

@@ -4,6 +4,7 @@
 local check = require "lunode.service.deploy.check"
 local collections = require "lunode.collections"
 local dry_runs = require "lunode.service.deploy.dry_run"
+local failures = require "lunode.service.path.failures"
 local inspect = require "lunode.repl.inspect"
 local listing = require "lunode.repl.listing"
 local masks = require "lunode.repl.secrets"
@@ -77,7 +78,7 @@ function M.sessions(member)
   listing.key_by(list, "session")
   for id, session in sessions.each(member.machine.store) do
     if #list == MAX_SESSIONS then
-      listing.cut(list, ("there are more sessions than these %d"):format(MAX_SESSIONS))
+      listing.cut(list, ("there are more sessions than these %d"):format(MAX_SESSIONS), true)
       break
     end
     table.insert(list, { session = session, member = id })
@@ -108,9 +109,17 @@ function M.failures(result, ...)
   if type(result) ~= "table" or not result[1] then
     return result, ...
   end
-  return listing.new(result, function()
+  listing.new(result, function()
     return inspect.results(table.pack(mask_arguments(result, slices.new())))
   end)
+  local is_sharded = type(result[1]) ~= "table" or not result[1].id
+  for _, page in ipairs(is_sharded and result or { result }) do
+    if type(page) == "table" and failures.is_full(page) then
+      local field = page[1].cursor and "cursor" or "id"
+      listing.cut(result, ("there may be more items than these %d; pass the last %s to continue"):format(#page, field))
+    end
+  end
+  return result
 end
 
 local function format_changes(rows)

@@ -70,6 +70,12 @@ local function list(...)
   return msgpack.array(page)
 end
 
+---@param page table[]  a result of "LIST" or "PENDING"
+---@return boolean  whether it may have ended at a limit
+function M.is_full(page)
+  return #page == PAGE or #msgpack.encode(page) >= PAGE_BYTES
+end
+
 -- The scheduled calls, then the effects and sends, each in the order of their times.
 local function list_pending(op, cursor)
   local index, due, id = (cursor or CALLS .. ("0"):rep(16)):match("^([aj])(" .. ("%x"):rep(16) .. ")(.*)$")
