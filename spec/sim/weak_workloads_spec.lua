@@ -102,6 +102,14 @@ it("a running member must answer the final reads", function()
     violation("eventual_set", 2, "hides", 1))
 end)
 
+it("the report of a lost write says whether the test has left a partition active", function()
+  local workload, world = start("broadcast", 2, { bug = "drops" }, { rate = 20 })
+  world:run(1)
+  world:partition { { "n1" }, { "n2" } }
+  assert.error_matches(function() workload:check() end, "to converge, but the test has left a fault active")
+  assert.matches("to converge after the faults", violation("broadcast", 2, "drops", 1, { rate = 20 }))
+end)
+
 describe("after the last fault", function()
   local PUSH = [[return require("lunode.node").define { name = "push", start = function(self)
     local all, known = {}, {}
