@@ -26,7 +26,21 @@ describe("file operations", function()
     assert.matches("Not a directory", select(2, fs.make_directories(outside .. "/kept/x/y")))
   end)
 
-  it("report a copy that fails", function()
+  it("list a tree in order, up to a limit, without following its links", function()
+    for name in ("qmzcx"):gmatch "." do
+      tmp.write(outside .. "/" .. name, "")
+    end
+    assert.same({ "c", "kept", "m", "q", "x", "z" }, (fs.names(outside)))
+    assert.same({ outside .. "/c", outside .. "/kept" }, (fs.files_under(outside, 2)))
+    assert.same({ dir .. "/a/b/-it's\n", dir .. "/a/link" }, (fs.files_under(dir, 10)))
+    assert.matches("No such file", select(2, fs.files_under(dir .. "/missing", 10)))
+  end)
+
+  it("copy a file, and report a copy that fails", function()
+    assert(fs.copy(outside .. "/kept", dir .. "/copy"))
+    assert.equal("kept", (tmp.read(dir .. "/copy")))
+    assert.matches("missing: No such file", select(2, fs.copy(dir .. "/missing", dir .. "/copy")))
+    assert.matches("missing/copy: No such file", select(2, fs.copy(outside .. "/kept", dir .. "/missing/copy")))
     assert.matches("No space left", select(2, fs.copy(outside .. "/kept", "/dev/full")))
     assert.matches("Is a directory", select(2, fs.copy(outside, dir .. "/copy")))
   end)
