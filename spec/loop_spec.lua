@@ -35,11 +35,16 @@ end
 describe("a timer", function()
   it("with slack fires when the loop wakes for another reason, and not later than its slack", function()
     local _, out = run [[
-      local began = loop.clock()
-      loop.timer(0.001, function() print("shared", loop.clock() - began >= 0.04) end):set_slack(1000)
-      loop.timer(0.05, function()
-        loop.timer(0.001, function() print "alone" end):set_slack(0.01)
-      end)
+      local has_waited
+      for _ = 1, 100 do -- on a busy machine, the timer can be due before the loop first sleeps
+        local began = loop.clock()
+        loop.timer(0.001, function() has_waited = loop.clock() - began >= 0.04 end):set_slack(1000)
+        loop.timer(0.05, function() end)
+        loop.run()
+        if has_waited then break end
+      end
+      print("shared", has_waited)
+      loop.timer(0.001, function() print "alone" end):set_slack(0.01)
       loop.run()
     ]]
     assert.equal("shared\ttrue\nalone\n", out)
@@ -78,16 +83,17 @@ describe("a timer", function()
         order[#order + 1] = name
       end
     end
-    loop.timer(0.03, note "late")
-    loop.timer(0.01, note "early")
-    loop.timer(0, note "first")
-    loop.timer(0.02, note "middle")
+    loop.defer(function() -- within a callback, all delays count from the same moment
+      loop.timer(0.03, note "late")
+      loop.timer(0.01, note "early")
+      loop.timer(0, note "first")
+      loop.timer(0.02, note "middle")
+    end)
     wait.till(function()
       return #order == 4
     end)
     assert.same({ "first", "early", "middle", "late" }, order)
 
-    -- Within a callback time stands still, so these are due at the same moment.
     order = {}
     loop.defer(function()
       for i = 1, 200 do

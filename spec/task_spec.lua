@@ -140,13 +140,15 @@ kit.describe_real("a task", function(world)
 
   it("sleeps at least as long as it should, and in order of what is due", function()
     local order, start, handles = {}, loop.now(), {}
-    for i, seconds in ipairs { 0.03, 0, 0.01, 0.02 } do
-      handles[i] = task.spawn(function()
-        task.sleep(seconds)
-        assert.is_true(loop.now() - start >= seconds)
-        order[#order + 1] = seconds
-      end)
-    end
+    in_callback(function() -- so that all delays count from the same moment
+      for i, seconds in ipairs { 0.03, 0, 0.01, 0.02 } do
+        handles[i] = task.spawn(function()
+          task.sleep(seconds)
+          assert.is_true(loop.now() - start >= seconds)
+          order[#order + 1] = seconds
+        end)
+      end
+    end)
     task.wait_all(handles)
     assert.same({ 0, 0.01, 0.02, 0.03 }, order)
   end)

@@ -71,7 +71,7 @@ describe("a service", function()
 
   it("ends an operation that does not end by itself, and undoes it", function()
     for _, name in ipairs { "spin", "grow" } do
-      local result, err = counter:call(name, { "a" })
+      local result, err = counter:call(name, { "a" }, { timeout = 100 })
       assert.is_nil(result)
       assert.same({ "ELIMIT", true }, { err.code, err.definite })
     end
@@ -144,9 +144,10 @@ describe("a service", function()
   it("does a request once, however often it comes", function()
     local peer <close> = rpc.peer(address)
     local id = ("i"):rep(16)
-    local first = peer:call("service.call", { "add", { "a", 1 }, id, 0 })
-    assert.equal(1, first[2])
-    assert.same(first, peer:call("service.call", { "add", { "a", 1 }, id, 0 }))
+    for _ = 1, 2 do -- the first field is the member's position, which other entries advance
+      local answer = peer:call("service.call", { "add", { "a", 1 }, id, 0 })
+      assert.same({ 1, require("lunode.msgpack").null }, { answer[2], answer[3] })
+    end
     assert.equal(1, counter:read "a")
     -- One that has failed, too: it may not succeed behind its caller's back.
     id = ("j"):rep(16)
