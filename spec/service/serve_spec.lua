@@ -57,6 +57,28 @@ describe("serve", function()
     end
   end)
 
+  local function problem_of(client, id)
+    local status = assert(client:call("service.raft", { "STATUS" }))
+    for _, member in ipairs(status.members) do
+      if member.id == id and member.state == "ok" then
+        return member.problem
+      end
+    end
+  end
+
+  sim_it("listens once the cluster's status shows no problem", { seeds = 3, full = 20 }, function(world)
+    service.simulate(world, SCRIPT, 3)
+    world:run(3)
+    world:restart "n3"
+    local body
+    run(world, function(get, _, require)
+      local client <close> = require("lunode.rpc").peer "n1:7000"
+      repeat until problem_of(client, "n3") == ""
+      body = get "n3/"
+    end)()
+    assert.equal("first n3", body)
+  end)
+
   sim_it("is replaced with the code, and finishes its requests at SIGTERM", { seeds = 2, full = 20 }, function(world)
     local _, files = service.simulate(world, SCRIPT)
     world:run(3)
@@ -211,6 +233,21 @@ describe("lunode run", function()
     assert.equal(0, node:wait(30))
     assert.equal(0, (lunode.run { "check", dir .. "/data" }))
     assert.matches("migration from version 1: 6 rows", select(2, lunode.run { "dump", dir .. "/data" }), 1, true)
+  end)
+
+  it("fails `lunode cluster status` while another process has the port of serve", function()
+    local dir, address, own = tmp.dir(), "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free()
+    local other = assert(http.listen(address, {}))
+    tmp.write(dir .. "/s.lua", ([[return require("lunode.service").define { name = "s", serve = function()
+      assert(require("lunode.http").listen(%q, { ["GET /"] = function() return "up" end }))
+    end }]]):format(address))
+    local node = start(dir, "--id", "n1", "--cluster-listen", own, "--cluster-init", "n1=" .. own)
+    wait.till(function() return node:stderr():find "serve failed" end, 30)
+    local code, out = lunode.run { "cluster", "status", "--data", dir .. "/data" }
+    other:close()
+    assert.matches("^1 .*problem of n1: serve has failed: .*in use", code .. " " .. out)
+    assert.equal(0, (lunode.run { "cluster", "wait", "--data", dir .. "/data" }))
+    assert.equal("up", assert(http.get("http://" .. address)).body)
   end)
 
   it("limits the bodies of calls by --http-max-body", function()

@@ -28,6 +28,7 @@ local CHANGE_PATIENCE = 10
 ---@field client_of? fun(id: string): string?  where clients reach a member
 ---@field is_busy? fun(): boolean  whether this one waits for the outcome of writes that it has forwarded by itself
 ---@field code? fun(): lunode.code_report
+---@field listener_problem? fun(): string?  why the script's listeners are closed; Raft is not affected
 ---@field running? fun(): lunode.raft.machine, string  for the simulator: a script's current machine, and its code's id
 ---@field before_role? fun()  called when the role changes, before any pending request ends
 
@@ -78,6 +79,7 @@ local function own_status(admin)
     version = version, git_commit = GIT_COMMIT, peers = {}, last_term = core.log.last_term,
     page = admin.page, rebuild = admin.repair.rebuild.state, unreached = {},
     code = admin.node.code and admin.node.code(),
+    listener_problem = admin.node.listener_problem and admin.node.listener_problem(),
     state = health.state, problem = problem, warning = health:warnings(), full = health.causes.full ~= nil,
     compared = admin.repair.integrity:last_comparison(),
     outdated = health.causes.outdated ~= nil, -- `state` shows only the most serious cause
@@ -278,6 +280,9 @@ local function member_row(admin, id, answers, leader, commit, map)
   local unlinked = state == "ok" and missing_link(config, id, answers)
   local refusal = not own and admin.transport:refusal(id)
   local problem = refusal and ("%s reports: %s"):format(admin.control.id, logger.escape(refusal)) or own and own.problem
+  if own and state == "ok" then
+    problem = problem or own.listener_problem
+  end
   local code = own and type(own.code) == "table" and own.code or {}
   return map {
     "id", id, "voter", member.voter and "yes" or "no", "role", member.voter and role or "learner",
