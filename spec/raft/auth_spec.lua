@@ -325,6 +325,7 @@ describe("members that know newer formats of entries", function()
       return cluster.state.n3.failure
     end, 20))
     assert.truthy(cluster.state.n3.failure:find("has format 2, but this version supports up to 1", 1, true))
+    assert.matches("`version`.* cannot be lowered.* has at least 2", cluster.state.n3.failure)
     cluster:write("k", "the others go on")
     cluster.state.n3.format = 2
     world:restart "n3"
