@@ -180,17 +180,28 @@ describe("lunode check", function()
     end
   end)
 
-  it("refuses the keys of a later release, as the other tools do, and does not call them damaged", function()
+  it("refuses the formats of a later release, as the other tools do, and does not call them damaged", function()
     local dir, target = made(false), tmp.dir() .. "/out"
-    tamper(dir, function(handle) handle:put(keys.FORMAT_ROW, "10") end)
-    for _, words in ipairs {
-      { "check", dir }, { "dump", dir, "--store" }, { "backup", dir, target }, { "restore", dir, target },
-      { "export", dir, target },
-    } do
-      local exit, out, err = lunode.run(words)
-      assert.same({ 1, "" }, { exit, out }, words[1])
-      has("have format 10, but this lunode reads format %d+; run a newer lunode", err)
+    local function all_refuse(reason)
+      for _, words in ipairs {
+        { "check", dir }, { "dump", dir, "--store" }, { "backup", dir, target }, { "restore", dir, target },
+        { "export", dir, target },
+      } do
+        local exit, out, err = lunode.run(words)
+        assert.same({ 1, "" }, { exit, out }, words[1])
+        has(reason .. " %d+; run a newer lunode\n", err)
+      end
     end
+    tamper(dir, function(handle) handle:put(keys.FORMAT_ROW, "10") end)
+    all_refuse "have format 10, but this lunode reads format"
+    tmp.write(dir .. "/FORMAT", "lunode data 99\n")
+    all_refuse "has format 99, but this lunode supports up to"
+  end)
+
+  it("does not take a node that has lost its FORMAT for a directory of backups", function()
+    local dir = made(false, function(client) client:call "SAVE" end)
+    assert(os.remove(dir .. "/FORMAT"))
+    assert.equal(1, (lunode.run { "check", dir }))
   end)
 
   it("holds collections against their elements", function()

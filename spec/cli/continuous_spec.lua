@@ -215,6 +215,62 @@ describe("a continuous backup", function()
     assert.equal("new", restored "n")
   end)
 
+  describe("across deploys", function()
+    local function now()
+      return ("@%.3f"):format(loop.time() + 0.001)
+    end
+
+    -- Returns the moment just after it.
+    local function deploy(label)
+      local script = 'require("lunode.kv").command("LABEL", { arity = 1, run = function() return %q end })'
+      assert.equal(0, (lunode.run { "deploy", tmp.write(tmp.dir() .. "/a.lua", script:format(label)), node.dir }))
+      return now()
+    end
+
+    local function label_at(moment)
+      local dir = tmp.dir() .. "/restored"
+      wait.till(function() return lunode.run { "restore", out, dir, "--to", moment } == 0 end, 60)
+      return lunode.kv({ dir = dir }):client():call "LABEL"
+    end
+
+    local copier, first
+
+    before_each(function()
+      node = lunode.kv {}
+      deploy "one"
+      copier = follow()
+      wait.till(function() return copier:stdout():find "following" end, 60)
+      first = now()
+    end)
+
+    it("restores the release of each moment", function()
+      local second = deploy "two"
+      set "1"
+      assert.same({ "one", "two" }, { label_at(first), label_at(second) })
+    end)
+
+    it("is the remedy when a node's own directory has a later release", function()
+      set "1"
+      deploy "two"
+      node:kill9()
+      local code, _, err = lunode.run { "restore", node.dir, tmp.dir(), "--to", "entry:1" }
+      assert.equal(0, code)
+      assert.matches("may have been deployed after that time", err)
+    end)
+
+    it("refuses the moments whose release it has missed", function()
+      copier:kill "TERM"
+      copier:wait(60)
+      local second, third = deploy "two", deploy "three"
+      follow()
+      assert.equal("three", label_at(third))
+      local code, _, err = lunode.run { "restore", out, tmp.dir(), "--to", second }
+      assert.equal(1, code)
+      assert(os.remove(err:match "(%S+) is damaged, or the backup has missed a deploy"))
+      assert.equal("one", label_at(second))
+    end)
+  end)
+
   it("reconnects after a timeout, although the node is sending again", function()
     node = lunode.kv {}
     local copier = follow()

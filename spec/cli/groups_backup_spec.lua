@@ -58,19 +58,50 @@ local function start_proxy(port, inspect)
   }))
 end
 
+-- Two groups with a fixed map: n1 is g1, and the others are g2.
+local function start_shards(count)
+  local nodes, members, redirects = {}, {}, {}
+  local map = {
+    name = "shop", slots = { { 0, 8191, "g1" }, { 8192, 16383, "g2" } },
+    groups = { g1 = { number = 0, nodes = {} }, g2 = { number = 1, nodes = {} } },
+  }
+  for i = 1, count do
+    members[i], redirects[i] = ("n%d=127.0.0.1:%d"):format(i, ports.free()), tostring(ports.free())
+    map.groups["g" .. math.min(i, 2)].nodes["n" .. i] = "127.0.0.1:" .. redirects[i]
+  end
+  local path = tmp.write(tmp.dir() .. "/map.json", require("lunode.json").encode(map))
+  for i = 1, count do
+    nodes[i] = lunode.kv { "--id", "n" .. i, "--cluster-listen", members[i]:match "=(.*)", "--cluster-init",
+      i == 1 and members[1] or table.concat(members, ",", 2), "--group", "g" .. math.min(i, 2), "--topology", path,
+      "--redirect-port", redirects[i], "--cross-slot", "yes", patient = i == 1 or i == count }
+  end
+  return nodes
+end
+
 describe("the continuous backup of a shard", function()
-  it("is restored as a standalone node that keeps writes to any slot", function()
-    local dir, redirects, shards = tmp.dir(), { ports.free(), ports.free() }, {}
-    local map <close> = assert(io.open(dir .. "/map.json", "w"))
-    map:write(([=[{ "name": "shop", "slots": [[0, 8191, "g1"], [8192, 16383, "g2"]], "groups": {
-      "g1": { "number": 0, "nodes": { "n1": "127.0.0.1:%d" } },
-      "g2": { "number": 1, "nodes": { "n2": "127.0.0.1:%d" } } } }]=]):format(redirects[1], redirects[2]))
-    map:flush()
-    for i, port in ipairs(redirects) do
-      local id, member = "n" .. i, "127.0.0.1:" .. ports.free()
-      shards[i] = lunode.kv { "--id", id, "--cluster-listen", member, "--cluster-init", id .. "=" .. member, "--group",
-        "g" .. i, "--topology", dir .. "/map.json", "--redirect-port", tostring(port), "--cross-slot", "yes" }
+  it("replays a script with the slots that the shard had, as does the backup of a killed member", function()
+    local dir, shard = tmp.dir(), start_shards(2)[1]
+    wait.till(function() return shard:client():call("DEL", "alice") == 0 end, 60)
+    shard:stop() -- the store gets the map, so that no later entry is one that only a shard logs
+    shard:start()
+    local client = shard:client()
+    wait.till(function() return client:call("DEL", "alice") == 0 end, 60)
+    local follower = process.start { lunode.bin, "backup", "--continuous", shard.dir, dir .. "/history" }
+    wait.till(function() return follower:stdout():find "following" end, 60)
+    local script = "redis.pcall('INCR', 'bob') return redis.call('INCR', KEYS[1])" -- bob is in a slot of g2
+    assert.equal(1, client:call("EVAL", script, 1, "alice"))
+    local now = ("@%.3f"):format(require("lunode.loop").time() + 0.01)
+    wait.till(function() return run("restore", "--to", now, dir .. "/history", dir .. "/restored") == 0 end, 60)
+    shard:kill9()
+    assert.equal(0, (run("backup", shard.dir, dir .. "/killed")))
+    for _, copy in ipairs { dir .. "/restored", dir .. "/killed" } do
+      assert.matches('Z: [^\n]*"alice"', (select(2, run("dump", "--log", copy))))
+      assert.same({ "alice" }, lunode.kv({ dir = copy }):client():call("KEYS", "*"))
     end
+  end)
+
+  it("is restored as a standalone node that keeps writes to any slot", function()
+    local dir, shards = tmp.dir(), start_shards(2)
     local client = shards[1]:client()
     wait.till(function() return client:call("DEL", "alice", "bob") == 0 end, 60)
     local follower = process.start { lunode.bin, "backup", "--continuous", shards[1].dir, dir .. "/history" }
@@ -97,26 +128,29 @@ describe("lunode cluster backup", function()
     local code, output = cluster(nodes[1], "backup", out)
     assert.equal(0, code, output)
     assert.matches("backed up 2 groups of shop", output)
-    assert.matches("alice", (select(2, run("dump", out .. "/g1"))))
-    assert.matches("1 key.*no damage", (select(2, run("check", out .. "/g2"))))
+    assert.matches('^member "[^\n]*/g1"\n.*alice.*\nmember "[^\n]*/g2"\n.*bob', (select(2, run("dump", out))))
+    assert.matches("1 key.*g1: no damage.*1 key.*g2: no damage", (select(2, run("check", out))))
     code, output = run("restore", out, tmp.dir() .. "/data")
     assert.same({ 1, "one backup for each group (g1, g2)" }, { code, output:match "one backup for each group %b()" })
     code, output = cluster(nodes[2], "backup", out)
     assert.same({ 1, "is not empty" }, { code, output:match "is not empty" })
+    assert(os.remove(out .. "/g1/FORMAT"))
+    assert.equal(1, (run("check", out)))
   end)
 
   it("warns of a diverged member, as SAVE does", function()
-    local node = groups.start(2).nodes[2]
-    stub(node.runtime.health, "is_diverged", true) -- a lone member has nobody to differ from
+    local node = start_shards(3)[3]
+    wait.till(function() return node:client():call("DEL", "bob") == 0 end, 60)
+    local plant = 'node.db.store:put(require("lunode.kv.keys").row "bob", require("lunode.kv.keys").string_value "7")'
+    assert.equal(0, (run("attach", "-e", plant, node.dir)))
+    node:client():call("INCR", "bob") -- neither of two members is a majority, so both keep serving
+    wait.till(function() return select(2, cluster(node, "verify")):find "diverged" end, 60)
     local code, output = cluster(node, "backup", tmp.dir() .. "/out")
     assert.equal(0, code, output)
     assert.matches("warning: group g2: the leader's data differ", output)
     assert.not_matches("warning: group g1", output)
-    local warn = stub(require "lunode.logger", "warn")
-    finally(function() warn:revert() end)
-    local client <close> = redis.connect("127.0.0.1:" .. node.port, { timeout = 60 })
-    assert.equal("OK", client:call "SAVE")
-    assert.stub(warn).was_called_with(require("lunode.node.backup").DIVERGED, "this member")
+    assert.equal("OK", node:client():call("SAVE").ok)
+    wait.till(function() return node.process:stderr():find "this member's data differ" end, 60)
   end)
 
   it("leaves nothing after SIGINT, and does not block the next backup", function()

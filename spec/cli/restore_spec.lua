@@ -98,6 +98,25 @@ describe("lunode restore --to", function()
     assert.equal(6, (restore(at(30))))
   end)
 
+  it("reads the record of a deploy that was released", function()
+    local dir, name = add_copy(out, { at = 0, index = 5, watermark = 30, 10 }), "/RELEASES-0000001798200020000"
+    local sample = assert(tmp.read("spec/formats/deploy-1" .. name))
+    tmp.write(dir .. "/log" .. name, sample)
+    for seconds = 19, 20 do
+      local to = tmp.dir()
+      assert.equal(0, (lunode.run { "restore", "--to", at(seconds), out, to }))
+      assert.equal(seconds == 20, tmp.read(to .. "/releases") == sample)
+    end
+  end)
+
+  it("refuses a copy of a later release before it reads its time", function()
+    local rows = assert(store.open(add_copy(out, { at = 50, index = 5 })))
+    rows:put(keys.FORMAT_ROW, "99")
+    assert(rows:advance(6) and rows:commit(true))
+    rows:close()
+    refused("run a newer lunode", at(10))
+  end)
+
   it("refuses the time at which a partitioned member was copied", function()
     add_copy(out, { at = 50, index = 9, watermark = 20 })
     refused("covers nothing after 2026-12-25T12:00:20.000Z", at(50))

@@ -70,6 +70,19 @@ describe("the data of a custom node", function()
     end
   end)
 
+  it("leaves no temporary copy when the dump of a running node's log is interrupted", function()
+    local _, address = start ""
+    call(address, "put", "k", ("v"):rep(1 << 18)) -- more than a pipe holds
+    local scratch = tmp.dir()
+    local script = [[sh -c 'echo $$; exec "$0" dump data' "$0" |
+      { read pid; read line; [ $pid -gt 1 ] && kill $pid; wc -c; }]]
+    local _, out = require("lunode.test.process").run {
+      "env", "-C", dir, "TMPDIR=" .. scratch, "sh", "-c", script, require("lunode.fs").absolute(lunode.bin),
+    }
+    assert.is_true(tonumber(out) > 0 and tonumber(out) < 1 << 18)
+    assert.same({}, require("lunode.fs").names(scratch))
+  end)
+
   it("does not outlast the process with the memory engine", function()
     for _ = 1, 2 do
       local member, address = start("", "--engine", "memory")

@@ -69,4 +69,26 @@ describe("a continuous backup of a service", function()
     end, 60, "the backup to cover " .. idle)
     counter:close()
   end)
+
+  it("restores the release of a moment, not that of its base backup", function()
+    local dir = tmp.dir()
+    local function script(label)
+      local text = 'return require("lunode.service").define { name = "s", read = { label = function() return %q end } }'
+      return tmp.write(dir .. "/s.lua", text:format(label))
+    end
+    local function start(data)
+      local at = "127.0.0.1:" .. ports.free()
+      lunode.start { "run", script "plain", "--data", data, "--listen", at, cwd = dir }
+      local client <close> = service.connect({ at }, { timeout = 60 })
+      return client:label()
+    end
+    assert.equal("plain", start "data")
+    assert.equal(0, (lunode.run { "deploy", script "one", "data", cwd = dir }))
+    local copier = lunode.start { "backup", "--continuous", "data", "history", cwd = dir }
+    wait.till(function() return copier:stdout():find "following" end, 60)
+    assert.equal(0, (lunode.run { "deploy", script "two", "data", cwd = dir }))
+    local now = ("@%.3f"):format(require("lunode.loop").time())
+    wait.till(function() return lunode.run { "restore", "--to", now, "history", "restored", cwd = dir } == 0 end, 60)
+    assert.equal("two", start "restored")
+  end)
 end)

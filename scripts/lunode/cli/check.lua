@@ -18,7 +18,7 @@ checked. To check the store, make a backup and check that; for a custom node wit
 itself, in $TMPDIR.
 
 For the output of `lunode backup --continuous`, the command checks every base backup and prints the time ranges that can
-be restored. For the directory of `lunode up`, it checks every member.
+be restored. For the directory of `lunode up` or `lunode cluster backup`, it checks every member or group.
 
 options:
   --format text|json  output format (default text)

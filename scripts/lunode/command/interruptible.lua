@@ -6,6 +6,22 @@ local task = require "lunode.task"
 
 local M = {}
 
+---Calls `fn` at SIGINT and SIGTERM, until the result is closed.
+---@param fn fun(caught: { close: function })  receives the result
+---@return { close: function } caught
+function M.catch(fn)
+  local caught = {}
+  for i, name in ipairs { "INT", "TERM" } do
+    caught[i] = loop.signal(name, function() fn(caught) end)
+  end
+  function caught.close()
+    for _, signal in ipairs(caught) do
+      signal:close()
+    end
+  end
+  return setmetatable(caught, { __close = caught.close })
+end
+
 ---Runs `work(on_interrupt)` as a task; `on_interrupt(fn)` says what to do at SIGINT and SIGTERM. Where one came, the
 ---exit code says so, unless `work` returns true behind its own: all was done by then.
 ---Work that never waits calls `poll` now and then, which returns whether a signal has come.
@@ -13,13 +29,12 @@ local M = {}
 ---@return integer code
 function M.run(work)
   local interrupt, interrupted = nil, false
-  local function stop()
+  local _ <close> = M.catch(function()
     interrupted = true
     if interrupt then
       interrupt()
     end
-  end
-  local signals = { loop.signal("INT", stop), loop.signal("TERM", stop) }
+  end)
   local code, is_done = task.run(work, function(fn)
     interrupt = fn
     if interrupted then
@@ -29,9 +44,6 @@ function M.run(work)
     task.yield()
     return interrupted
   end)
-  for _, signal in ipairs(signals) do
-    signal:close()
-  end
   return interrupted and not is_done and files.EXIT_INTERRUPTED or code or files.EXIT_FAILURE
 end
 

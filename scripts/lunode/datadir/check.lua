@@ -1,11 +1,8 @@
 -- Looks for damage in a data directory, and prints a report. Changes nothing.
 
-local core = require "lunode.raft.core"
-local directory = require "lunode.datadir.directory"
 local each_store = require "lunode.datadir.each_store"
 local files = require "lunode.command.files"
 local history = require "lunode.datadir.history"
-local interruptible = require "lunode.command.interruptible"
 local log = require "lunode.log"
 local metadata = require "lunode.raft.storage.metadata"
 local parts = require "lunode.datadir.parts"
@@ -13,7 +10,6 @@ local release_stores = require "lunode.node.release.store"
 local replica = require "lunode.replica"
 local scan = require "lunode.datadir.kinds.scan"
 local show = require "lunode.datadir.show"
-local store = require "lunode.store"
 
 local M = {}
 
@@ -33,6 +29,7 @@ local function place(found)
   return ("segment %016x at offset %d"):format(found.segment, found.offset)
 end
 
+-- Returns an error if the log is that of a later release.
 local function check_log(report, kind)
   local damages, commands, foreign = {}, 0, 0
   local damage = scan.collector(damages)
@@ -42,7 +39,7 @@ local function check_log(report, kind)
     elseif found.kind == "torn" then
       report.notes[#report.notes + 1] = ("log: a torn tail in %s (%s): a crash interrupted the last write; "
         .. "the next start truncates it"):format(place(found), found.what)
-    elseif found.kind == "entry" and found.type == core.COMMAND then
+    elseif show.is_command(found) then
       local valid, why = 1, nil
       if kind.count then
         valid, why = kind.count(found)
@@ -56,7 +53,9 @@ local function check_log(report, kind)
       end
     end
   end)
-  if (code == "ENOENT" or result and result.segments == 0 and #damages == 0)
+  if code == "EVERSION" then
+    return err
+  elseif (code == "ENOENT" or result and result.segments == 0 and #damages == 0)
     and (files.exists(report.dir .. replica.LOGGED) or metadata.has_copy(report.dir)) then
     damage "it is missing, and with it the latest writes"
   elseif result then
@@ -115,34 +114,21 @@ local function check_rows(report, opened, config, poll)
   end
 end
 
--- Reading the log cannot poll for signals, so it comes when the views are gone and a signal may end the process.
-local function check_files(report, path, info, config)
-  local kind
-  local code = interruptible.run(function(_, poll)
-    local opened <close> = directory.open(path)
-    kind = opened.kind
-    report.member = opened.member
-    if opened.is_diverged then
-      report.notes[1] = "this member's data differ from other members'; run `lunode cluster verify`"
-    end
-    if opened.code == "ENOSYS" then
-      return files.complain(opened.err)
-    elseif opened.code == "EBUSY" then
-      local remedy = parts.is_replicated(path) and "stop the member first" -- a part cannot be backed up alone
-        or ("make a backup (lunode backup %s OUT) and check that"):format(path)
-      report.not_checked[1] = ("the store, because process %s has it open: %s"):format(info.pid or "?", remedy)
-    elseif opened.err then
-      report.damages[1] = "store: " .. opened.err
-    else
-      check_rows(report, opened, config, poll)
-    end
-    poll()
-    return 0
-  end)
-  if code == 0 then
-    check_log(report, kind)
+local function check_store(report, opened, config, poll)
+  report.member = opened.member
+  if opened.is_diverged then
+    report.notes[1] = "this member's data differ from other members'; run `lunode cluster verify`"
   end
-  return code
+  if opened.code == "EBUSY" then
+    local remedy = parts.is_replicated(opened.dir) and "stop the member first" -- a part cannot be backed up alone
+      or ("make a backup (lunode backup %s OUT) and check that"):format(opened.dir)
+    report.not_checked[1] = ("the store, because process %s has it open: %s"):format(opened.info.pid or "?", remedy)
+  elseif opened.err then
+    report.damages[1] = "store: " .. opened.err
+  else
+    check_rows(report, opened, config, poll)
+  end
+  poll()
 end
 
 -- ---- reports
@@ -207,30 +193,34 @@ local function describe_store(report)
   end
 end
 
-local function run(dir, format, span, config, name, copy)
-  local report = {
-    dir = dir, ok = true, damages = {}, notes = {}, log = nil, store = nil, member = nil, foreign = nil,
-    not_checked = {}, span = span,
-  }
-  local info, err, err_code = store.inspect(copy or dir)
-  if not (info or name) and err_code ~= "EVERSION" and err_code ~= "ECORRUPT" then
-    return files.complain(files.without_option(err))
-  end
-  if not info then
-    report.damages[1] = err
-  else
-    local code = check_files(report, copy or dir, info, config)
-    if code ~= 0 then
-      return code
+-- Returns the exit code, and the span of a base backup whose store and log can be read.
+local function run(found, format, config, is_base)
+  local report, kind = { dir = found.path, damages = {}, notes = {}, not_checked = {} }, nil
+  local code = each_store.open(found, function(opened, poll)
+    if not (opened.info or found.node or opened.code == "ECORRUPT") then
+      return files.complain(opened.err)
     end
-    check_releases(report, name and dir .. "/.." or dir)
+    kind = opened.kind
+    check_store(report, opened, config, poll)
+    return 0
+  end)
+  if code ~= 0 then
+    return code
   end
-  if copy and report.store then
+  local err = check_log(report, kind)
+  if err then
+    return files.complain(err)
+  end
+  check_releases(report, found.node or found.path)
+  if is_base and report.store and report.log then
+    report.span = history.span(found.path, { index = report.store.applied, time = report.store.saved or 0 }, {})
+  end
+  if found.is_online and report.store then
     report.store.saved = nil -- that of the temporary backup
   elseif report.store then
     check_both(report)
   end
-  report.dir = name or dir
+  report.dir = found.name
   describe_store(report)
   report.ok = #report.damages == 0
   if format == "json" then
@@ -238,7 +228,7 @@ local function run(dir, format, span, config, name, copy)
   else
     print_text(report)
   end
-  return report.ok and 0 or files.EXIT_FAILURE
+  return report.ok and 0 or files.EXIT_FAILURE, report.span
 end
 
 -- Each copy with what came after it, and then how far back one can go.
@@ -246,17 +236,13 @@ local function run_history(dir, format, config)
   local code, from, to, gaps = 0, nil, nil, {}
   for _, name in ipairs((history.list(dir))) do
     local path = dir .. "/" .. name
-    local ok, span = pcall(history.span, path, {})
-    if not ok then
-      return files.complain(span)
+    local result, span = run({ path = path, name = path }, format, config, true)
+    if not span then
+      return math.max(result, files.EXIT_FAILURE)
     elseif to and to.time < span.from.time then
       gaps[#gaps + 1] = ("%s: has a gap from %s to %s\n"):format(dir, history.describe(to), history.describe(span.from))
     end
     from, to = from or span.from, span.to
-    local result = run(path, format, span, config)
-    if result == files.EXIT_INTERRUPTED then
-      return result
-    end
     code = math.max(code, result)
   end
   if format ~= "json" then
@@ -274,8 +260,8 @@ function M.run(dir, format, config)
   if history.is_one(dir) then
     return run_history(dir, format, config)
   end
-  return each_store(dir, function(path, name, copy)
-    return run(path, format, nil, config, name, copy)
+  return each_store.run(dir, function(found)
+    return (run(found, format, config))
   end)
 end
 

@@ -1,7 +1,6 @@
 -- The kind of a data directory without the note of a member. A backup or a standalone node has a row that only its kind
 -- writes. Only for a member that no release after 0.6.0 has started is it a guess, as its script may write any row.
 
-local core = require "lunode.raft.core"
 local format = require "lunode.node.custom.store_format"
 local kv_text = require "lunode.datadir.kinds.kv_text"
 local log = require "lunode.log"
@@ -11,6 +10,7 @@ local msgpack = require "lunode.msgpack"
 local parts = require "lunode.datadir.parts"
 local posix = require "lunode.posix"
 local service_followed = require "lunode.service.backup.followed"
+local show = require "lunode.datadir.show"
 
 local function is_service(rows)
   local code = msgpack.decode(rows:get "c" or "") -- the script's name, its source and its modules
@@ -56,7 +56,7 @@ return function(dir, rows, is_member)
   local kind = rows and from_rows(rows, is_member)
   if not kind then -- the store of a node that was killed early is still empty
     pcall(log.check, dir .. "/log", function(found)
-      if found.kind == "entry" and found.type == core.COMMAND then
+      if show.is_command(found) then
         kind = from_entry(found, rows ~= nil and is_member)
       end
       assert(not kind) -- only an error ends the reading

@@ -5,12 +5,13 @@
 -- log/WATERMARK = "INDEX TIME\n": the entries up to INDEX hold every write that was acknowledged before TIME.
 
 local directory = require "lunode.datadir.directory"
+local file_io = require "lunode.file_io"
 local files = require "lunode.command.files"
 local fs = require "lunode.fs"
 local log = require "lunode.log"
 local marks = require "lunode.node.marks"
+local release_stores = require "lunode.node.release.store"
 local show = require "lunode.datadir.show"
-local view = require "lunode.datadir.view"
 local must = files.must
 
 local M = {}
@@ -41,13 +42,6 @@ end
 
 -- ---- the files beside a copy's log: WATERMARK, and HEAD for lunode.node.following
 
----@param path string
----@return string bytes  "" in copies of earlier releases
-function M.read_file(path)
-  local file <close> = io.open(path, "rb")
-  return file and file:read "a" or ""
-end
-
 ---Overwrites a file in place, which keeps its owner and needs no free space. It is not synced: after a power cut an
 ---older watermark only makes the copy claim less.
 ---@param path string
@@ -62,7 +56,7 @@ end
 ---@param log_dir string
 ---@return lunode.datadir.moment? watermark  both fields are set
 function M.read_watermark(log_dir)
-  local index, time = M.read_file(log_dir .. "/WATERMARK"):match "^(%d+) (%d+)\n$"
+  local index, time = (file_io.read_now(log_dir .. "/WATERMARK", 4096) or ""):match "^(%d+) (%d+)\n$"
   return index and { index = tonumber(index, 10), time = tonumber(time, 10) }
 end
 
@@ -79,10 +73,10 @@ end
 ---@param dir string
 ---@return lunode.datadir.moment start  both are given
 function M.start_of(dir)
-  local opened = must(view.open(dir))
-  local saved, applied = opened.store:get(marks.SAVED_ROW), opened.store:applied()
-  opened:close()
-  return { time = saved and marks.saved(saved) or 0, index = applied }
+  local opened <close> = directory.open_usable(dir)
+  must(not opened.member, dir .. " is the data directory of a cluster member, which has no earlier states; omit --to")
+  local saved = opened.rows:get(marks.SAVED_ROW)
+  return { time = saved and marks.saved(saved) or 0, index = opened.rows:applied() }
 end
 
 ---@class lunode.datadir.span
@@ -130,11 +124,11 @@ end
 
 ---What moments a data directory can be restored to.
 ---@param dir string
+---@param from lunode.datadir.moment  as from `start_of`; becomes the start of the span
 ---@param moment lunode.datadir.moment  empty for the last one
 ---@return lunode.datadir.span span
 ---@return lunode.datadir.target? target  nil if the span does not cover the moment
-function M.span(dir, moment)
-  local from = M.start_of(dir)
+function M.span(dir, from, moment)
   local watermark = M.read_watermark(dir .. "/log") -- before the log, which may be growing
   local found = scan(dir, from.index, moment)
   from.time = start_time(from, found.first, watermark ~= nil or dir:find(NAME .. "/*$") ~= nil)
@@ -188,7 +182,7 @@ local function find_in_history(dir, moment)
     if is_before(moment, start) then
       after = not before and start or after
     else
-      local span, cut = M.span(path, moment)
+      local span, cut = M.span(path, start, moment)
       if cut and not moment.index then
         return cut
       elseif cut and target and cut.written ~= target.written and span.to.time < newer.from.time then
@@ -206,12 +200,12 @@ local function find_in_history(dir, moment)
 end
 
 local function find_in_directory(dir, moment)
-  local source <close> = directory.open(dir)
-  must(not source.err, source.err)
-  must(not source.member, dir .. " is the data directory of a cluster member, which has no earlier states; omit --to")
-  local span, cut = M.span(dir, moment)
+  local span, cut = M.span(dir, M.start_of(dir), moment)
   if not cut and is_before(moment, span.from) then
     error(not_covered(dir, nil, span.from), 0)
+  elseif cut and release_stores.read(dir).generation > cut.time then
+    files.complain(("warning: the release in %s may have been deployed after that time; only a continuous backup "
+      .. "restores the release of a moment"):format(dir))
   end
   return cut or error(not_covered(dir, span.to, nil), 0)
 end

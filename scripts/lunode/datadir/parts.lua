@@ -55,13 +55,23 @@ function M.create(dir)
 end
 
 ---@param dir string  such as the output of `lunode cluster backup`
----@return string[] names  of the data directories in it
-function M.stores_in(dir)
-  local names = {}
-  for _, name in ipairs(fs.names(dir) or {}) do
-    names[#names + 1] = fs.kind(("%s/%s/FORMAT"):format(dir, name)) and name or nil
+---@return { dir: string }[]? backups  nil if it has none, or is a node's directory, even a damaged one
+---@return string[] names
+function M.backups_in(dir)
+  local backups, names = {}, {}
+  for _, file_of_node in ipairs { "FORMAT", "LOCK", "db/CURRENT", "store/db", "raft/log" } do
+    if files.exists(dir .. "/" .. file_of_node) then
+      return nil, names
+    end
   end
-  return names
+  for _, name in ipairs(fs.names(dir) or {}) do
+    local path = dir:gsub("/+$", "") .. "/" .. name
+    if files.exists(path .. "/FORMAT") or files.exists(path .. "/db") then
+      table.insert(backups, { dir = path })
+      table.insert(names, name)
+    end
+  end
+  return backups[1] and backups, names
 end
 
 return M

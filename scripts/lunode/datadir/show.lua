@@ -1,5 +1,6 @@
 -- Bytes, times, values, rows and log entries as text, for every kind of node.
 
+local core = require "lunode.raft.core"
 local inspect = require "lunode.repl.inspect"
 local marks = require "lunode.node.marks"
 
@@ -50,6 +51,12 @@ function M.row(row, value)
     return "saved " .. M.time(marks.saved(value))
   end
   return ("row %s %s"):format(M.quote(row), M.quote(value))
+end
+
+---@param found lunode.log_finding
+---@return boolean
+function M.is_command(found)
+  return found.kind == "entry" and (found.type == core.COMMAND or found.type == marks.SHARD_ENTRY)
 end
 
 ---@param entry lunode.log_finding  its payload starts with its time

@@ -18,6 +18,7 @@ local M = {}
 ---@field driver? lunode.raft.driver  of a member
 ---@field log fun(): lunode.log_handle
 ---@field last fun(): integer  index of the last entry that counts
+---@field releases? fun(): lunode.node.release_store?  another table after each deploy
 ---@field retain? fun(index: integer, seconds: number)  keeps the log behind it for so long
 ---@field holds? table<table, { index: integer, ends: number }>  by the connection of each follower
 ---@field translate? fun(entry: lunode.log_entry, time: integer): table, integer  how a follower has an entry, and its
@@ -139,6 +140,7 @@ function M.source(runtime, translate)
   return {
     driver = driver, translate = translate, log = function() return log end,
     last = function() return driver and driver.applied or log:last() end,
+    releases = function() return runtime.releases and runtime.releases.store end,
     retain = not driver and function(...) runtime.replica:retain(...) end or nil,
   }
 end
@@ -214,6 +216,7 @@ function M.follow(source, ctx, index, head)
   check(source, index, head, time)
   local sent, arrived, under_way, due, told = index, index, index, loop.now() + ARRIVAL, loop.now()
   local ends, watermark = loop.now() + LONGEST, watermarks(source)
+  local releases
   while loop.now() < ends do
     if loop.now() >= due then
       arrived, under_way, due = under_way, sent, loop.now() + ARRIVAL
@@ -226,8 +229,11 @@ function M.follow(source, ctx, index, head)
       bytes, sent = encode(entries), entries[#entries].index
     end
     bytes = bytes .. watermark(sent)
-    if bytes == "" and loop.now() > told + SIGN then
-      bytes = string.pack(M.FRAME, 0, 0, 0)
+    -- The follower asks for the release at each sign of life, so it knows of a deploy before it has a later entry.
+    local previous = releases
+    releases = source.releases and source.releases()
+    if releases ~= previous or bytes == "" and loop.now() > told + SIGN then
+      bytes = string.pack(M.FRAME, 0, 0, 0) .. bytes
     end
     for at = 1, #bytes, PIECE do
       ctx:send(bytes:sub(at, at + PIECE - 1))

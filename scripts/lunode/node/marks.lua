@@ -1,9 +1,10 @@
--- The rows that mark a data directory as a backup, for every kind of node.
+-- What marks a data directory as a backup, for every kind of node.
 local M = {}
 
 M.FORMAT_ROW = "\xFFformat"
 M.UNFINISHED = "unfinished" -- the value of FORMAT_ROW until a backup is complete
 M.SAVED_ROW = "\xFFsaved" -- when the backup was made
+M.SHARD_ENTRY = 4 -- the type of the log entries in the backup of a kv shard; Raft has the types 1 to 3
 
 ---@param milliseconds integer  since the epoch
 ---@return string value  of SAVED_ROW

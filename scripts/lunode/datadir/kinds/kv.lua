@@ -27,9 +27,10 @@ function M.formats(rows)
 end
 
 ---@param log lunode.datadir.member_log
+---@param rows lunode.store_handle
 ---@return lunode.datadir.log_tail
-function M.tail(log)
-  return log:tail(require("lunode.kv.cluster.followed").translator(log))
+function M.tail(log, rows)
+  return log:tail(require("lunode.kv.cluster.followed").translator(log, rows:get(keys.GROUPS_ROW) ~= nil))
 end
 
 return M

@@ -3,6 +3,7 @@
 local batch = require "lunode.batch"
 local groups = require "lunode.kv.groups"
 local log_commands = require "lunode.kv.log_commands"
+local marks = require "lunode.node.marks"
 local places = require "lunode.groups.place"
 local recording = require "lunode.kv.custom.recording"
 local replicas = require "lunode.replica"
@@ -21,9 +22,13 @@ local function classify(position, name, ...)
   return position, entry and entry.options.sharded
 end
 
--- The rows cannot tell: a standalone node keeps the shard's map, but logs writes to all slots.
+-- The rows cannot tell: a standalone node keeps the shard's map, but logs writes to all slots. In the backups of
+-- earlier releases the entries have no type of their own, and only their commands can.
 local function has_shard_entries(replica)
-  for _, payload in replica.log:entries(replica.applied + 1) do
+  for _, payload, type in replica.log:entries(replica.applied + 1) do
+    if type == marks.SHARD_ENTRY then
+      return true
+    end
     local position = replicas.HEAD:packsize() + 1 ---@type integer?
     while position do
       local is_sharded

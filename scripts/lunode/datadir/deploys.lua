@@ -1,0 +1,67 @@
+-- The releases that a data directory had at a given time. Those of kv are not in its entries, so a continuous backup
+-- records each deploy as log/RELEASES-TIME: the node's file `releases` from TIME on, or nothing if that is unknown.
+
+local file = require "lunode.file"
+local file_io = require "lunode.file_io"
+local files = require "lunode.command.files"
+local fs = require "lunode.fs"
+local loop = require "lunode.loop"
+local stores = require "lunode.node.release.store"
+local must = files.must
+
+local M = {}
+
+local NAME = "RELEASES-%019d"
+
+---@param dir string
+---@param time integer?  milliseconds since the epoch (default: at the end)
+---@return lunode.node.release_store  after an error, those of the directory itself
+---@return string? err
+function M.releases_at(dir, time)
+  local path
+  for _, name in ipairs(fs.names(dir .. "/log") or {}) do
+    if name:find "^RELEASES%-%d+$" and name <= NAME:format(time or math.maxinteger) then
+      path = dir .. "/log/" .. name
+    end
+  end
+  local own, err = stores.read(dir)
+  if not path then
+    return own, err and err .. "; remove it to copy only the data"
+  end
+  local recorded = stores.decode(file_io.read_now(path, stores.MAX_BYTES) or "")
+  if not recorded then
+    return own, ("%s is damaged, or the backup has missed a deploy, so the release of that time is unknown; remove "
+      .. "that file to get the release before it"):format(path)
+  end
+  return stores.is_newer(own, recorded) and own or recorded -- a node may have run from the directory since
+end
+
+local function write(dir, time, bytes)
+  must(file.write(dir .. "/log/" .. NAME:format(time), bytes, { mode = "0600" }))
+end
+
+---Records the node's releases if they have changed, or raises an error. In a task.
+---@param dir string  of a base backup
+---@param peer lunode.rpc.peer
+---@param known lunode.node.release_store  the last ones that were recorded
+---@param confirmed integer  a time at which the node still had those
+---@return lunode.node.release_store  `known` if they have not
+function M.record(dir, peer, known, confirmed)
+  local status, err = peer:call("release", { "status" })
+  if err and err.code ~= "ENOMETHOD" then
+    error(err.message, 0)
+  elseif err or status.generation == known.generation then
+    return known
+  end
+  local store = must(stores.fetch(peer))
+  -- After a restart, or in 0.6.0, only the generation tells the time: it comes from the clock of `lunode deploy`.
+  local time = status.since or math.min(store.generation, math.floor(loop.time() * 1000))
+  write(dir, math.max(time, confirmed + 1), stores.encode(store))
+  local after_one_deploy = stores.with(known, store.current, store.generation)
+  if time > confirmed + 1 and table.concat(stores.names(store)) ~= table.concat(stores.names(after_one_deploy)) then
+    write(dir, confirmed + 1, "")
+  end
+  return store
+end
+
+return M
