@@ -154,11 +154,11 @@ rows.real(it, "after a deploy: an online, stopped or continuous backup, or BGSAV
     local follower = family ~= "custom" and lunode.start { "backup", "--continuous", first.dir, cluster.dir .. "/log" }
     cluster:till("the base backup", function() return not follower or follower:stdout():find "following" end)
     deploy(cluster, 0, write_release(cluster, "one"))
-    assert.equal(0, (cluster:lunode("backup", first.dir, "running")))
     cluster:till("the continuous backup has the deploy", function()
       return not follower or family == "kv" and follower:stdout():find "following.*following"
         or family == "service" and process.run { "grep", "-rq", "labels.text", cluster.dir .. "/log" } == 0
     end)
+    assert.equal(0, (cluster:lunode("backup", first.dir, "running"))) -- a node makes one backup at a time
     for _ = 1, family == "kv" and 3 or 0 do -- the third replaces the first
       assert(cluster:call(first, "SAVE"))
     end
