@@ -266,6 +266,7 @@ describe("a continuous backup", function()
       assert.equal("three", label_at(third))
       local code, _, err = lunode.run { "restore", out, tmp.dir(), "--to", second }
       assert.equal(1, code)
+      assert.matches("note: from .* missed a deploy", (select(2, lunode.run { "check", out })))
       assert(os.remove(err:match "(%S+) is damaged, or the backup has missed a deploy"))
       assert.equal("one", label_at(second))
     end)

@@ -1,5 +1,6 @@
 -- Looks for damage in a data directory, and prints a report. Changes nothing.
 
+local deploys = require "lunode.datadir.deploys"
 local each_store = require "lunode.datadir.each_store"
 local files = require "lunode.command.files"
 local history = require "lunode.datadir.history"
@@ -75,6 +76,10 @@ local function check_releases(report, node_dir)
   local _, err = release_stores.read(node_dir)
   if err then
     report.damages[#report.damages + 1] = "releases: " .. err
+  end
+  for _, time in ipairs(deploys.times(node_dir)) do
+    local _, unknown = deploys.releases_at(node_dir, time)
+    report.notes[#report.notes + 1] = unknown and ("from %s: %s"):format(show.time(time), unknown)
   end
 end
 

@@ -11,7 +11,17 @@ local must = files.must
 
 local M = {}
 
-local NAME = "RELEASES-%019d"
+local PATH = "%s/log/RELEASES-%019d"
+
+---@param dir string
+---@return integer[] times  of its records, in ascending order
+function M.times(dir)
+  local times = {}
+  for _, name in ipairs(fs.names(dir .. "/log") or {}) do
+    times[#times + 1] = math.tointeger(name:match "^RELEASES%-(%d+)$")
+  end
+  return times
+end
 
 ---@param dir string
 ---@param time integer?  milliseconds since the epoch (default: at the end)
@@ -19,9 +29,9 @@ local NAME = "RELEASES-%019d"
 ---@return string? err
 function M.releases_at(dir, time)
   local path
-  for _, name in ipairs(fs.names(dir .. "/log") or {}) do
-    if name:find "^RELEASES%-%d+$" and name <= NAME:format(time or math.maxinteger) then
-      path = dir .. "/log/" .. name
+  for _, since in ipairs(M.times(dir)) do
+    if not time or since <= time then
+      path = PATH:format(dir, since)
     end
   end
   local own, err = stores.read(dir)
@@ -37,7 +47,7 @@ function M.releases_at(dir, time)
 end
 
 local function write(dir, time, bytes)
-  must(file.write(dir .. "/log/" .. NAME:format(time), bytes, { mode = "0600" }))
+  must(file.write(PATH:format(dir, time), bytes, { mode = "0600" }))
 end
 
 ---Records the node's releases if they have changed, or raises an error. In a task.

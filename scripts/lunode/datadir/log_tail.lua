@@ -9,17 +9,29 @@ local M = {}
 
 ---@class lunode.datadir.log_tail
 ---@field last integer  index of the last entry that counts
----@field private dir? string
----@field private applied? integer
-local methods = {}
-local metatable = { __index = methods, __name = "lunode.datadir.log_tail" }
+---@field copy fun(self: table, to: lunode.log_handle): integer  appends the entries, and returns their bytes
+
+local function copy(self, to)
+  local bytes = 0
+  must(log.check(self.dir, function(found)
+    if found.index and found.index <= self.applied then
+      return
+    elseif found.kind == "truncate suffix" or found.kind == "reset" then
+      must(to:truncate_suffix(found.index + 1))
+    elseif found.kind == "entry" and found.index <= self.last then
+      must(to:append(found.type, found.payload, found.term))
+      bytes = bytes + #found.payload
+    end
+  end))
+  return bytes
+end
 
 ---@param dir string      of the node
 ---@param applied integer  the last entry that its store holds
 ---@param limit? integer  the last entry to include
 ---@return lunode.datadir.log_tail?  nil if it has no log, like most backups
 function M.read(dir, applied, limit)
-  local self = setmetatable({ dir = dir .. "/log", applied = applied, last = applied }, metatable)
+  local self = { dir = dir .. "/log", applied = applied, last = applied, copy = copy }
   local report, err, code = log.check(self.dir, function(found)
     if found.kind == "entry" and found.index > applied then
       self.last = math.min(found.index, limit or found.index)
@@ -37,24 +49,6 @@ function M.read(dir, applied, limit)
       .. "the files belong to different nodes; run `lunode check %s`"):format(dir, report.first, applied, dir), 0)
   end
   return self
-end
-
----Appends all that the store does not hold to a log that begins behind it.
----@param to lunode.log_handle
----@return integer bytes
-function methods:copy(to)
-  local bytes = 0
-  must(log.check(self.dir, function(found)
-    if found.index and found.index <= self.applied then
-      return
-    elseif found.kind == "truncate suffix" or found.kind == "reset" then
-      must(to:truncate_suffix(found.index + 1))
-    elseif found.kind == "entry" and found.index <= self.last then
-      must(to:append(found.type, found.payload, found.term))
-      bytes = bytes + #found.payload
-    end
-  end))
-  return bytes
 end
 
 return M
