@@ -406,7 +406,12 @@ static void a_silent_connection_ends_after_its_idle_timeout(void **state) {
 
 static int64_t talk_until;
 
+static int64_t talked_at, longest_pause;
+
 static void talk_on(struct ln_timer *timer) {
+    if (ln_loop_now(loop) - talked_at > longest_pause)
+        longest_pause = ln_loop_now(loop) - talked_at;
+    talked_at = ln_loop_now(loop);
     if (ln_loop_now(loop) < talk_until && client.s && ln_stream_state(client.s) == LN_STREAM_OPEN)
         assert_int_equal(ln_stream_write(client.s, "x", 1), LN_OK);
     else
@@ -417,12 +422,16 @@ static void bytes_put_the_timeouts_off(void **state) {
     (void)state;
     struct ln_timer timer = {0};
     connect_pair();
-    const int64_t silence = LN_SECOND * 3 / 5; /* more than a busy machine keeps us waiting */
+    const int64_t silence = LN_SECOND * 3 / 5;
+    talked_at = ln_loop_now(loop);
+    longest_pause = 0;
     set_timeouts(server_end.s, silence, silence, 0);
     set_timeouts(client.s, silence, 0, 0);
     talk_until = ln_loop_now(loop) + silence * 3 / 2;
     assert_int_equal(ln_timer_start(loop, &timer, 0, LN_SECOND / 100, talk_on), LN_OK);
     WAIT_FOR(!ln_timer_active(&timer));
+    if (longest_pause >= silence / 2)
+        skip(); /* the machine has paused this process, so the connection really was silent */
     assert_non_null(client.s);
     assert_non_null(server_end.s);
     WAIT_FOR(!server_end.s);

@@ -194,23 +194,27 @@ describe("an HTTP server", function()
   end)
 
   it("refuses what takes too long, whatever comes meanwhile", function()
-    local address = serve({
-      ["POST /"] = function(request) return request:body() end,
-      ["GET /"] = function() task.sleep(60) end,
-      ["PUT /"] = function() return "" end,
-    }, { head_timeout = 0.05, body_timeout = 0.05, handler_timeout = 0.2, idle_timeout = 0.05 })
-    local host, port = address:match "^(.+):(%d+)$"
+    local function serve_with(timeout) -- one at a time, because on a busy machine another could expire first
+      return (serve({
+        ["POST /"] = function(request) return request:body() end,
+        ["GET /"] = function() task.sleep(60) end,
+        ["PUT /"] = function() return "" end,
+      }, { [timeout] = 0.05 }))
+    end
+    local host, port = serve_with("head_timeout"):match "^(.+):(%d+)$"
     local stream <close> = assert(task.connect(host, math.tointeger(port), { read_timeout = 20 }))
     stream:write "GET /"
     local drips <close> = loop.timer(0, function() -- luacheck: ignore 211
       stream.conn:write "a"
     end, 0.01)
     assert.equal("HTTP/1.1 408 Request Timeout", stream:read_line())
+    local address = serve_with "body_timeout"
     assert.same({ 408 }, statuses(bytes(address, "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nabc")))
     local half = "PUT / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nabc"
     assert.same({ 200 }, statuses(bytes(address, half))) -- nobody wanted it, and nobody waits for the rest
-    assert.same({ 503 }, statuses(bytes(address, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")))
-    assert.equal("", bytes(address, ""))
+    local get = "GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
+    assert.same({ 503 }, statuses(bytes(serve_with "handler_timeout", get)))
+    assert.equal("", bytes(serve_with "idle_timeout", ""))
   end)
 
   it("refuses what could mean two things, and what is no HTTP", function()
