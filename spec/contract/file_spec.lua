@@ -114,4 +114,18 @@ describe("a simulated node", function()
     world:run_until(function() return seen[2] end, 60)
     assert.same({ "value hush none", "value hush kept" }, { seen[1], seen[2] })
   end)
+
+  sim_it("names the option `files` for a file that only the project has", { seeds = 1 }, function(world)
+    local errors = {}
+    world:node("n", function()
+      require("lunode.task").spawn(function()
+        for i, path in ipairs { "README.md", "missing" } do
+          errors[i] = select(2, require("lunode.file").read(path))
+        end
+      end)
+    end)
+    world:run_until(function() return errors[2] end, 60)
+    assert.matches("No such file or directory; .* option `files`", errors[1])
+    assert.equal("missing: No such file or directory", errors[2])
+  end)
 end)

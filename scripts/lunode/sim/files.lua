@@ -2,6 +2,7 @@
 -- processes, and power cuts, as a real write is done only when it is on the disk. There are no directories.
 
 local collections = require "lunode.collections"
+local fs = require "lunode.fs"
 
 local M = {}
 
@@ -9,6 +10,14 @@ local MAX_QUEUED = 1024 -- operations behind the running one, as in the real thr
 
 local MESSAGES = { ENOENT = "No such file or directory", EMSGSIZE = "the file is too long",
   ENOSPC = "No space left on device", EIO = "Input/output error" }
+
+local function describe(path, code)
+  local text = path .. ": " .. MESSAGES[code]
+  if code == "ENOENT" and path:find "^[^/\0][^\0]*$" and fs.kind(path) == "file" then
+    return text .. "; a simulated node has only the files in its option `files`"
+  end
+  return text
+end
 
 ---@param node lunode.sim.node
 ---@return table
@@ -32,7 +41,7 @@ function M.module(node)
         result, code = fn()
       end
       if code then
-        return callback(nil, path .. ": " .. MESSAGES[code], code)
+        return callback(nil, describe(path, code), code)
       end
       callback(result)
     end)
@@ -63,7 +72,7 @@ function M.module(node)
     read_now = function(path, max)
       local text, code = read(path, max)
       if code then
-        return nil, path .. ": " .. MESSAGES[code], code
+        return nil, describe(path, code), code
       end
       return text
     end,
