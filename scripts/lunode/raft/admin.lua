@@ -28,7 +28,7 @@ local CHANGE_PATIENCE = 10
 ---@field client_of? fun(id: string): string?  where clients reach a member
 ---@field is_busy? fun(): boolean  whether this one waits for the outcome of writes that it has forwarded by itself
 ---@field code? fun(): lunode.code_report
----@field listener_problem? fun(): string?  why the script's listeners are closed; Raft is not affected
+---@field listeners? fun(): string?, string?  why the script's listeners are not open yet; why they have failed
 ---@field running? fun(): lunode.raft.machine, string  for the simulator: a script's current machine, and its code's id
 ---@field before_role? fun()  called when the role changes, before any pending request ends
 
@@ -71,6 +71,10 @@ end
 -- ---------------------------------------------------------------- what members are asked
 
 local function own_status(admin)
+  local listener_problem, listener_failure
+  if admin.node.listeners then
+    listener_problem, listener_failure = admin.node.listeners()
+  end
   local core, status, health = admin.control.core, admin.report(), admin.health
   local problem = health:problem()
   local own = {
@@ -79,8 +83,9 @@ local function own_status(admin)
     version = version, git_commit = GIT_COMMIT, peers = {}, last_term = core.log.last_term,
     page = admin.page, rebuild = admin.repair.rebuild.state, unreached = {},
     code = admin.node.code and admin.node.code(),
-    listener_problem = admin.node.listener_problem and admin.node.listener_problem(),
-    state = health.state, problem = problem, warning = health:warnings(), full = health.causes.full ~= nil,
+    listener_problem = listener_problem,
+    state = health.state, problem = problem, warning = health:warnings() or listener_failure,
+    full = health.causes.full ~= nil,
     compared = admin.repair.integrity:last_comparison(),
     outdated = health.causes.outdated ~= nil, -- `state` shows only the most serious cause
     diverged = health:is_diverged() or health.needs_repair, -- older releases have no other word for data that are bad
