@@ -33,7 +33,7 @@ function M.main(file, words)
     kind, err = kinds.new(code, file, words)
   end
   if not (code and kind) then
-    process.complain(err --[[@as string]])
+    process.complain(require("lunode.node.release.startup").explain_failure(err))
     return options.EXIT_FAILURE
   end
   return process.main(kind, words, ("lunode run %s --help"):format(file),
