@@ -75,11 +75,11 @@ describe("the data of a custom node", function()
     call(address, "put", "k", ("v"):rep(1 << 18)) -- more than a pipe holds
     local scratch = tmp.dir()
     local script = [[sh -c 'echo $$; exec "$0" dump data' "$0" |
-      { read pid; read line; [ $pid -gt 1 ] && kill $pid; wc -c; }]]
+      { read pid; read line; [ $pid -gt 1 ] && kill $pid; echo $line; wc -c; }]]
     local _, out = require("lunode.test.process").run {
       "env", "-C", dir, "TMPDIR=" .. scratch, "sh", "-c", script, require("lunode.fs").absolute(lunode.bin),
     }
-    assert.is_true(tonumber(out) > 0 and tonumber(out) < 1 << 18)
+    assert.is_true(tonumber(out:match "segment.*\n(%d+)") < 1 << 18)
     assert.same({}, require("lunode.fs").names(scratch))
   end)
 
