@@ -258,6 +258,19 @@ describe("a continuous backup", function()
       assert.matches("may have been deployed after that time", err)
     end)
 
+    it("does not give the release of a stopped node's deploy to the time before it", function()
+      copier:kill "TERM"
+      copier:wait(60)
+      local before = now()
+      node:stop()
+      deploy "two"
+      node:start()
+      copier = follow()
+      wait.till(function() return copier:stdout():find "following" end, 60)
+      assert.equal("two", label_at(now()))
+      assert.matches("missed a deploy", (select(3, lunode.run { "restore", out, tmp.dir(), "--to", before })))
+    end)
+
     it("refuses the moments whose release it has missed", function()
       copier:kill "TERM"
       copier:wait(60)

@@ -64,11 +64,18 @@ function M.record(dir, peer, known, confirmed)
     return known
   end
   local store = must(stores.fetch(peer))
-  -- After a restart, or in 0.6.0, only the generation tells the time: it comes from the clock of `lunode deploy`.
-  local time = status.since or math.min(store.generation, math.floor(loop.time() * 1000))
-  write(dir, math.max(time, confirmed + 1), stores.encode(store))
   local after_one_deploy = stores.with(known, store.current, store.generation)
-  if time > confirmed + 1 and table.concat(stores.names(store)) ~= table.concat(stores.names(after_one_deploy)) then
+  local has_gap = table.concat(stores.names(store)) ~= table.concat(stores.names(after_one_deploy))
+  local time = status.since
+  -- After a restart, or in 0.6.0, only the generation can tell the time. It comes from the clock of `lunode deploy`,
+  -- but for stopped members, or without a leader, it is just the next number.
+  if not time then
+    local now = math.floor(loop.time() * 1000)
+    has_gap = has_gap or store.generation <= math.max(confirmed, known.generation + 1)
+    time = has_gap and now or math.min(store.generation, now)
+  end
+  write(dir, math.max(time, confirmed + 1), stores.encode(store))
+  if has_gap and time > confirmed + 1 then
     write(dir, confirmed + 1, "")
   end
   return store
