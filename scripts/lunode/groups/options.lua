@@ -114,4 +114,18 @@ function M.read(settings, name)
   } }
 end
 
+---Where a member that founds a group can ask the other groups for their release. It may run the loop.
+---@param settings table
+---@param kind string?  of the node. A service's default name is in its script, which is not loaded yet
+---@return string[] addresses
+function M.release_addresses(settings, kind)
+  local topology = settings.topology
+  if not (topology and topology.endpoints) or M.read(settings) then -- the node reports a fault when it starts
+    return {}
+  elseif kind ~= "kv" and not (topology.name or settings.store_name) then
+    return {}
+  end
+  return require("lunode.groups.topology").release_addresses(settings.cluster.groups.topology)
+end
+
 return M

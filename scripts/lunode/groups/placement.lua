@@ -97,6 +97,12 @@ function M.start(groups, driver, given)
     is_fenced = function()
       return groups.is_fenced
     end,
+    release_address = function()
+      local own = driver:config().members[driver.id]
+      if own and groups.releases and groups.releases.store.kind then
+        return own.address
+      end
+    end,
     report = function()
       local report = claims.of(groups)
       report.members, report.moves, report.cancelled = driver:config().ids, M.moves(groups), cancelled(groups)

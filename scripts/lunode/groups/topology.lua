@@ -7,6 +7,7 @@
 --   /lunode/NAME/leaders/GROUP    the id of the node that leads
 --   /lunode/NAME/health/GROUP     lunode.groups.health as JSON; absent until the group has something to report
 --   /lunode/NAME/nodes/GROUP/ID   "HOST:PORT"
+--   /lunode/NAME/releases/GROUP   "HOST:PORT", the leader's address for members; absent until the first deploy
 --   /lunode/NAME/reports/GROUP    {"members": [ID, …], "moves": [{"id": 57, "taken": 16, "ended": true}, …],
 --                                 and what lunode.groups.claims makes of it}
 --   /lunode/NAME/candidates/…     clusters that wait to replace a group: lunode.groups.admission
@@ -33,6 +34,7 @@ local PAUSE = 1        -- seconds, after a failure
 local REPORT_AGAIN = 1 -- seconds between two reports
 local NODE_TTL = 30    -- seconds that a node counts as present without a word: only removed groups wait for its end
 local LEADER_TTL = 10  -- the same of who leads, and of the controller
+local STARTUP_TIMEOUT = 3 -- seconds by which etcd can delay the first start of a member
 local HEALTHY = "{}"
 
 ---What it needs of the node.
@@ -44,6 +46,7 @@ local HEALTHY = "{}"
 ---@field map fun(): lunode.groups.map              the newest one known; version 0: none
 ---@field health? fun(): lunode.groups.health       called where it leads
 ---@field is_fenced? fun(): boolean                 its log says that another cluster has replaced this one
+---@field release_address? fun(): string?           where a new group can ask this node for its release
 ---@field report fun(): string                      as JSON; called where it leads
 ---@field take fun(map: lunode.groups.map, leaders: table<string, {leader: string}>)
 
@@ -372,6 +375,10 @@ function methods:tick()
   if self.role == "member" then
     register(self)
     self.office:set(self.prefix .. "leaders/" .. host.group, host.id)
+    local address = host.release_address and host.release_address()
+    if address then
+      self.office:set(self.prefix .. "releases/" .. host.group, address)
+    end
     if now >= self.report_at then
       self.report_at = now + REPORT_AGAIN
       report(self)
@@ -432,6 +439,33 @@ end
 
 -- ---------------------------------------------------------------- its life
 
+local function connect(given, timeout)
+  local client = etcd.connect {
+    endpoints = given.endpoints, username = given.username, password = given.password, tls = given.tls,
+    timeout = timeout,
+  }
+  client.members.other_password = given.literal_password
+  return client
+end
+
+---Where the groups' leaders hand out their release. Runs the loop. REQUIRES: the loop is not running.
+---@param given lunode.groups.topology_options
+---@return string[] addresses  none if etcd does not answer
+function M.release_addresses(given)
+  local client, addresses = connect(given, STARTUP_TIMEOUT), nil
+  client:list(("/lunode/%s/releases/"):format(given.name), function(_, rows)
+    addresses = {}
+    for i, row in ipairs(rows or {}) do
+      addresses[i] = row.value
+    end
+  end)
+  while not addresses do
+    loop.step(STARTUP_TIMEOUT)
+  end
+  client:close()
+  return addresses
+end
+
 ---@param host lunode.groups.host
 ---@param given lunode.groups.topology_options
 ---@return lunode.groups.topology
@@ -440,12 +474,9 @@ function M.start(host, given)
     host = host, name = given.name, prefix = ("/lunode/%s/"):format(given.name), leaders = {}, reachable = nil,
     watches = {}, report_at = 0, facts = nil, office = nil, admission = nil, latest = nil, role = "undecided",
     has_leaders = false, announced = {}, polled = {}, own_health = HEALTHY, changes = 0, sharing = nil,
-    health_at = 0, controller = nil, client = etcd.connect {
-      endpoints = given.endpoints, username = given.username, password = given.password, tls = given.tls,
-    },
+    health_at = 0, controller = nil, client = connect(given),
   }, metatable)
   M.endpoints = given.endpoints -- for the prompt's trace, which hides this traffic
-  self.client.members.other_password = given.literal_password
   self.facts = facts.new(self.client, NODE_TTL)
   self.controller = controllers.new(self)
   return self

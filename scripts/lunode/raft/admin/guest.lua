@@ -2,6 +2,7 @@
 -- the cluster's name, and leaves no trace there. A member of 0.6.0 refuses it.
 
 local auth = require "lunode.raft.links.auth"
+local collections = require "lunode.collections"
 local configs = require "lunode.raft.core.config"
 local loop = require "lunode.loop"
 local metadata = require "lunode.raft.storage.metadata"
@@ -17,7 +18,7 @@ local ANY_FORMAT = 255
 ---@class lunode.raft.guest_options
 ---@field dir string  of the member, which need not exist
 ---@field id string
----@field join? string
+---@field addresses string[]  beside those of the members that the directory has recorded
 ---@field secret? string
 ---@field tls? lunode.raft.tls_options
 ---@field timeout number  seconds for each step
@@ -45,10 +46,7 @@ end
 
 -- The addresses of the other members, and the cluster's number, as far as the directory has them.
 local function recall(options)
-  local addresses = {}
-  if options.join then
-    addresses[options.join] = true
-  end
+  local addresses = collections.set_of(options.addresses)
   for _, member in ipairs(M.recorded_members(options.dir)) do
     if member.id ~= options.id and member.address then
       addresses[member.address] = true

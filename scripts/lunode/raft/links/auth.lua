@@ -222,7 +222,7 @@ local function hello_fault(self, frame)
     return ("it belongs to the cluster %s, and this is %s"):format(frame[5], known.cluster)
   elseif frame[8] ~= known.id and frame[8] ~= "" then
     return ("it expects to reach %s, but this is %s"):format(frame[8], known.id)
-  elseif frame[7] == known.id then
+  elseif frame[7] == known.id and not is_guest then -- a guest may be of another group
     return ("it has the id %s, the same as this member: give every member a unique id"):format(frame[7])
   end
   return group_fault(known.group, frame[6]) or secret_fault(known.secret ~= nil, frame[12] == true)
