@@ -269,18 +269,19 @@ describe("a continuous backup", function()
       wait.till(function() return copier:stdout():find "following" end, 60)
       assert.equal("two", label_at(now()))
       assert.matches("missed a deploy", (select(3, lunode.run { "restore", out, tmp.dir(), "--to", before })))
+      assert.equal("one", label_at(before))
     end)
 
-    it("refuses the moments whose release it has missed", function()
+    it("warns of the moments whose release it has missed", function()
       copier:kill "TERM"
       copier:wait(60)
       local second, third = deploy "two", deploy "three"
       follow()
       assert.equal("three", label_at(third))
       local code, _, err = lunode.run { "restore", out, tmp.dir(), "--to", second }
-      assert.equal(1, code)
+      assert.equal(0, code)
+      assert.matches("warning: .* missed a deploy", err)
       assert.matches("note: from .* missed a deploy", (select(2, lunode.run { "check", out })))
-      assert(os.remove(err:match "(%S+) is damaged, or the backup has missed a deploy"))
       assert.equal("one", label_at(second))
     end)
   end)

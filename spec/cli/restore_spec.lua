@@ -109,6 +109,12 @@ describe("lunode restore --to", function()
     end
   end)
 
+  it("uses an earlier copy while a later one is open", function()
+    add_copy(out, { at = 0, index = 5, watermark = 30, 10 })
+    local _ <close> = assert(store.open(add_copy(out, { at = 50, index = 9 })))
+    assert.equal(6, (restore(at(30))))
+  end)
+
   it("refuses a copy of a later release before it reads its time", function()
     local rows = assert(store.open(add_copy(out, { at = 50, index = 5 })))
     rows:put(keys.FORMAT_ROW, "99")

@@ -12,6 +12,8 @@ local must = files.must
 local M = {}
 
 local PATH = "%s/log/RELEASES-%019d"
+local UNKNOWN = "%s is damaged, or the backup has missed a deploy, so a restore to that time gets the release before "
+  .. "it; deploy the one that you need"
 
 ---@param dir string
 ---@return integer[] times  of its records, in ascending order
@@ -25,25 +27,22 @@ end
 
 ---@param dir string
 ---@param time integer?  milliseconds since the epoch (default: at the end)
----@return lunode.node.release_store  after an error, those of the directory itself
----@return string? err
+---@return lunode.node.release_store  the last ones that are known by then
+---@return string? warning  why the node may have had later ones
 function M.releases_at(dir, time)
-  local path
+  local store, warning = stores.read(dir), nil
   for _, since in ipairs(M.times(dir)) do
-    if not time or since <= time then
-      path = PATH:format(dir, since)
+    if time and since > time then
+      break
+    end
+    local path = PATH:format(dir, since)
+    local recorded = stores.decode(file_io.read_now(path, stores.MAX_BYTES) or "")
+    warning = not recorded and UNKNOWN:format(path) or nil
+    if recorded and not stores.is_newer(store, recorded) then -- a node may have run from the directory since
+      store = recorded
     end
   end
-  local own, err = stores.read(dir)
-  if not path then
-    return own, err and err .. "; remove it to copy only the data"
-  end
-  local recorded = stores.decode(file_io.read_now(path, stores.MAX_BYTES) or "")
-  if not recorded then
-    return own, ("%s is damaged, or the backup has missed a deploy, so the release of that time is unknown; remove "
-      .. "that file to get the release before it"):format(path)
-  end
-  return stores.is_newer(own, recorded) and own or recorded -- a node may have run from the directory since
+  return store, warning
 end
 
 local function write(dir, time, bytes)

@@ -73,7 +73,8 @@ end
 ---@param dir string
 ---@return lunode.datadir.moment start  both are given
 function M.start_of(dir)
-  local opened <close> = directory.open_usable(dir)
+  local is_base_backup = dir:find(NAME .. "/*$") ~= nil -- a node that runs from one must not block the others
+  local opened <close> = directory.open_usable(dir, is_base_backup)
   must(not opened.member, dir .. " is the data directory of a cluster member, which has no earlier states; omit --to")
   local saved = opened.rows:get(marks.SAVED_ROW)
   return { time = saved and marks.saved(saved) or 0, index = opened.rows:applied() }
