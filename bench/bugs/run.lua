@@ -25,7 +25,7 @@ local known, is_false_alarm = " correct " .. table.concat(bank.BUGS, " ") .. " "
 local function strategy_of(world, keep)
   if not keep then
     return world.strategy
-  elseif futures.base_of(keep) == futures.CHAIN then
+  elseif futures.is_chain(keep) then
     return "chain"
   end
   return world.marks.are_pairs and "new pair" or "future"

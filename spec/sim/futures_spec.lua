@@ -37,10 +37,10 @@ local function run(path, options, is_recorded, kinds)
   if is_recorded then
     futures.record(world)
   end
-  world:cluster(path, 3):workload "register"
+  local workload = world:cluster(path, 3):workload "register"
   world:explore { duration = 2, kinds = kinds }
   world:run(2)
-  return world
+  return world, workload
 end
 
 describe("a search", function()
@@ -211,19 +211,36 @@ describe("a chain", function()
 
   it("moves an allowed fault to the next leader, ends healed, and replays", function()
     local path = tmp.write(tmp.dir() .. "/election.lua", ELECTION)
-    local keep = table.remove(futures.chooser()(run(path, { seed = 9 }, true, { "latency" })))
-    assert.equal(futures.CHAIN, futures.base_of(keep))
+    local keep = futures.chooser()(run(path, { seed = 9 }, true, { "latency" }))[1]
+    assert.is_true(futures.is_chain(keep))
     local world = run(path, { seed = 9, keep = keep }, true, { "latency" })
     assert.matches('after the start: messages from n1 .*after (n[23]) sends "beat": messages from %1 ',
       require("lunode.sim.swarm").format(world.schedule))
     for _, record in ipairs(world:records()) do
       if record.fault then
-        assert.is_true(record.fault > futures.CHAIN)
+        assert.is_true(futures.is_chain { record.fault })
         assert.matches("are held$", record.text)
       end
     end
     assert.same({ 0, 0 }, { #world.faults, #world.net.active })
     assert.equal(world:trace_hash(), run(path, { seed = 9, keep = keep }, false, { "latency" }):trace_hash())
+  end)
+
+  it("may write through the node that it cuts off, and lose the backlog of the one that returns", function()
+    local path = tmp.write(tmp.dir() .. "/election.lua", (ELECTION:gsub("write = refuse", "write = function() end")))
+    local has_reset, has_written = false, false
+    for _, keep in ipairs(futures.chooser()(run(path, { seed = 9 }, true))) do
+      local world, workload = run(path, { seed = 9, keep = keep })
+      for _, entry in ipairs(world.schedule) do
+        has_reset = has_reset or entry.text:find "connections of n%d to the others reset" ~= nil
+        for _, op in ipairs(workload.history.operations) do
+          if op.is_write and op.called_at == entry.at then
+            has_written = has_written or entry.text:match "messages from (n%d)" == op.member
+          end
+        end
+      end
+    end
+    assert.same({ true, true }, { has_reset, has_written })
   end)
 end)
 

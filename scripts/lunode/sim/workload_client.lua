@@ -181,7 +181,9 @@ return function(plan, number)
     end
   end
 
-  plan.readers[number] = function(member) task.spawn(call_member, member, plan.last_written) end
+  plan.callers[number] = function(member, is_write)
+    task.spawn(call_member, member, plan.last_written, is_write and value_of(plan.next_serial(), loop.random) or nil)
+  end
 
   -- Writes a key through one member, or else through one after the other, for as long as a success is due.
   local function probe_writes(probe)

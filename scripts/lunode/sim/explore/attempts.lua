@@ -40,8 +40,10 @@ function methods:inject(options, delay)
   if self.is_kept and at < plan.to then
     options.id, options.duration = entry.id, options.duration and math.min(options.duration, plan.to - at)
     local text = options.text .. (options.duration and (" for up to %.1f ms"):format(options.duration * 1000) or "")
-    if not entry.text:find(text, 1, true) then
-      entry.text = (entry.duration and entry.text .. "; " or self.cause or "") .. text
+    if not entry.duration then -- its first fault
+      entry.text = (self.cause or "") .. text
+    elseif not entry.text:find(text, 1, true) then
+      entry.text = entry.text .. "; " .. text
     end
     entry.at, entry.duration = now, math.max(entry.duration or 0, at - now + (options.duration or 0))
     plan.world:at(at, function()
@@ -80,6 +82,12 @@ function methods:hit(kind, nodes, duration, delay)
   }, delay)
 end
 
+function methods:reset(node, peers, text, delay)
+  for _, peer in ipairs(peers) do
+    self:inject({ kind = "reset", nodes = { node, peer }, text = text }, delay)
+  end
+end
+
 -- Returns the plan's other nodes in a random order.
 function methods:others(...)
   local excluded, list = collections.set_of { ... }, {}
@@ -93,8 +101,8 @@ end
 function methods:free_clients(delay)
   local plan = self.plan
   for _, node in ipairs(plan.allowed.reset and plan.world.nodes or {}) do
-    for _, target in ipairs(not (plan.targets[node] or node.is_client) and plan.nodes or {}) do
-      self:inject({ kind = "reset", nodes = { node, target }, text = "connections of clients reset" }, delay)
+    if not (plan.targets[node] or node.is_client) then
+      self:reset(node, plan.nodes, "connections of clients reset", delay)
     end
   end
 end

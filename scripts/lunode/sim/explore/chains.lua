@@ -7,6 +7,7 @@
 local attempts = require "lunode.sim.explore.attempts"
 local collections = require "lunode.collections"
 local random = require "lunode.sim.random"
+local swarm = require "lunode.sim.swarm"
 
 local M = {}
 
@@ -14,6 +15,7 @@ local RARE = 0.3 -- seconds
 local PATIENCE = 2 -- seconds for which a fault lasts at most
 local REACTION = 0.02 -- seconds in which a node's message counts as the effect of one that it has got
 local BACKLOG = 0.05 -- seconds in which replies that were held still arrive
+local SETTLING = 0.1 -- seconds in which those that return connect again, and learn what they have missed
 local QUICK = 0.002 -- seconds of a restart that no timeout notices
 local MOMENTS = { "takeover", "takeover", "takeover", "news", "news", "news", "catch_up", "catch_up", "service" }
 
@@ -27,14 +29,12 @@ function moments.takeover(_, wait, message)
 end
 
 function moments.catch_up(self, wait, message)
-  wait.has_begun = wait.has_begun or message.is_takeover
-  return wait.has_begun and message.arrives and wait.rng:chance(0.7 / #self.plan.nodes)
+  return not self.is_away[self.leader] and message.arrives and wait.rng:chance(0.7 / #self.plan.nodes)
 end
 
--- The less often a kind has been news, the more likely it is chosen.
-function moments.news(self, wait, message)
-  local is_news = message.is_rare and message.arrives and not self.is_usual[message.kind]
-  return is_news and wait.rng:chance(0.7 / math.sqrt(self.counts[message.kind]))
+-- The kind is chosen in advance. A chance at each message would seldom reach the last steps of a recovery.
+function moments.news(_, wait, message)
+  return message.is_news and message.kind == wait.kind
 end
 
 function moments.service()
@@ -52,6 +52,7 @@ local function await(self)
   end
   local wait = { rng = attempt.rng, moment = attempt.rng:pick(MOMENTS), successes = math.huge }
   local successes = attempt.rng:pick { 1, 2, 3, 5 }
+  wait.kind = self.news[1] and attempt.rng:pick(self.news)
   self.wait = wait
   world:at(world.now + BACKLOG, function() wait.successes = world.counts.succeeded + successes end)
   world:at(world.now + PATIENCE, function()
@@ -71,13 +72,21 @@ local function aim(self, attempt, message)
     return message.from, attempt:others(message.from)[1], 0
   end
   local subject, other = message.from, message.to
-  if other == leader or other == self.successor then
+  if other == leader then
     subject, other = other, subject
   end
   if rng:chance(0.2) then
     subject, other = other, subject
   end
   return subject, other, rng:pick { 0, 0, rng:spread(0.0005, 0.005) }
+end
+
+-- Without a reset, the nodes that return get all that was held, and have nothing to catch up on.
+local function lose_backlog(self, attempt, lag)
+  local text = ("connections of %s to the others reset"):format(swarm.names(self.side))
+  for _, node in ipairs(self.side) do
+    attempt:reset(node, attempt:others(table.unpack(self.side)), text, lag)
+  end
 end
 
 function strike(self, cause, message)
@@ -91,6 +100,9 @@ function strike(self, cause, message)
   end
   attempt.cause = ("after %s: "):format(cause)
   if previous then
+    if plan.allowed.reset and rng:chance(0.5) then
+      lose_backlog(self, attempt, lag)
+    end
     world:at(world.now + lag, previous.cancel, previous)
   end
   if rng:chance(self.stops / 3) then
@@ -100,41 +112,63 @@ function strike(self, cause, message)
     attempt:hold(side, rest, PATIENCE, lag)
     attempt:hold(rest, side, PATIENCE, lag + rng:pick { 0, 0.1, 0.2 })
     attempt:free_clients(0.25)
+    local call_through = world.traffic.call_through
+    if rng:chance(0.5) and attempt.is_kept and call_through then
+      world:at(world.now + lag, call_through, subject, true) -- a write that the next recovery has to keep or undo
+    end
   end
   if rng:chance(is_mid_exchange and self.stops or self.stops / 3) then
     attempt:hit(self.stop, { other }, QUICK, lag)
   end
-  self.count, self.wait, self.successor, self.is_away = self.count + 1, nil, nil, collections.set_of(side)
+  self.count, self.wait = self.count + 1, nil
+  self.side, self.is_away = side, collections.set_of(side)
+  -- Without the leader, the first messages only answer the backlog. A fault there would just undo this one.
+  self.settles_at = self.is_away[self.leader] and world.now + lag + SETTLING or 0
   world:at(world.now + lag, await, self)
 end
 
--- A node takes over if it reacts to a rare message with a rare broadcast.
+-- Learns from the end of the warm-up which kinds are usual, and which of them only the leader sends.
+local function learn(self, from, kind)
+  self.leader = self.plan.watch:leader()
+  if self.plan.world.now > self.plan.from - RARE then
+    self.is_usual[kind] = true
+    self.is_of_leader[kind] = from == self.leader and self.is_of_leader[kind] ~= false
+  end
+end
+
+-- A node takes over if it reacts to a rare message with a rare broadcast. It cannot broadcast without connections to
+-- the minority, so a kind of the leader counts too.
 local function classify(self, from, to, kind)
   local now, key = self.plan.world.now, from.name .. " " .. kind
   local sent = self.sent[key] or {}
   local message = { from = from, to = to, kind = kind, arrives = not self.is_away[to] }
-  message.is_rare = now > (sent[to] or -math.huge) + RARE
+  local is_rare = now > (sent[to] or -math.huge) + RARE
   self.sent[key], sent[to] = sent, now
-  if self.count == 0 and now > self.plan.from - RARE then
-    self.is_usual[kind] = true
-    self.is_of_followers[kind] = self.is_of_followers[kind] or from ~= self.leader
+  if now < self.settles_at then
+    return nil
   end
-  if message.is_rare then
+  if is_rare then
     sent.copies = sent.rare_at == now and sent.copies + 1 or 1
     sent.rare_at = now
-    message.is_takeover = sent.copies == 2 and now < (self.heard_at[from] or -math.huge) + REACTION
-    self.successor = message.is_takeover and from or self.successor
-    self.heard_at[to], self.counts[kind] = now, (self.counts[kind] or 0) + 1
+    if sent.copies == 2 or self.is_of_leader[kind] and from ~= self.leader then
+      message.is_takeover = now < (self.heard_at[from] or -math.huge) + REACTION
+    end
+    message.is_news = message.arrives and not self.is_usual[kind]
+    self.heard_at[to] = now
+  end
+  if message.is_news and not collections.index_of(self.news, kind) then
+    table.insert(self.news, kind)
+  end
+  if message.is_takeover or self.is_of_leader[kind] then
+    self.leader = from
   end
   return message
 end
 
 local function on_message(self, from, to, kind)
   local plan, wait = self.plan, self.wait
-  if not self.is_away[plan.watch:leader()] then -- one that is cut off may still act as the leader
-    self.leader = plan.watch:leader()
-  elseif self.is_usual[kind] and not (self.is_of_followers[kind] or self.is_away[from]) then
-    self.leader = from -- it cannot broadcast while its other peer is down
+  if self.count == 0 then
+    learn(self, from, kind)
   end
   local message = not self.is_away[from] and classify(self, from, to, kind)
   if not (message and wait) then
@@ -154,11 +188,13 @@ function M.add(plan, base, count)
   local rng = random.new(plan.world.seed, "chain " .. base)
   local stop, watch = rng:pick { "crash", "crash", "crash", "kill" }, assert(plan.watch)
   local self = {
-    plan = plan, attempts = {}, count = 0, is_away = {}, leader = watch:leader(),
+    plan = plan, attempts = {}, count = 0, leader = watch:leader(),
+    side = {}, is_away = {}, -- the minority, as a list and as a set
     stop = stop, stops = plan.allowed[stop] and rng:pick { 0, 0.5, 0.9 } or 0, -- how likely restarts are
     sent = {}, heard_at = {}, -- times: by sender and kind, and of the last rare message to each node
-    is_usual = {}, is_of_followers = {}, -- by kind, in the calm cluster
-    counts = {}, -- of the rare messages, by kind
+    is_usual = {}, is_of_leader = {}, -- by kind, in the calm cluster
+    news = {}, -- the other kinds, once they have occurred
+    settles_at = math.huge, -- earlier messages begin no fault
   }
   for i = 1, count do
     self.attempts[i] = attempts.new(plan, "hold", base + i)

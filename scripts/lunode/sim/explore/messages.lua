@@ -101,8 +101,8 @@ local function extend(self, series, node, at, may_lead)
     return
   end
   local world = self.plan.world
-  if is_new and steadiness(self, series) > 0 and world.traffic.on_takeover then
-    world:at(at, world.traffic.on_takeover, node)
+  if is_new and steadiness(self, series) > 0 and world.traffic.call_through then
+    world:at(at, world.traffic.call_through, node) -- a new leader knows the least in its first moment
   end
   if self.on_lead and node ~= self.deposed then
     world:at(at, self.on_lead, node)
