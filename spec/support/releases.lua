@@ -5,9 +5,20 @@ local process = require "lunode.test.process"
 
 local M = {}
 
+-- Spec files that run at the same time need the same release, so this runs under a lock of the directory.
+local BUILD = [[
+test -e "$2/build/bin/lunode" || {
+  git archive "$1" | tar -x -C "$2" &&
+    cmake -S "$2" -B "$2/build" -G Ninja -DBUILD_TESTING=OFF && ninja -C "$2/build" lunode
+}]]
+
+local function exists(release)
+  return process.run { "git", "cat-file", "-e", release .. "^{commit}" } == 0
+end
+
 -- Writes the release's files into a directory. Returns false if the checkout has no such commit.
 function M.extract(release, dir)
-  if process.run { "git", "cat-file", "-e", release .. "^{commit}" } ~= 0 then
+  if not exists(release) then
     return false
   end
   data.sh("mkdir -p %s && git archive %s | tar -x -C %s", dir, release, dir)
@@ -18,12 +29,10 @@ end
 function M.build(release)
   local dir = "build/" .. release
   local bin = dir .. "/build/bin/lunode"
-  if data.exists(bin) then
-    return bin
-  elseif not M.extract(release, dir) then
+  if not data.exists(bin) and not exists(release) then
     return nil
   end
-  data.sh("cmake -S %s -B %s -G Ninja -DBUILD_TESTING=OFF && ninja -C %s lunode", dir, dir .. "/build", dir .. "/build")
+  data.sh("mkdir -p %s && flock %s sh -c %s sh %s %s", dir, dir, BUILD, release, dir)
   return bin
 end
 
