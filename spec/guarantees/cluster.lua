@@ -1,5 +1,6 @@
 -- What a scenario does with the members of any kind of node, as their client and operator. A standalone node is a
--- cluster of one. The members are cluster[1], cluster[2], …, each with `id` and `address`.
+-- cluster of one. The members are cluster[1], cluster[2], …, each with `id` and `address`. One that has a
+-- `resp_address` is called there, in the Redis protocol.
 --
 -- real.lua and simulated.lua add the rest: create(), start(member), signal(member, name), is_running(member),
 -- exit_code(member), log(member), spawn(fn), require(name), random(n), now() and pause(is_over).
@@ -102,12 +103,12 @@ end
 -- ---------------------------------------------------------------- calls
 
 local function converse(self, member, fn)
-  local is_redis, options = self.kind.family == "kv", { timeout = self.timeout }
+  local is_redis, options = self.kind.family == "kv" or member.resp_address, { timeout = self.timeout }
   for name, value in pairs(self.client_options) do
     options[name] = value
   end
   local connect = is_redis and self:require("lunode.redis").connect or self:require("lunode.rpc").peer
-  local client <close> = connect(member.address, options)
+  local client <close> = connect(member.resp_address or member.address, options)
   return fn(function(name, ...)
     local result, err, code
     if not is_redis then
@@ -247,6 +248,7 @@ end
 ---@param rest number  seconds between a client's calls
 function M:load(rest)
   local load, joins = { is_over = false }, {}
+  local members = { table.unpack(self) } -- one that joins later has no clients
   local function keep_calling(member, counter, fn)
     local tally = load[member]
     joins[#joins + 1] = self:connect(member, function(call)
@@ -272,10 +274,12 @@ function M:load(rest)
     end)
   end
   ---Waits until each running member has served more reads and writes. A bare driver writes only while it leads.
-  function load.advance()
-    for _, member in ipairs(self) do
+  ---@param calls? integer  more than so many of each (default 5)
+  function load.advance(calls)
+    calls = calls or 5
+    for _, member in ipairs(members) do
       local tally = load[member]
-      local reads, writes = tally.reads + 5, tally.writes + 5
+      local reads, writes = tally.reads + calls, tally.writes + calls
       self:till("calls through " .. member.id, function()
         return not self:is_running(member) or tally.reads > reads
           and (tally.writes > writes or self.kind.family == "driver" and not self:leads(member)),

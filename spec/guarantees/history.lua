@@ -29,6 +29,24 @@ function methods:append(call, key)
   return length, err
 end
 
+---Marks the start of a backup. Keys that are added later must have no value.
+---@return fun() rewind  for its restore: the appends that were acknowledged after the mark may be there or not
+function methods:mark()
+  local acknowledged = {}
+  for _, row in pairs(self.rows) do
+    for text, length in pairs(row.ends) do
+      acknowledged[text] = length
+    end
+  end
+  return function()
+    for _, row in pairs(self.rows) do
+      for text in pairs(row.ends) do
+        row.ends[text] = acknowledged[text]
+      end
+    end
+  end
+end
+
 ---@return string? violation
 function methods:judge(key, value)
   local row, seen = self.rows[key], {}

@@ -123,10 +123,10 @@ function M:get(member, path)
   return response and response.status, response and response.body or tostring(err)
 end
 
----Runs `lunode WORD…`.
+---Runs `lunode WORD…`, with the variables of `cluster.env`.
 ---@return integer code, string output
 function M:lunode(...)
-  local code, out, err = lunode.run { cwd = self.dir, seconds = 120, ... }
+  local code, out, err = lunode.run { cwd = self.dir, env = self.env, seconds = 120, ... }
   extend(self)
   return code, out .. err
 end
