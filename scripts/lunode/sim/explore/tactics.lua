@@ -144,6 +144,26 @@ function tactics.depose(plan, rng, watch)
   move(watch:leader())
 end
 
+-- One node is away and falls behind. As it returns, the leader fails, so the others depend on it at once.
+function tactics.lag(plan, rng, watch)
+  local kind, at, previous = pick_allowed(plan, rng, { "kill", "kill", "kill", "crash" }), plan.from, nil
+  local period = rng:between(1, 1.8)
+  if not kind then
+    return tactics.depose(plan, rng, watch)
+  end
+  while at < plan.to do
+    local attempt, duration = attempts.new(plan, kind), period * rng:between(0.8, 1.2)
+    plan.world:at(at, function()
+      local leader = watch:leader()
+      local subject = previous and leader ~= previous and leader or attempt:others(leader)[1]
+      attempt:hit(kind, { subject }, duration)
+      attempt:hit(kind, previous and attempt.rng:chance(0.6) and attempt:others(subject, previous) or {}, QUICK)
+      previous = subject
+    end)
+    at = at + duration
+  end
+end
+
 -- A node stops in the middle of an exchange and stays away, and so may the receiver of the next such message. Then the
 -- clients are cut off. So timers for expiry and cleanup fire, and no later work repairs what they leave.
 function tactics.absence(plan, rng, watch)
@@ -176,7 +196,7 @@ function tactics.strand(plan, rng, watch)
 end
 
 -- The weights of the tactics.
-local WITH_LEADER = { depose = 8, delay = 2, confine = 1, forget = 3, absence = 1 }
+local WITH_LEADER = { depose = 8, lag = 2, delay = 2, confine = 1, forget = 1, absence = 1 }
 local WITHOUT_LEADER = { delay = 5, forget = 3, confine = 4, absence = 4 }
 local STRAGGLE = 0.4 -- of the calm seeds, if the nodes exchange datagrams
 local PULLED = 0.6 -- the share that treats a node that answers the others as a leader; it may have no successor
