@@ -94,7 +94,7 @@ describe("the continuous backup of a shard", function()
     wait.till(function() return run("restore", "--to", now, dir .. "/history", dir .. "/restored") == 0 end, 60)
     shard:kill9()
     assert.equal(0, (run("backup", shard.dir, dir .. "/killed")))
-    assert.equal(0, (process.run { "tar", "-xzf", "spec/formats/shard-entries-1/backup.tar.gz", "-C", dir }))
+    assert.equal(0, (process.run { "tar", "-xzf", "spec/formats/shard-entries-1.tar.gz", "-C", dir }))
     for _, copy in ipairs { dir .. "/restored", dir .. "/killed", dir .. "/sample" } do
       assert.matches('Z: [^\n]*"alice"', (select(2, run("dump", "--log", copy))))
       assert.same({ "alice" }, lunode.kv({ dir = copy }):client():call("KEYS", "*"))
