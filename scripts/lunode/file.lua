@@ -7,6 +7,8 @@ local task = require "lunode.task"
 
 local M = {}
 
+local require = require -- the simulator replaces the global one while it runs
+
 local READ_OPTIONS = { max = { "count", 16 << 20 }, callback = { "callback", nil } }
 local WRITE_OPTIONS = { mode = { "text", nil }, callback = { "callback", nil } }
 
@@ -39,7 +41,17 @@ local function await(callback, fn)
   return done:wait()
 end
 
----Reads a file. Devices and pipes are refused, because they may never end.
+local function is_inside_require()
+  for level = 2, math.maxinteger do
+    local frame = debug.getinfo(level, "f")
+    if not frame or frame.func == require then
+      return frame ~= nil
+    end
+  end
+end
+
+---Reads a file. Devices and pipes are refused, because they may never end. It blocks only inside `require`, where no
+---task can wait.
 ---@param path string
 ---@param given? lunode.file.read_options
 ---@return string? text
@@ -47,6 +59,9 @@ end
 function M.read(path, given)
   check_path(path, "file.read")
   local checked = options.check(given, READ_OPTIONS, "file.read")
+  if not (checked.callback or coroutine.isyieldable()) and is_inside_require() then
+    return file_io.read_now(path, checked.max)
+  end
   return await(checked.callback, function(callback)
     file_io.read(path, checked.max, callback)
   end)

@@ -40,6 +40,24 @@ describe_both("a file", function(world)
     assert.same({ nil, path .. ": the file is too long", "EMSGSIZE" }, { read_now(path, 3) })
   end)
 
+  it("is read by a module while it loads, in a task or outside of one", function()
+    local library, modules = world:require "package", tmp.dir()
+    local path = library.path
+    finally(function() library.path = path end)
+    library.path = modules .. "/?.lua;" .. path
+    tmp.write(modules .. "/limits.lua", ('return require("lunode.file").read %q'):format(dir .. "/limits"))
+    local function load_limits()
+      local text = world:require "limits"
+      library.loaded.limits = nil
+      return text
+    end
+    world:await(function()
+      assert(file.write(dir .. "/limits", "12"))
+      assert.equal("12", load_limits())
+    end)
+    assert.equal("12", load_limits())
+  end)
+
   it("is read while the loop goes on, with a callback", function()
     local got
     file.write(dir .. "/a", "text", { callback = function()

@@ -1,9 +1,7 @@
 -- Starts simulated members, and returns how a client connects with its node's `require`.
 
-local function main(id, files)
+local function main(id)
   local init = { n1 = "n1:7001", n2 = "n2:7001", n3 = "n3:7001" }
-  -- A simulated node has no `--load`, which lets a script read files while it loads.
-  require("lunode.file").read = function(path) return files[path] end
   require "map"
   assert(require("lunode.kv").start {
     host = "0.0.0.0", port = 7000, dir = "data", id = id,
@@ -13,7 +11,7 @@ end
 
 return function(world, options)
   for _, id in ipairs { "n1", "n2", "n3" } do
-    world:node(id, main, { id, options.files }, options)
+    world:node(id, main, { id }, options)
   end
   return function(require)
     local client = require("lunode.redis").connect "n1:7000"
