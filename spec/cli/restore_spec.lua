@@ -113,6 +113,9 @@ describe("lunode restore --to", function()
     add_copy(out, { at = 0, index = 5, watermark = 30, 10 })
     local _ <close> = assert(store.open(add_copy(out, { at = 50, index = 9 })))
     assert.equal(6, (restore(at(30))))
+    add_copy(out, { at = 55, index = 10 })
+    local code, text = lunode.run { "check", out }
+    assert.matches("^0 .*not checked: the store.*: covers .*%(entry 5%) up to .*%(entry 10%)", code .. " " .. text)
   end)
 
   it("refuses a copy of a later release before it reads its time", function()

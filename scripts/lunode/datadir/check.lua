@@ -198,14 +198,21 @@ local function describe_store(report)
   end
 end
 
+-- Unlike its rows, this can be read while a node runs from the base backup.
+local function start_of(path)
+  local ok, start = pcall(history.start_of, path)
+  return ok and start or nil
+end
+
 -- Returns the exit code, and the span of a base backup whose store and log can be read.
 local function run(found, format, config, is_base)
-  local report, kind = { dir = found.path, damages = {}, notes = {}, not_checked = {} }, nil
+  local report = { dir = found.path, damages = {}, notes = {}, not_checked = {} }
+  local kind, start
   local code = each_store.open(found, function(opened, poll)
     if not (opened.info or found.node or opened.code == "ECORRUPT") then
       return files.complain(opened.err)
     end
-    kind = opened.kind
+    kind, start = opened.kind, is_base and start_of(found.path)
     check_store(report, opened, config, poll)
     return 0
   end)
@@ -217,8 +224,8 @@ local function run(found, format, config, is_base)
     return files.complain(err)
   end
   check_releases(report, found.node or found.path)
-  if is_base and report.store and report.log then
-    report.span = history.span(found.path, { index = report.store.applied, time = report.store.saved or 0 }, {})
+  if start and report.log then
+    report.span = history.span(found.path, start, {})
   end
   if found.is_online and report.store then
     report.store.saved = nil -- that of the temporary backup
