@@ -76,6 +76,18 @@ describe("a deploy", function()
 end)
 
 describe("a rejected deploy", function()
+  sim_it("is no error of a member that only replays it", { seeds = 1 }, function(world)
+    local cluster = start(world, "")
+    world:kill "n3"
+    world:run(3)
+    assert.equal(1, cluster.install 'version = 2, migrate = function() error "odd row" end':deploy("n1").exit)
+    assert.equal(0, cluster.install "version = 3":deploy("n1").exit)
+    world:restart "n3"
+    assert.same({ 3 }, cluster.state "n3")
+    assert.matches("was rejected.*odd row", world:get("n2"):output())
+    assert.not_matches("odd row", world:get("n3"):output())
+  end)
+
   sim_it("stays so if a majority restarts with its files, until all members have", { seeds = 1 }, function(world)
     local cluster = start(world, "").install(OBJECTS)
     assert.equal(1, cluster:deploy("n1").exit)
