@@ -160,6 +160,18 @@ describe("lunode run, with settings,", function()
     assert.matches("^0 ", run("reload", dir .. "/data"))
   end)
 
+  it("does not warn of a missing password at a reload if the password is in a file", function()
+    local node = lunode.start {
+      "run", release(dir, 100), "--data", dir .. "/data", "--listen", "127.0.0.1:0", "--api-key", SECRET,
+      "--config", tmp.write(dir .. "/conf", "vat = 7"), "--aclfile", tmp.write(dir .. "/users", "user clerk on >word"),
+      "--requirepass-file", tmp.write(dir .. "/password", "password"),
+    }
+    wait.till(function() return run("reload", dir .. "/data"):find "^0 " end)
+    node:kill "TERM"
+    node:wait()
+    assert.not_matches("without a password", node:stderr())
+  end)
+
   it("reloads although a file that it has read at the start is gone", function()
     local users = tmp.write(dir .. "/users", "")
     start(release(dir, 100), "--config", tmp.write(dir .. "/conf", "api_key = 'abcd'"), "--aclfile", users)

@@ -43,9 +43,10 @@ end
 ---@param file lunode.acl.file
 ---@param vocabulary lunode.acl.vocabulary
 ---@param password? string  the node's `requirepass`; the user `default` gets it if the file gives it none
+---@param is_quiet? boolean  omits the warning that clients need no password
 ---@return string[]? words  (name, rules)…
 ---@return string? err  all that is wrong, in one line
-function M.load(file, vocabulary, password)
+function M.load(file, vocabulary, password, is_quiet)
   local text, why = file.read()
   if not text then
     return nil, ("Error loading ACLs, opening file '%s': %s"):format(file.path, why)
@@ -68,7 +69,7 @@ function M.load(file, vocabulary, password)
   end
   if #faults > 0 then
     return nil, table.concat(faults) .. UNCHANGED
-  elseif not known.default and (password or "") == "" then
+  elseif not is_quiet and not known.default and (password or "") == "" then
     logger.warn("%s defines no user %s, so clients have all permissions without a password; add the line "
       .. "`user default off`, or set requirepass", file.path, words[1] and "named default" or "at all")
   end
@@ -79,10 +80,11 @@ end
 ---@param file lunode.acl.file
 ---@param vocabulary lunode.acl.vocabulary
 ---@param password? string
+---@param is_quiet? boolean  omits the warning that clients need no password
 ---@return string[]? words
 ---@return string? err
-function M.configured(file, vocabulary, password)
-  local words, err = M.load(file, vocabulary, password)
+function M.configured(file, vocabulary, password, is_quiet)
+  local words, err = M.load(file, vocabulary, password, is_quiet)
   for i = 1, words and (password or "") ~= "" and #words or 0, 2 do
     if words[i] == "default" and not accounts.is_right(rules.parse("default", words[i + 1], vocabulary), password) then
       return nil,
