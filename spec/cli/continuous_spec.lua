@@ -180,6 +180,28 @@ describe("a continuous backup", function()
     assert.equal("1", restored "transactions")
   end)
 
+  it("resumes without a gap after a crash of a member, which applies its log only once it has a leader", function()
+    local addresses = { "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free() }
+    local init = ("n1=%s,n2=%s"):format(addresses[1], addresses[2])
+    node = lunode.kv { "--id", "n1", "--cluster-listen", addresses[1], "--cluster-init", init }
+    local other = lunode.kv { "--id", "n2", "--cluster-listen", addresses[2], "--cluster-init", init }
+    local function back_up(key)
+      wait.till(function() return node:client():call("SET", key, "1").ok end, 60, "a leader")
+      wait.till(function() return select(2, lunode.run { "dump", out }):find(key) end, 60, key)
+    end
+    follow()
+    back_up "first_key"
+    back_up "second_key"
+    other:kill9()
+    node:kill9()
+    node:start()
+    wait.till(function() return node.process:stderr():find "calls follow" end, 60)
+    other:start()
+    back_up "third_key"
+    assert.equal(1, #history.list(out))
+    assert.equal("1", restored "third_key")
+  end)
+
   it("begins anew where the node's log is not the one that it followed", function()
     node = lunode.kv {}
     local copier = follow()

@@ -81,6 +81,10 @@ end
 
 -- Whether the follower's last entry is the log's, too: a power cut may have taken the end of ours.
 local function check(source, index, head, time)
+  -- After a crash, a member applies the end of its log again only once a leader has confirmed it.
+  if source.driver and index > source.last() and not readiness.confirm(source.driver, CONFIRM) then
+    refuse("ENOLEADER", "the member has not caught up with the backup, which ends at entry %d", index)
+  end
   local first, last = source.log():first(), source.last()
   local known = index >= first and index <= last and read(source, index - 1, time)
   if index > last or index < first - 1 or known and head ~= "" and known[1].payload:sub(1, M.HEAD) ~= head then
