@@ -159,6 +159,8 @@ g1 → g3  5461 slots  5462-10922
     assert.equal(number, old_group().number)
     run("remove-group", "g2")
     assert.equal(resp.null, nodes[1]:client():call("GET", "key"))
+    nodes[2]:kill9() -- the map lists it until its lease expires
+    assert.equal(0, (lunode.run { "cluster", "verify", "--node", address }))
   end)
 
   it("restores a group, which has the slots that the map gives it now", function()

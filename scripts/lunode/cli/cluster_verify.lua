@@ -74,11 +74,14 @@ local function find_groups(access, nodes)
   elseif not map then
     return { { nodes = nodes } }, ("the other groups are not known: %s"):format(err or "the shard map cannot be read")
   end
-  local groups = {}
-  for i, name in ipairs(maps.names(map)) do
-    groups[i] = { name = name, nodes = {} }
-    for _, id in ipairs(sorted.keys(map.groups[name].nodes)) do
-      table.insert(groups[i].nodes, dial_options.node(map.groups[name].nodes[id]))
+  local groups, counts = {}, maps.counts(map)
+  for _, name in ipairs(maps.names(map)) do
+    local group, addresses = map.groups[name], {}
+    for i, id in ipairs(sorted.keys(group.nodes)) do
+      addresses[i] = dial_options.node(group.nodes[id])
+    end
+    if not (group.removing and counts[name] == 0) then -- such a group has no data, and may be stopped
+      groups[#groups + 1] = { name = name, nodes = addresses }
     end
   end
   return groups
