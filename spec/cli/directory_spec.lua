@@ -106,7 +106,8 @@ describe("every tool refuses a later format", function()
   end
 end)
 
-it("lunode dump prints the commands and the state of a table machine as values, also from a backup", function()
+-- Starts a table machine, and waits for its one write.
+local function start_scores()
   local dir = tmp.dir() .. "/data"
   local script = tmp.write(tmp.dir() .. "/scores.lua", [[
     return require("lunode.node").define { name = "scores", start = function(self)
@@ -124,6 +125,11 @@ it("lunode dump prints the commands and the state of a table machine as values, 
   local node = lunode.start { "run", script, "--data", dir, "--listen", "127.0.0.1:0", "--id", "n1",
     "--cluster-listen", address, "--cluster-init", "n1=" .. address }
   require("lunode.test.wait").till(function() return node:stderr():find "applied\n" end, 60, "the write")
+  return node, dir
+end
+
+it("lunode dump prints the commands and the state of a table machine as values, also from a backup", function()
+  local node, dir = start_scores()
   assert.matches('Z: { name = "ada", points = 7 }\n', succeed("dump", "--log", dir))
   node:kill "TERM"
   node:wait(60)
@@ -131,4 +137,12 @@ it("lunode dump prints the commands and the state of a table machine as values, 
   for _, source in ipairs { dir, dir .. ".copy" } do
     assert.matches("\nstate { scores = { ada = 7 } }\n", succeed("dump", source))
   end
+end)
+
+it("lunode dump prints the commands that follow the state in the backup of a crashed table machine", function()
+  local node, dir = start_scores()
+  node:kill "KILL"
+  node:wait(60)
+  succeed("backup", dir, dir .. ".copy")
+  assert.matches('\nentry %d+ [^\n]*Z: { name = "ada", points = 7 }\n$', succeed("dump", dir .. ".copy"))
 end)

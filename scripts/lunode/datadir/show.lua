@@ -64,7 +64,10 @@ end
 ---@param err string?  how
 ---@return string
 function M.entry(entry, contents, err)
-  local head = ("entry %d term %d"):format(entry.index, entry.term)
+  local head = ("entry %d"):format(entry.index)
+  if entry.term then -- a backup keeps no terms
+    head = ("%s term %d"):format(head, entry.term)
+  end
   if not contents then
     return ("%s: no commands (%s) %s"):format(head, err, M.quote(entry.payload))
   end
