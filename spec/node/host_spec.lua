@@ -725,6 +725,11 @@ describe("the kind of a script", function()
     ['print "require \'lunode.service\'.define"'] = false,
     ['--[[\nrequire "lunode.node"\n]] print "unfinished'] = false,
     ['local s = require "lunode.service" print "s.define" -- s.define'] = false,
+    ['package.path = "lib/?.lua;" .. package.path local s = require "lunode.service" return s.define {}'] = "service",
+    ['local function f() end local s, t = require "lunode.service", 1 return s.define({ a = "}" });'] = "service",
+    ['local s <const> = require "lunode.service" return s.define { read = {} } -- the end'] = "service",
+    ['local n = math.pi local s = require "lunode.service" s.start(s.define {})'] = false,
+    ['local base = require "base" local s = require "lunode.service" return base.define {}'] = false,
   } do
     it(("is %s for %q"):format(kind or "plain", text), function()
       assert.equal(kind, scripts.kind(text) or false)
