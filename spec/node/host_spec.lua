@@ -728,6 +728,7 @@ describe("the kind of a script", function()
     ['package.path = "lib/?.lua;" .. package.path local s = require "lunode.service" return s.define {}'] = "service",
     ['local function f() end local s, t = require "lunode.service", 1 return s.define({ a = "}" });'] = "service",
     ['local s <const> = require "lunode.service" return s.define { read = {} } -- the end'] = "service",
+    ['local n = math.pi local s = require "lunode.service" local app = s.define {} return app'] = "service",
     ['local n = math.pi local s = require "lunode.service" s.start(s.define {})'] = false,
     ['local base = require "base" local s = require "lunode.service" return base.define {}'] = false,
   } do
