@@ -58,6 +58,12 @@ describe_both("a file", function(world)
     assert.equal("12", load_limits())
   end)
 
+  it("is never read by blocking a callback", function()
+    local outcome
+    world:require("lunode.loop").defer(function() outcome = { pcall(file.read, dir .. "/absent") } end)
+    assert.matches("outside of a task", world:till(function() return outcome end)[2])
+  end)
+
   it("is read while the loop goes on, with a callback", function()
     local got
     file.write(dir .. "/a", "text", { callback = function()

@@ -730,6 +730,7 @@ describe("the kind of a script", function()
     ['local s <const> = require "lunode.service" return s.define { read = {} } -- the end'] = "service",
     ['local n = math.pi local s = require "lunode.service" local app = s.define {} return app'] = "service",
     ['local n = math.pi local s = require "lunode.service" s.start(s.define {})'] = false,
+    ['local s = require "lunode.service" return wrap(s.define {})'] = "service",
     ['local base = require "base" local s = require "lunode.service" return base.define {}'] = false,
   } do
     it(("is %s for %q"):format(kind or "plain", text), function()
