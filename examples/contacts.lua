@@ -1,4 +1,4 @@
--- A backend with accounts, login, and an address book with indexes and pages. Its spec: spec/examples_contacts_spec.lua
+-- A backend with accounts, login, and an address book with indexes and pages. Its spec: spec/examples/contacts_spec.lua
 --   lunode run examples/contacts.lua --data contacts
 --   curl localhost:8080/signup -d '{"email": "ann@example.com", "password": "correct horse"}'     /login alike
 --   curl localhost:8080/contacts -H "Authorization: Bearer $TOKEN" -d '{"name": "Bo", "email": "bo@x", "age": 9}'

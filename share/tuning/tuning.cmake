@@ -18,7 +18,7 @@ function(whole_program target)
 endfunction()
 
 # The headers in this folder depend on Lua's internal names, which any release may change. Add a release here after
-# spec/tuning_spec.lua has passed with it.
+# spec/project/tuning_spec.lua has passed with it.
 set(TESTED_LUA 5.4.4 5.4.7)
 
 set(needs "")

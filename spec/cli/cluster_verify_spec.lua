@@ -3,7 +3,7 @@
 local groups = require "spec.support.groups"
 local json = require "lunode.json"
 local keys = require "lunode.kv.keys"
-local kit = require "spec.cluster.kit"
+local kit = require "spec.kv.cluster.process_kit"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"

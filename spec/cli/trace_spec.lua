@@ -1,4 +1,4 @@
--- `lunode trace`, asked of a cluster of one. What members see is in spec/sim/kv_trace_spec.lua.
+-- `lunode trace`, asked of a cluster of one. What members see is in spec/kv/cluster/trace_spec.lua.
 
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"

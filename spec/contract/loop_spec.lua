@@ -1,5 +1,5 @@
 -- The loop as scripts see it: the order of a turn, timers, hooks, signals of errors. What needs a real process
--- (signals, descriptors, random numbers of the kernel) is in spec/loop_spec.lua.
+-- (signals, descriptors, random numbers of the kernel) is in spec/bindings/io/loop_spec.lua.
 
 local kit = require "spec.contract.kit"
 

@@ -1,5 +1,5 @@
 -- The store as scripts see it, in the real world and in the simulated one. What crashes and faults do to it, each
--- world's own specs say; what is open, locked or damaged on a real disk, spec/store_spec.lua.
+-- world's own specs say; what is open, locked or damaged on a real disk, spec/bindings/store/store_spec.lua.
 
 local cleanup = require "lunode.test.cleanup"
 local hll = require "lunode.hll"

@@ -70,7 +70,8 @@ local function contract(world)
     end)
 
     -- Linux has room for the writer only when a third of its queue of 4 MiB is free, which takes this peer longer than
-    -- the timeouts. The simulator's queue is smaller, so it needs a slow link for that: spec/slow_peer_spec.lua.
+    -- the timeouts. The simulator's queue is smaller, so it needs a slow link for that:
+-- spec/bindings/io/slow_peer_spec.lua.
     it("counts bytes that leave the kernel's queue as progress", function()
       local client, server = kit.pair(world, { write_timeout = 1.5, idle_timeout = 1.5 }, {
         on_read = function(conn) conn:pause() end,

@@ -1,4 +1,5 @@
--- The contract of lunode.udp, on the kernel and in the simulator. Faults between hosts are in spec/sim/udp_spec.lua.
+-- The contract of lunode.udp, on the kernel and in the simulator. Faults between hosts are in
+-- spec/sim/net/udp_spec.lua.
 
 local cleanup = require "lunode.test.cleanup"
 local kit = require "spec.contract.kit"

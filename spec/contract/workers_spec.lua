@@ -1,4 +1,4 @@
--- lunode.workers, with real processes and in the simulator. spec/node/workers_spec.lua has their life in a node.
+-- lunode.workers, with real processes and in the simulator. spec/workers/workers_spec.lua has their life in a node.
 
 local kit = require "spec.contract.kit"
 

@@ -1,7 +1,7 @@
 -- What every node of a sharded deployment knows of the whole: the source of the status page and the metrics.
 local json = require "lunode.json"
-local kit = require "spec.sim.placed_kit"
-local kv_kit = require "spec.sim.kv_kit"
+local kit = require "spec.groups.placed_kit"
+local kv_kit = require "spec.kv.sim_kit"
 local overviews = require "lunode.groups.overview"
 
 local function overview_of(store, group, id)
@@ -81,7 +81,7 @@ describe("the overview of a sharded deployment", function()
       world:kill(id)
     end
     for _, place in ipairs(store.groups.g1.places) do -- a failed request makes a node guess another leader
-      kv_kit.ask_at(world, place, { "GET", require("spec.sim.moves_kit").key(0) })
+      kv_kit.ask_at(world, place, { "GET", require("spec.kv.groups.moves_kit").key(0) })
     end
     metrics = expect_problems(store, "g2 has no leader")
     assert.same({ 1, 100 }, { metrics.groups_without_leader, metrics.slots_unavailable })

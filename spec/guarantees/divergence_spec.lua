@@ -89,14 +89,14 @@ rows.real(it, "`verify` names a difference; a rebuild spares the majority and ke
 })
 
 it("they do the same for a machine that is a table", function()
-  local cluster = require("spec.monitoring.nodes").new "snapshot machine"
+  local cluster = require("spec.metrics.nodes").new "snapshot machine"
   cluster.script = cluster.script:gsub("machine.forward = true", [[
     machine = { state = map, apply = function(_, payload) return apply { payload = payload } end }
     %0]])
   cluster:run(verify_and_rebuild)
 end)
 
-local BUILT_IN = "Its members always compare their writes and repair themselves (`sim/divergence_spec.lua`)."
+local BUILT_IN = "Its members always compare their writes and repair themselves (`raft/repair/divergence_spec.lua`)."
 local NO_DIGEST = "It has no rows to digest; `lunode cluster verify` compares its snapshots."
 
 rows.real(it, "a script's write that differs on one member is reported", {

@@ -1,6 +1,6 @@
 -- Data are used or reported: each function of the reference meets an unknown key, and one that sends, stores, deletes
 -- or signs meets an extra argument.
--- spec/cli/repeated_options_spec.lua does the same for the options of nodes.
+-- spec/options/repeated_options_spec.lua does the same for the options of nodes.
 
 local call = require "spec.input.call"
 local reference = require "spec.input.reference"
@@ -56,7 +56,7 @@ it("an unknown key is reported, also in a nested table", function()
         local source = call(fn, param, ("{ %s %s }"):format(REQUIRED[fn.id] or "", fields))
         cases[#cases + 1] = { fn.owner, ("local result, err = %s return result, err"):format(source), "zzz" }
       end
-      if OPTIONS[param.name] and param.name ~= "machine" then -- spec/node/forwarding_spec.lua has that
+      if OPTIONS[param.name] and param.name ~= "machine" then -- spec/node/custom/forwarding_spec.lua has that
         add "zzz = nothing"
         for _, field in ipairs(reference.fields_of(param.type)) do
           if nested(fn, field) then

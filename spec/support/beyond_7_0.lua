@@ -1,5 +1,5 @@
 -- Where the node follows a later Redis than 7.0, which is Debian's. The comparisons with Debian's server excuse exactly
--- these differences; spec/kv/recent_commands_spec.lua tests them.
+-- these differences; spec/kv/commands/recent_commands_spec.lua tests them.
 local M = {}
 
 M.VERSION = "7.4.0"

@@ -1,4 +1,4 @@
--- The exchanges of spec/kv/fixed_differential_spec.lua about users and what they may do. As
+-- The exchanges of spec/kv/commands/fixed_differential_spec.lua about users and what they may do. As
 -- spec.support.commands_fixed reads them: {what it is about, its lines}. Each ends without users of its own.
 
 return {

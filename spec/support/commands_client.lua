@@ -1,5 +1,5 @@
--- The exchanges of spec/kv/fixed_differential_spec.lua about CLIENT, what a client that tracks is told, and MONITOR. As
--- spec.support.commands_fixed reads them: {what it is about, its lines}.
+-- The exchanges of spec/kv/commands/fixed_differential_spec.lua about CLIENT, what a client that tracks is told, and
+-- MONITOR. As spec.support.commands_fixed reads them: {what it is about, its lines}.
 
 local LATE = "a change in another group may be reported after a later read, and invalidates that read too"
 

@@ -1,5 +1,5 @@
--- The exchanges of spec/kv/fixed_differential_spec.lua about connections: the protocol, transactions, subscriptions.
--- As spec.support.commands_fixed reads them: {what it is about, its lines}.
+-- The exchanges of spec/kv/commands/fixed_differential_spec.lua about connections: the protocol, transactions,
+-- subscriptions. As spec.support.commands_fixed reads them: {what it is about, its lines}.
 
 return {
   { "inline commands, and how they are quoted", [[

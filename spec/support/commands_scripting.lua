@@ -1,5 +1,5 @@
--- The exchanges of spec/kv/fixed_differential_spec.lua about the commands that run and keep scripts. What scripts say
--- and are told, spec/kv/scripting_differential_spec.lua has.
+-- The exchanges of spec/kv/commands/fixed_differential_spec.lua about the commands that run and keep scripts. What
+-- scripts say and are told, spec/kv/commands/scripting_differential_spec.lua has.
 --
 -- luacheck: no max line length
 return {

@@ -3,7 +3,7 @@
 -- end with a comma. Contains no specs.
 
 local resp = require "lunode.resp"
-local worlds = require "spec.sim.transactions_worlds"
+local worlds = require "spec.kv.groups.transactions.worlds"
 
 local M = {}
 

@@ -9,13 +9,13 @@ common.mutations("the kv workload finds the injected bug:", {
     from = "index.first = c.count > c.more and M.first(db, c) or index.last",
     to = "index.first = index.head or index.first",
     violation = "members have diverged",
-    directed = { "spec/sim/kv_caches_spec.lua", "whose later entry is deleted", "leaves another state" },
+    directed = { "spec/kv/cluster/caches_spec.lua", "whose later entry is deleted", "leaves another state" },
   },
   {
     name = "a sorted set that a range command empties leaves its rank rows behind",
     module = "lunode.kv.data.zset", from = "c.count > 0 or db.format_5", to = "c.count > 0",
     violation = "rows belong to no key",
-    directed = { "spec/sim/kv_caches_spec.lua", "keep no rank rows", "to be equal" },
+    directed = { "spec/kv/cluster/caches_spec.lua", "keep no rank rows", "to be equal" },
   },
   {
     name = "an undone command rewrites the collections that a member has cached",
@@ -27,12 +27,12 @@ common.mutations("the kv workload finds the injected bug:", {
     module = "lunode.kv.cluster.applier", from = "return self.driver:has_store_failed()",
     to = "self.driver.applier.failures_before = self.driver.store:failures() return false",
     violation = "members have diverged",
-    directed = { "spec/sim/health_spec.lua", "no outcome of a command on the leader", "to be the same" },
+    directed = { "spec/raft/health_spec.lua", "no outcome of a command on the leader", "to be the same" },
   },
   {
     name = "a member takes a new identity in place of one that it cannot read",
     module = "lunode.raft.storage.metadata", from = 'code ~= "ENOENT" and err or nil, code', to = "nil",
     violation = "is down or behind",
-    directed = { "spec/raft/unreadable_spec.lua", "keeps its identity", "to be equal" },
+    directed = { "spec/raft/storage/unreadable_spec.lua", "keeps its identity", "to be equal" },
   },
 }, require "spec.workloads.kv", "spec/workloads/kv/pins.lua")

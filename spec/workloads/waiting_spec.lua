@@ -1,8 +1,8 @@
 -- The work of a write beside clients that wait, for every way of waiting and every kind of deployment. Work is counted
 -- in executed lines of Lua, on all nodes, so a busy machine changes nothing.
-local cluster_kit = require "spec.sim.kv_cluster_kit"
-local kv_kit = require "spec.sim.kv_kit"
-local moves_kit = require "spec.sim.moves_kit"
+local cluster_kit = require "spec.kv.cluster.kit"
+local kv_kit = require "spec.kv.sim_kit"
+local moves_kit = require "spec.kv.groups.moves_kit"
 local probe = require "lunode.probe"
 local resp = require "lunode.resp"
 local service_kit = require "spec.service.kit"

@@ -3,7 +3,7 @@
 --   ENTRIES=1 LUNODE_BIN=path/to/lunode lunode test spec/formats/service/make.lua
 --
 -- Each archive in entries-N/ has the script, data directories as killed members left them, and what the members had
--- answered (expected.msgpack). Existing archives are never made again. spec/service/formats_spec.lua opens them.
+-- answered (expected.msgpack). Existing archives are never made again. spec/service/state/formats_spec.lua opens them.
 
 local data = require "spec.support.data"
 local etcd = require "spec.support.etcd"

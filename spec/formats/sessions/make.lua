@@ -3,7 +3,7 @@
 --   FORMAT=1 lunode test spec/formats/sessions/make.lua
 --
 -- The archive has wire.lua and the data of a member that was killed with two sessions, after a third had ended.
--- Existing archives are never made again. spec/service/sessions_spec.lua opens them.
+-- Existing archives are never made again. spec/service/protocols/sessions_spec.lua opens them.
 
 local data = require "spec.support.data"
 local lunode = require "spec.support.lunode"

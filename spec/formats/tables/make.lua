@@ -3,7 +3,7 @@
 --   FORMAT=1 lunode test spec/formats/tables/make.lua
 --
 -- The archive has people.lua and the data of a member whose migration has stopped at a duplicate, so one index is
--- incomplete. Existing archives are never made again. spec/service/table_formats_spec.lua opens them.
+-- incomplete. Existing archives are never made again. spec/service/tables/formats_spec.lua opens them.
 
 local data = require "spec.support.data"
 local lunode = require "spec.support.lunode"

@@ -1,10 +1,10 @@
 -- Draws reloads of the --load files of a kv deployment, member by member, while a client calls their command. Each
 -- member must run what its reload has reported, and no call may be lost, repeated, or replayed with other code.
 
-local connections = require "spec.sim.transactions_worlds"
+local connections = require "spec.kv.groups.transactions.worlds"
 local deployments = require "spec.workloads.kv.deployment"
 local expect = require("spec.workloads.deploys.model").expect
-local kv_kit = require "spec.sim.kv_kit"
+local kv_kit = require "spec.kv.sim_kit"
 local server = require "spec.workloads.kv.server"
 
 local DEPLOYS, KEYS, PATH = 5, { "a", "b", "c", "d" }, "app.lua"

@@ -1,7 +1,7 @@
 -- Clients of the kv workload whose calls must take effect exactly once: increments in every form that a call can have,
 -- a job queue with blocking pops, and published messages. Each call has a token of its own.
 
-local connections = require "spec.sim.transactions_worlds"
+local connections = require "spec.kv.groups.transactions.worlds"
 local mixtures = require "spec.workloads.kv.mixtures"
 local resp = require "lunode.resp"
 

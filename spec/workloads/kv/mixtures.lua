@@ -1,6 +1,6 @@
 -- Pipelines that mix a custom command with other commands, and a check that none of them costs a commit for each call.
 
-local kv_kit = require "spec.sim.kv_kit"
+local kv_kit = require "spec.kv.sim_kit"
 
 local M = {}
 

@@ -2,7 +2,7 @@
 -- identical, their stores clean, and no command may fail with an internal error.
 
 local commands = require "spec.support.commands"
-local connections = require "spec.sim.transactions_worlds"
+local connections = require "spec.kv.groups.transactions.worlds"
 local keys = require "lunode.kv.keys"
 
 local M = {}

@@ -2,7 +2,7 @@
 -- backups. Any of that may be refused.
 
 local calls = require "spec.workloads.kv.calls"
-local connections = require "spec.sim.transactions_worlds"
+local connections = require "spec.kv.groups.transactions.worlds"
 local list_append = require "spec.support.list_append"
 local server = require "spec.workloads.kv.server"
 

@@ -1,7 +1,7 @@
 -- A client of the kv workload that sends pipelines of short commands, which a member takes as sequences. It sends one
 -- whenever a handover or a lock is announced. Each pipeline has keys of its own, so its replies must follow its order.
 
-local connections = require "spec.sim.transactions_worlds"
+local connections = require "spec.kv.groups.transactions.worlds"
 local outcome_of = require("spec.workloads.kv.calls").outcome_of
 
 local M = {}

@@ -47,7 +47,8 @@ return {
     to = "",
     violation = "^entries are applied again",
     directed = {
-      "spec/node/machine_code_spec.lua", "snapshot machine applies no entry again after a reload", "to be equal",
+      "spec/node/release/machine_code_spec.lua",
+      "snapshot machine applies no entry again after a reload", "to be equal",
     },
   },
   {

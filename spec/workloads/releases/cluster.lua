@@ -2,7 +2,7 @@
 
 local apps = require "spec.workloads.releases.apps"
 local cli = require "spec.support.simulated_cli"
-local connections = require "spec.sim.transactions_worlds"
+local connections = require "spec.kv.groups.transactions.worlds"
 local json = require "lunode.json"
 
 local M = {}

@@ -9,7 +9,7 @@
 
 local directories = require "lunode.sim.directory"
 local health = require "spec.workloads.health"
-local kit = require "spec.sim.health_kit"
+local kit = require "spec.raft.health_kit"
 local sorted = require "lunode.sorted"
 
 local STEPS = 6

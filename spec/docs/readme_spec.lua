@@ -1,0 +1,67 @@
+-- The README's code is run as it stands there, so that it cannot go stale.
+
+local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
+local redis = require "spec.support.redis"
+local shell_page = require "spec.support.shell_page"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local function readme_block(marker)
+  for block in assert(tmp.read("README.md")):gmatch("```lua\n(.-)```") do
+    if block:find(marker, 1, true) then
+      return block
+    end
+  end
+  error("the README has no Lua block with " .. marker)
+end
+
+describe("the README", function()
+  it("has an echo server and a client that end by themselves", function()
+    local path = tmp.write(tmp.dir() .. "/echo.lua", readme_block "on_read")
+    assert.same({ 0, "hello\n", "" }, { lunode.run { "run", path } })
+  end)
+
+  -- repl_tutorial_spec.lua follows the search for the bug, which takes longer.
+  it("has a spec that passes with the corrected register", function()
+    local dir, script = tmp.dir(), readme_block "-- register.lua"
+    tmp.write(dir .. "/register.lua", (script:gsub("  local function load.-\n\n", readme_block "self.store:put")))
+    tmp.write(dir .. "/register_spec.lua", readme_block "-- register_spec.lua")
+    local code, out = lunode.run { "test", "--seeds", "1", "--timeout", "120", cwd = dir, seconds = 120 }
+    assert.equal(0, code, out)
+  end)
+
+  it("deploys an edited service to three members", function()
+    local dir, script = tmp.dir(), readme_block "service.define"
+    local _, host = shell_page.on_own_address ""
+    tmp.write(dir .. "/votes.lua", script)
+    local cluster = lunode.start { "up", "votes.lua", "--data", "votes", "--listen", host .. ":7001", cwd = dir }
+    wait.till(function()
+      assert(cluster:is_alive(), cluster:stderr())
+      return cluster:stdout():find "votes is ready"
+    end, 120)
+    local vote = { "repl", "-e", ('peer("%s:7002"):vote "lua"'):format(host) }
+    assert.same({ 0, "1\n", "" }, { lunode.run(vote) })
+    tmp.write(dir .. "/votes.lua", (script:gsub("%+ 1", "+ 10")))
+    local code, out, err = lunode.run { "deploy", "--directory", "votes.lua", "votes", cwd = dir, seconds = 120 }
+    assert.equal(0, code, out .. err)
+    assert.same({ 0, "11\n", "" }, { lunode.run(vote) })
+  end)
+
+  it("has a service that counts votes", function()
+    local dir, port = tmp.dir(), ports.free()
+    tmp.write(dir .. "/votes.lua", readme_block "service.define")
+    lunode.start {
+      "run", "votes.lua", "--listen", "127.0.0.1:0", "--redis-listen", "127.0.0.1:" .. port, cwd = dir,
+    }
+    local client
+    wait.till(function()
+      local ok, made = pcall(redis.connect, "127.0.0.1", port)
+      client = ok and made
+      return ok
+    end, 30, "the service to listen")
+    assert.equal(1, client:call("vote", "lua"))
+    assert.equal(2, client:call("votes.vote", "lua"))
+    assert.equal(2, client:call("count", "lua"))
+  end)
+end)

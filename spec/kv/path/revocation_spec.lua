@@ -1,0 +1,69 @@
+-- Requests that outlive a change of their user, on a standalone node. spec/kv/cluster/whole_server_spec.lua has
+-- clusters.
+
+local lunode = require "spec.support.lunode"
+local resp = require "lunode.resp"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+describe("a client whose user changes", function()
+  local admin, client
+
+  before_each(function()
+    local node = lunode.kv()
+    admin, client = node:client(), node:client()
+    admin:call("ACL", "SETUSER", "u", "on", ">word", "+@all", "~*", "&*")
+    client:call("AUTH", "u", "word")
+  end)
+
+  it("is refused what it is blocked on, which INFO counts", function()
+    client:send "BRPOPLPUSH jobs done 0\r\n"
+    wait.till(function()
+      return admin:call("INFO", "clients"):find "total_blocking_keys:1\r\ntotal_blocking_keys_on_nokey:0"
+    end)
+    admin:pipeline { { "ACL", "SETUSER", "u", "resetkeys", "~jobs" }, { "RPUSH", "jobs", "a" }, { "AUTH", "u", "no" } }
+    assert.matches("^NOPERM", client:reply().err)
+    assert.equal(1, admin:call("LLEN", "jobs"))
+    assert.matches("denied_auth:1\r\nacl_access_denied_cmd:0\r\nacl_access_denied_key:1\r\n", admin:call "INFO")
+  end)
+
+  for rule, words in pairs {
+    ["-monitor"] = { "MONITOR" }, ["-@pubsub"] = { "SUBSCRIBE", "a" }, resetchannels = { "PSUBSCRIBE", "a*" },
+    ["-client|tracking"] = { "CLIENT", "TRACKING", "on" },
+  } do
+    it(("is disconnected after %s by %s, but not by another rule"):format(words[1], rule), function()
+      client:call(table.unpack(words))
+      admin:call("ACL", "SETUSER", "u", "-get")
+      assert.matches("user=u ", admin:call("CLIENT", "LIST"))
+      admin:call("ACL", "SETUSER", "u", rule)
+      wait.till(function()
+        return not admin:call("CLIENT", "LIST"):find "user=u "
+      end)
+    end)
+  end
+
+  it("drops its cache, and hears only of keys that it may read", function()
+    client:call("HELLO", "3")
+    client:call("CLIENT", "TRACKING", "on", "BCAST")
+    admin:call("ACL", "SETUSER", "u", "resetkeys", "~own")
+    assert.equal(resp.null, client:reply()[2])
+    admin:call("MSET", "secret", "1", "own", "1")
+    assert.same({ "own" }, client:reply()[2])
+  end)
+
+  it("cannot run the transaction that it has queued", function()
+    client:pipeline { { "MULTI" }, { "SET", "a", "1" } }
+    admin:call("ACL", "SETUSER", "u", "resetkeys")
+    assert.matches("^EXECABORT", client:call("EXEC").err)
+  end)
+end)
+
+describe("an ACL file", function()
+  it("causes a warning if it leaves the default user open by omission", function()
+    for text, warns in pairs { [""] = true, ["user a on >b\n"] = true, ["user default on nopass +@all\n"] = false } do
+      local node = lunode.kv { "--aclfile", tmp.write(tmp.dir() .. "/users.acl", text) }
+      node:stop()
+      assert.equal(warns, node.process:stderr():find "users.acl defines no user" ~= nil)
+    end
+  end)
+end)
