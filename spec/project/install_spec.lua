@@ -30,7 +30,7 @@ describe("an installation", function()
 
   it("has each thing in its place", function()
     installed("/bin/lunode", "/share/lua/5.4/lunode/cli.lua", "/share/lua/5.4/lunode/cli/kv.lua",
-      "/share/lua/5.4/lunode/page/index.html")
+      "/share/lua/5.4/lunode/page/index.html", "/share/lua/5.4/lunode_bytecode/cli.kv.luac")
     installed("/lib/lua/5.4/lunode.so", "/include/lunode/loop.h", "/share/man/man1/lunode.1")
     installed("/share/doc/lunode/LICENSE", "/share/doc/lunode/examples/echo_server.lua")
   end)
@@ -109,6 +109,7 @@ describe("an installation", function()
       %s --install '%s' "$@"
       for to; do :; done # --prefix is the last
       cd "$to/share/lua/5.4/lunode" && rm -r cli http kv raft redis repl rpc service sim test
+      find ../lunode_bytecode -name '*.luac' ! -name 'task*' -delete
     ]]):gsub("^%s+", ""):format(cmake, build))
     local code, out, err = process.run { "sh", "-ec", [[
       chmod 755 cmake
@@ -123,6 +124,7 @@ describe("an installation", function()
     ]], "sh", (select(2, process.run { "pwd" }):gsub("\n", "")), cwd = dir, env = { HOME = dir } }
     assert.equal(0, code, out .. err)
     assert.equal("a timer\na task\n", stock(dir .. "/rocks", USE))
+    assert.is_string(tmp.read(dir .. "/rocks/share/lua/5.4/lunode_bytecode/task.scheduler.luac"))
     code, out = process.run { dir .. "/rocks/bin/lunode", "version", cwd = "/" }
     assert.equal(0, code)
     assert.equal(select(2, lunode.run { "version" }), out)

@@ -113,7 +113,6 @@ end
 function M.main(words)
   local options = arguments.read(words)
   log.open()
-  text_file.install()
   budget.set(nil, true)
   local session, peers = new_session(options.json)
   local code = task.run(function()

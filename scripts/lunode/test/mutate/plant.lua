@@ -65,7 +65,6 @@ function M.install(dir)
   rawset(_G, "dofile", function(path)
     return assert(text_file.load(path))()
   end)
-  text_file.install()
   if not plan.mutant then
     channel.open(dir .. "/events")
     report_lines(paths)
