@@ -1,7 +1,7 @@
 -- Mutation tests: inject a bug into a module's source, and assert that a simulation reports the expected violation.
 --
---   it("detects a lost write", function()
---     local bug = { module = "lunode.x", from = "sync()", to = "", violation = "^not linearizable", seed = 3 }
+--   local bug = { module = "lunode.x", from = "sync()", to = "", violation = "^not linearizable", seed = 3 }
+--   mutation.it("detects a lost write", bug, function()
 --     mutation.assert_detected(bug, function(seed)
 --       scenario(sim.new { seed = seed }) -- raises when an invariant is violated
 --     end)
@@ -9,6 +9,9 @@
 --
 -- A change to the code shifts what each seed does. A directed scenario, which detects the bug under any seed, is
 -- therefore cheaper and more stable than a random workload.
+--
+-- These tests check other tests, so `M.it` and `M.describe` inject bugs only with LUNODE_FULL=1 (`./dev test --full`).
+-- An ordinary run checks that each patch still applies, and that the scenarios pass without their bugs.
 
 local body = require "lunode.test.body"
 local channel = require "lunode.test.channel"
@@ -20,6 +23,9 @@ local tmp = require "lunode.test.tmp"
 local M = {}
 
 local DEFAULT_SEEDS = 40
+
+-- LUNODE_SEARCH and LUNODE_REPIN ask spec/workloads/common.lua to search for bugs.
+local INJECTS = os.getenv "LUNODE_FULL" == "1" or os.getenv "LUNODE_SEARCH" == "1" or os.getenv "LUNODE_REPIN" == "1"
 
 ---@class spec.mutation
 ---@field module string
@@ -140,31 +146,55 @@ function M.scenario_of(path, name)
   return assert(#found == 1 and found[1], ("%s has %d tests named %q"):format(path, #found, name))
 end
 
----Declares a test for each bug. Besides the fields of spec.mutation, a bug has:
----  name      the test's name
----  scenario  a function of a new simulated world
----  full      optionally, a slower way to detect it that runs with LUNODE_FULL=1: scenario, violation, seed, seeds
+---Declares a test that injects the bug. An ordinary run has a check that the patch applies in its place.
+---@param name string
+---@param bug spec.mutation
+---@param test fun()
+function M.it(name, bug, test)
+  local busted = require "busted"
+  if INJECTS then
+    busted.it(name, test)
+  else
+    busted.it(name .. " (the patch applies)", function()
+      M.source(bug)
+    end)
+  end
+end
+
+---Declares the tests of each bug. An ordinary run has each scenario once, without a bug. Besides the fields of
+---spec.mutation, a bug has:
+---  name        the test's name
+---  scenario    a function of a new simulated world
+---  is_covered  true if an ordinary test already runs the scenario
+---  full        optionally, a random workload that must detect the bug too: scenario, violation, seed, seeds
 ---@param title string
 ---@param bugs table[]
 ---@param options? lunode.sim.options  for each world
 function M.describe(title, bugs, options)
   local busted = require "busted"
-  local function declare(name, bug)
-    busted.it(name, function()
-      M.assert_detected(bug, function(seed)
-        local own = { seed = seed }
-        for key, value in pairs(options or {}) do
-          own[key] = value
-        end
-        bug.scenario(sim.new(own))
-      end)
+  local function run(bug, seed)
+    bug.scenario(sim.new(collections.merge({ seed = seed }, options or {})))
+  end
+  local function detect(bug)
+    M.assert_detected(bug, function(seed)
+      run(bug, seed)
     end)
   end
   busted.describe(title, function()
+    local declared = {}
     for _, bug in ipairs(bugs) do
-      declare(bug.name, bug)
-      if bug.full and os.getenv "LUNODE_FULL" == "1" then
-        declare(bug.name .. " (random workload)", setmetatable(bug.full, { __index = bug }))
+      M.it(bug.name, bug, function()
+        detect(bug)
+      end)
+      if INJECTS and bug.full then
+        busted.it(bug.name .. " (random workload)", function()
+          detect(setmetatable(bug.full, { __index = bug }))
+        end)
+      elseif not (INJECTS or bug.is_covered or declared[bug.scenario]) then
+        declared[bug.scenario] = true
+        busted.it(bug.name .. " (passes without the bug)", function()
+          run(bug, bug.seed or 1)
+        end)
       end
     end
   end)

@@ -1,4 +1,5 @@
--- Injects known bugs one at a time, and asserts that a directed test or a workload's search finds each.
+-- Injects known bugs one at a time, and asserts that a directed test or a workload's search finds each. An ordinary
+-- run only checks that the patches apply: see spec/support/mutation.lua.
 --
 -- Any change to the code may shift what a seed does. So a bug that few seeds find names a `directed` test, and the
 -- workload searches for it only with LUNODE_SEARCH=1. For the others, a file of pins has the seed at which the search
@@ -53,10 +54,9 @@ end
 ---@param workload fun(world: lunode.sim.world)
 ---@param path string  of the pins
 function M.mutations(title, bugs, workload, path)
-  local busted = require "busted"
-  busted.describe(title, function()
+  require("busted").describe(title, function()
     for _, bug in ipairs(bugs) do
-      busted.it(bug.name, function()
+      mutation.it(bug.name, bug, function()
         if bug.directed and os.getenv "LUNODE_SEARCH" ~= "1" then
           return assert_directed(bug)
         end

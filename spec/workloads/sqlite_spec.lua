@@ -123,11 +123,13 @@ end
 
 sim_it("a service agrees with SQLite", common.options(3, 100), workload)
 
-it("SQLite reveals a scan that misses the writes of its own call", function()
-  mutation.assert_detected({
-    module = "lunode.service.state.pending", violation = "differs from SQLite", seeds = 3,
-    from = "return gaps.scan(self, merge, from, to, options)", to = "return self.store:scan(from, to, options)",
-  }, function(seed)
+local BUG = {
+  module = "lunode.service.state.pending", violation = "differs from SQLite", seeds = 3,
+  from = "return gaps.scan(self, merge, from, to, options)", to = "return self.store:scan(from, to, options)",
+}
+
+mutation.it("SQLite reveals a scan that misses the writes of its own call", BUG, function()
+  mutation.assert_detected(BUG, function(seed)
     workload(sim.new { seed = seed })
   end)
 end)

@@ -11,7 +11,7 @@ local SEEDS = 200
 local SECONDS = 60 -- of a world with faults, in the full run
 local AT_LEAST = 20
 
--- In the ordinary run: bugs of different kinds, each with its expected violation and a seed that detects it.
+-- Bugs of different kinds, each with its expected violation and a seed that detects it.
 local FEW = {
   ["a vote that a crash takes back"] = { "gives a vote in term %d+ that is not durable", 3 },
   ["the leader counts what it has only stored"] = { "commits %d+, which %d+ of %d+ voters hold durably", 3 },
@@ -56,7 +56,7 @@ describe("the bug bank", function()
   end)
 
   for _, bug in ipairs(bank) do
-    it(("shows in the transcript %s: %s"):format(bug.transcript, bug.name), function()
+    mutation.it(("shows in the transcript %s: %s"):format(bug.transcript, bug.name), bug, function()
       local text = transcripts.read(bug.transcript)
       local replayed = load_with(bug) "spec.raft.transcript".replay(text)
       assert.is_nil(replayed:match "\nerror: [^\n]*") -- the behaviour must differ; a Lua error does not count
@@ -88,7 +88,7 @@ end)
 describe("the swarm", function()
   for _, bug in ipairs(bank) do
     if FEW[bug.name] then
-      it("finds " .. bug.name, function()
+      mutation.it("finds " .. bug.name, bug, function()
         local expected = { violation = FEW[bug.name][1], seed = FEW[bug.name][2], seeds = 2 * SEEDS }
         mutation.assert_detected(setmetatable(expected, { __index = bug }), function(seed)
           local violation = load_with(nil) "spec.raft.model".run(seed, { seconds = 20 }).violation
