@@ -1,22 +1,23 @@
--- A script's `require`, `package` and `load`, without a node. projects_spec.lua runs whole projects.
+-- A script's `require`, `package` and `load`, without a node. stock_lua_spec.lua compares them with Lua's.
 local loader = require "lunode.node.loader"
+local resources = require "lunode.node.resources"
 local tmp = require "lunode.test.tmp"
 
--- Returns the globals of a version whose modules have these texts.
+-- Returns the globals of a version whose modules have these texts, and the version.
 local function open(texts)
-  local script = { file = "app.lua", modules = {}, resources = {}, find = function(name) return texts[name] end }
-  return (loader.open(script))
+  local script = { file = "app.lua", modules = {}, resources = resources.new() }
+  function script.find(name)
+    return texts[name]
+  end
+  return loader.open(script), script
 end
 
 describe("a version of a script", function()
-  it("runs each of its modules once, and shares none with another version", function()
-    local texts = { rules = "return { name = ... }", silent = "", assigned = "package.loaded[...] = 7" }
+  it("shares no module with another version", function()
+    local texts = { rules = "return {}", assigned = "package.loaded[...] = 7" }
     local old, new = open(texts), open(texts)
-    assert.same({ { name = "rules" } }, { old.require "rules" })
-    assert.equal(old.require "rules", old.require "rules")
-    assert.equal(old.require "rules", old.package.loaded.rules)
     assert.not_equal(old.require "rules", new.require "rules")
-    assert.same({ true, 7 }, { new.require "silent", new.require "assigned" })
+    assert.equal(7, new.require "assigned")
     assert.is_nil(package.loaded.assigned)
   end)
 
@@ -33,20 +34,24 @@ describe("a version of a script", function()
     assert.matches("^broken.lua:1:", (select(2, pcall(globals.require, "broken"))))
   end)
 
-  it("gives its require to loaded chunks, unless they have their own globals", function()
-    local globals, text = open { a = "return 7" }, "return require 'a', _ENV == _G"
-    local path, own = tmp.write(tmp.dir() .. "/chunk.lua", text), { require = string.upper }
-    assert.same({ 7, true }, { globals.load(text)() })
-    assert.same({ 7, true }, { globals.dofile(path) })
-    assert.same({ "A", false }, { globals.load(text, "chunk", "t", own)() })
-    assert.same({ "A", false }, { globals.loadfile(path, "t", own)() })
-    assert.error_matches(function() globals.dofile(path .. ".missing") end, "chunk.lua.missing")
+  it("lends its modules to the process only until it is discarded", function()
+    local globals, script = open { lent = "return {}" }
+    assert.equal(globals.require "lent", (require "lent"))
+    script.resources:discard()
+    assert.is_nil(package.loaded.lent)
   end)
 
-  it("gives a module that names _ENV the real globals, and loads bytecode unchanged", function()
-    local globals = open { a = "return _ENV == _G" }
-    assert.is_true(globals.require "a")
-    assert.equal("_ENV", globals.load(string.dump(function() return "_ENV" end))())
+  it("leaves a module that only the process has required to the next version, until its file changes", function()
+    local dir, path = tmp.dir(), package.path
+    finally(function() package.path, package.loaded.state = path, nil end)
+    package.path = dir .. "/?.lua;" .. path
+    local function state_after(text)
+      tmp.write(dir .. "/state.lua", text)
+      open { state = text }
+      return (require "state")
+    end
+    assert.equal(state_after "return { 1 }", state_after "return { 1 }")
+    assert.same({ 2 }, state_after "return { 2 }")
   end)
 
   it("ignores only its own `ssl` once lunode.socket has replaced that", function()

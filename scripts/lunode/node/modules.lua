@@ -9,6 +9,9 @@ local text_file = require "lunode.text_file"
 
 local M = {}
 
+local INSTALLED = (debug.getinfo(1, "S").source:match "^@(.*/)lunode/node/modules%.lua$" or "")
+  :gsub(".+", "%0?.lua;%0?/init.lua")
+
 ---Finds a module on the disk (text_file.finder) or in a release (node/release/files): in the usual places, or else with
 ---the given templates. Returns its text, the `path` of lunode.node.module, and whether a release has left it to the
 ---member's disk. Returns nil and an error if the file cannot be read.
@@ -28,8 +31,17 @@ local function added_templates(search_path, base_path)
   return search_path:sub(1, from - 1), search_path:sub(to + 1)
 end
 
+---@param name string  of a module
+---@return boolean  false for an add-on with lunode's prefix, and for the I/O modules of a simulated process
+function M.is_lunode(name)
+  if not name:find "^lunode%." then
+    return name == "lunode"
+  end
+  return (package.preload[name] or package.searchpath(name, INSTALLED)) ~= nil
+end
+
 local function locate(script, name)
-  if text_file.is_lunode(name) then
+  if M.is_lunode(name) then
     return nil
   end
   local text, path, is_unshipped = script.find(name)
@@ -44,6 +56,8 @@ local function locate(script, name)
     return nil, path
   elseif is_unshipped then
     release_files.note_unshipped(script, path)
+  elseif name:find "^lunode%." then -- an add-on has the process's globals, as lunode's own modules do
+    path = path or name:gsub("%.", "/") .. ".lua"
   end
   return { text = text, path = path, is_unshipped = is_unshipped }
 end

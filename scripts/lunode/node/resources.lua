@@ -66,6 +66,10 @@ local caller, owners = ownership.caller, ownership.owners
 local in_use = {} ---@type lunode.node.resources[]  the sets of code that has opened something
 local used = setmetatable({}, WEAK_KEYS) ---@type table<table, lunode.node.resources[]>  by member
 
+---Is called when the code of a set is rejected, or is replaced in a service. node/loader sets it.
+---@type fun(set: lunode.node.resources)
+M.on_dismissed = function() end
+
 ---@param related? lunode.node.resources  of the same script
 ---@return lunode.node.resources
 function M.new(related)
@@ -420,6 +424,9 @@ function M.close_unused(name, user, running, upcoming, prepared)
     if running and before then
       running.versions, before.versions.running, running.has_run = before.versions, running, true
     end
+    if before and before ~= running then
+      M.on_dismissed(before)
+    end
   end
   for i = #in_use, 1, -1 do
     if in_use[i].name == name and (name == "" or not is_used(in_use[i])) then
@@ -433,6 +440,7 @@ end
 ---The code will not run: closes what it has opened, and gives back the listeners that it has taken.
 function methods:discard()
   self.name, self.is_loading, self.is_retired, self.is_closed = "", false, true, true
+  M.on_dismissed(self)
   if self.is_whole and (self.opened[1] or self.taken[1]) then
     self:close()
   end
