@@ -67,6 +67,22 @@ function M.read(path, given)
   end)
 end
 
+---Lists a directory. It blocks, so it also works outside of tasks. If a deployed release has files in the directory,
+---the result has their names, and not those on the member's disk.
+---@param path string
+---@return string[]? names  sorted, without "." and ".."
+---@return string? err, lunode.code? code  "ENOENT", "ENOTDIR", "EACCES", …
+function M.list(path)
+  check_path(path, "file.list")
+  local simulated = rawget(file_io, "readdir")
+  local names, err, code = (simulated or require("lunode.posix").readdir)(path)
+  if not names then
+    return nil, err, code
+  end
+  table.sort(names)
+  return names
+end
+
 ---Creates or replaces a file atomically. The file is synced to disk when this returns; after a crash, either the old or
 ---the new file is complete. Symbolic links are followed; devices and pipes are refused. Reads and writes run in the
 ---order of the calls.

@@ -21,6 +21,17 @@ describe_both("a file", function(world)
     end)
   end)
 
+  it("is listed in its directory, also outside of a task", function()
+    world:await(function()
+      assert(file.write(dir .. "/b", ""))
+      assert(file.write(dir .. "/a", ""))
+    end)
+    assert.same({ { "a", "b" }, { "a", "b" } }, { file.list(dir), file.list(dir .. "/") })
+    assert.same({ nil, dir .. "/none: No such file or directory", "ENOENT" }, { file.list(dir .. "/none") })
+    assert.same({ nil, dir .. "/a: Not a directory", "ENOTDIR" }, { file.list(dir .. "/a") })
+    assert.error_matches(function() file.list() end, "file.list: expected a file path")
+  end)
+
   it("is read up to a limit", function()
     world:await(function()
       local path = dir .. "/long"

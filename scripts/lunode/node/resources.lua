@@ -467,7 +467,15 @@ local function digest(text)
   return text and hash.of(0, text) or false
 end
 
----@param path string  of a file that the code has read
+local function read_noted(path)
+  if path:find "/$" then
+    local names = require("lunode.file").list(path)
+    return names and table.concat(names, "/")
+  end
+  return (file_io.read_now(path, M.MAX_FILE))
+end
+
+---@param path string  of a file that the code has read, or with a final "/", of a directory that it has listed
 ---@param text string?
 function methods:note_file(path, text)
   self.file_count = self.file_count + (self.files[path] == nil and 1 or 0)
@@ -480,7 +488,7 @@ end
 ---@return boolean
 function methods:has_stale_files()
   for path, noted in next, self.files do -- the result does not depend on the order
-    if digest((file_io.read_now(path, M.MAX_FILE))) ~= noted then
+    if digest(read_noted(path)) ~= noted then
       return true
     end
   end

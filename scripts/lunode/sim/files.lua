@@ -1,15 +1,18 @@
 -- lunode.file_io in a simulated world: the files that a node was given, and those that it has written. They survive its
--- processes, and power cuts, as a real write is done only when it is on the disk. There are no directories.
+-- processes, and power cuts, as a real write is done only when it is on the disk. A directory exists only
+-- through the paths of its files.
 
 local collections = require "lunode.collections"
 local fs = require "lunode.fs"
+local posix = require "lunode.posix"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
 local MAX_QUEUED = 1024 -- operations behind the running one, as in the real thread pool
 
 local MESSAGES = { ENOENT = "No such file or directory", EMSGSIZE = "the file is too long",
-  ENOSPC = "No space left on device", EIO = "Input/output error" }
+  ENOSPC = "No space left on device", EIO = "Input/output error", ENOTDIR = "Not a directory" }
 
 local function describe(path, code)
   local text = path .. ": " .. MESSAGES[code]
@@ -17,6 +20,10 @@ local function describe(path, code)
     return text .. "; a simulated node has only the files in its option `files`"
   end
   return text
+end
+
+local function as_directory(path)
+  return (((path .. "/"):gsub("//+", "/")):gsub("^%./", ""))
 end
 
 ---@param node lunode.sim.node
@@ -75,6 +82,22 @@ function M.module(node)
         return nil, describe(path, code), code
       end
       return text
+    end,
+    readdir = function(path) -- of the node's own files, or else of the project's, which `require` and `loadfile` read
+      local prefix, names = as_directory(path), {}
+      for file in pairs(files) do -- into another table
+        local own = as_directory(file)
+        local name = own:sub(1, #prefix) == prefix and own:match("^[^/]+", #prefix + 1)
+        if name then
+          names[name] = true
+        end
+      end
+      if next(names) then
+        return sorted.keys(names)
+      elseif files[path] then
+        return nil, describe(path, "ENOTDIR"), "ENOTDIR"
+      end
+      return posix.readdir(path)
     end,
     resolve = function(path)
       return path

@@ -1,0 +1,127 @@
+-- What a release takes from a project and from its libraries. deploy_spec.lua has the limits and the command.
+
+local fs = require "lunode.fs"
+local packs = require "lunode.cli.deploy_pack"
+local process = require "lunode.test.process"
+local release_files = require "lunode.node.release.files"
+local releases = require "lunode.node.release"
+local sorted = require "lunode.sorted"
+local tmp = require "lunode.test.tmp"
+
+local function project(contents)
+  local dir = tmp.dir()
+  for path, text in pairs(contents) do
+    assert(fs.make_directories((dir .. "/" .. path):match "^(.*)/"))
+    tmp.write(dir .. "/" .. path, text)
+  end
+  return dir
+end
+
+describe("an installed library", function()
+  local function pack(script, parts)
+    local contents = { ["big.lua"] = "", ["other/a.lua"] = "" }
+    for i = 1, parts do
+      contents[("big/part%d.lua"):format(i)] = ""
+    end
+    local tree, path = tmp.dir() .. "/share/lua", package.path
+    assert(fs.make_directories(tree))
+    assert(os.rename(project(contents), tree .. "/5.4"))
+    package.path = tree .. "/5.4/?.lua;" .. path
+    local release, needs, warnings = packs.pack(project { ["s.lua"] = script } .. "/s.lua", {})
+    package.path = path
+    return sorted.keys(assert(release, needs).modules), needs, table.concat(warnings)
+  end
+
+  it("is shipped whole", function()
+    for _, script in ipairs { 'require "big"', 'require "big.part1"', 'require("big." .. name)' } do
+      assert.same({ "big", "big.part1", "big.part2" }, (pack(script, 2)))
+    end
+  end)
+
+  it("is left to the members if it does not fit", function()
+    local modules, needs, warnings = pack('require "big.part1"', releases.MAX_FILES)
+    assert.same({ {}, { "big.part1" } }, { modules, needs })
+    assert.matches("5.4/big is too large", warnings)
+  end)
+end)
+
+describe("the release of a directory", function()
+  local function pack(contents, included, options)
+    options = options or {}
+    options.is_directory = true
+    return packs.pack(project(contents) .. "/bin/s.lua", included or {}, options)
+  end
+
+  it("has no new config file that sets a secret, unless the code names that file", function()
+    local script = 'define { settings = { a = service.secret, b_c = { type = "secret" }, d = 1 } }'
+    for _, text in ipairs {
+      'return { a = "x" }', 'return { ["b-c"] = 1 }', "requirepass = 1", 'return { topology = "http://u:p@etcd" }',
+    } do
+      local contents = { ["bin/s.lua"] = script, ["bin/prod.lua"] = text }
+      assert.matches("prod.lua looks like .* %-%-exclude prod.lua", select(2, pack(contents)))
+      assert(pack(contents, {}, { shipped = { ["prod.lua"] = true } }))
+      contents["bin/s.lua"] = script .. ' require "prod"'
+      assert(pack(contents))
+    end
+    assert(pack { ["bin/s.lua"] = script, ["bin/plugin.lua"] = 'return { d = 2, url = "http://a:80/" }' })
+  end)
+
+  it("has the rest of the project on request, and finds it from the root", function()
+    local contents = { ["bin/s.lua"] = "", ["bin/m.lua"] = "1", ["lib/m.lua"] = "2", ["m.lua"] = "3", key = "" }
+    for path, text in pairs(contents) do
+      contents[path] = "return " .. text
+    end
+    local release, _, warnings = pack(contents, { "../lib", "../m.lua" })
+    assert.same({ "bin", { "../lib/m.lua", "../m.lua", "m.lua" } }, { release.home, sorted.keys(release.files) })
+    for path, text in pairs { ["lib/m.lua"] = 2, ["./bin/m.lua"] = 1, ["../lib/m.lua"] = 2, ["m.lua"] = 1 } do
+      assert.equal("return " .. text, (release_files.source(release, path)))
+    end
+    assert.matches("the path m.lua means the file beside the script", warnings[1])
+    for _, path in ipairs { "..", "../..", "../bin", "/etc" } do
+      assert.matches("is outside", select(2, pack(contents, { path })))
+    end
+  end)
+
+  it("lists its own files, and none of the Lua files that it has left on the member", function()
+    local release = pack { ["bin/s.lua"] = "", ["bin/plugins/a.lua"] = "", ["bin/plugins/b/init.lua"] = "" }
+    local function list(dir)
+      return release_files.list(release, dir, function() return { "old.lua", "upload" } end)
+    end
+    assert.same({ { "a.lua", "b" }, { "plugins", "s.lua" } }, { list "./plugins/", list "." })
+    assert.same({ { "upload" }, { "old.lua", "upload" } }, { list "others", list "/plugins" })
+  end)
+
+  it("says what it lacks or replaces", function()
+    for script, expected in pairs {
+      ['require "lfs"'] = "lunode.file.list", ['require("lunode.file").list "pages"'] = "names pages/a.txt",
+      [""] = "the release's site.lua replaces a member's own /etc/site.lua",
+    } do
+      local _, _, warnings = pack({ ["bin/s.lua"] = script, ["bin/pages/a.txt"] = "", ["bin/site.lua"] = "" }, {},
+        { dirs = { ["/etc"] = true }, loaded = { ["/etc/site.lua"] = script == "" or nil } })
+      assert.matches(expected, table.concat(warnings), 1, true)
+    end
+  end)
+end)
+
+describe("the samples of releases with notes", function()
+  local WITH_NOTES, PROJECT = tmp.read "spec/formats/release-2-notes-1", tmp.read "spec/formats/release-3"
+
+  it("are read", function()
+    for bytes, path in pairs { [WITH_NOTES] = "m.lua", [PROJECT] = "../lib/m.lua" } do
+      local release = assert(releases.decode(bytes))
+      assert.same({ true, "bin", 2, { path }, { "prod.lua" }, { [path] = "return 3" } },
+        { release.is_directory, release.home, release.revision, release.included, release.excluded, release.files })
+      assert.equal(bytes, releases.encode(release))
+    end
+  end)
+
+  it("are accepted by 0.7.0, except for format 3", function()
+    local code, source = process.run { "git", "show", "b1f2c090:scripts/lunode/node/release/init.lua" }
+    if code ~= 0 then
+      return pending "the checkout has no history"
+    end
+    local old = assert(load(source))()
+    assert.same({ ["m.lua"] = "return 3" }, old.decode(WITH_NOTES).files)
+    assert.matches("needs a newer lunode", select(2, old.decode(PROJECT)))
+  end)
+end)
