@@ -12,7 +12,10 @@ static const uint64_t most_hashed = UINT64_C(1) << 32;
 /* len: of what is there, which ends anywhere. */
 static uint64_t word_at(const char *p, size_t len) {
     uint64_t word = 0;
-    memcpy(&word, p, len < sizeof word ? len : sizeof word);
+    if (len >= sizeof word)
+        memcpy(&word, p, sizeof word); /* a constant size compiles to one load */
+    else
+        memcpy(&word, p, len);
     return word;
 }
 
