@@ -159,7 +159,7 @@ end
 function M:pause(is_over)
   extend(self)
   if is_over then
-    return wait.till(is_over, 300, "a client")
+    return wait.till_final(is_over, 300, "a client")
   end
   task.sleep(patience.stretch(0.05))
 end

@@ -23,7 +23,7 @@ local function in_task()
   return current and not current.hosted
 end
 
--- In a task, the pauses grow to a hundredth of the time so far, up to `max_pause`.
+-- The pauses grow to a tenth of the time so far, up to `max_pause`.
 local function poll(predicate, seconds, what, max_pause)
   local value = predicate()
   if value then
@@ -34,10 +34,11 @@ local function poll(predicate, seconds, what, max_pause)
   local tick <close> = loop.timer(max_pause, function() end, max_pause)
   local can_sleep = in_task()
   repeat
+    local pause = math.min(max_pause, math.max(TICK, (loop.now() - started) / 10))
     if can_sleep then
-      task.sleep(math.min(max_pause, math.max(TICK, (loop.now() - started) / 100)))
+      task.sleep(pause)
     else
-      loop.step(TICK)
+      loop.step(pause)
     end
     value = predicate()
     if value then
