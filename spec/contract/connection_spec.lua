@@ -4,6 +4,7 @@ local cleanup = require "lunode.test.cleanup"
 local expect = require "lunode.test.expect"
 local kit = require "spec.contract.kit"
 local misuse = require "spec.support.misuse"
+local repeated = require "spec.support.repeated"
 
 local function contract(world)
   local function till(...)
@@ -343,7 +344,7 @@ local function contract(world)
           closed = { err, code }
         end),
       })
-      local block = ("y"):rep(3000000)
+      local block = repeated("y", 3000000)
       server:write(block)
       client:shutdown()
       till(function()
@@ -512,7 +513,7 @@ local function contract(world)
       local here, there = kit.log(), kit.log()
       local client, server = kit.pair(world, here.callbacks, there.callbacks)
       server:pause()
-      client:write(("x"):rep(20000000))
+      client:write(repeated("x", 20000000))
       kit.turns(world, 3)
       assert.is_true(client:stats().queued > 0)
       client:abort()
@@ -545,7 +546,7 @@ local function contract(world)
       local log = kit.log()
       local client, server = kit.pair(world, log.callbacks)
       server:pause()
-      client:write(("x"):rep(20000000))
+      client:write(repeated("x", 20000000))
       client:close()
       kit.settle(world)
       assert.same({ "connect" }, log.events)

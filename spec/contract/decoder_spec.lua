@@ -122,7 +122,7 @@ local function contract(world)
       end,
     }, {})
     client:pause()
-    local count = 5000 -- 50 MB of replies
+    local count = os.getenv "LUNODE_FULL" and 5000 or 2000 -- 20 MB of replies exceed the kernel's buffers
     client:write(("PING\r\n"):rep(count))
     local last
     till(function()

@@ -4,6 +4,7 @@ local certificate = require "spec.support.certificate"
 local etcd = require "lunode.etcd"
 local json = require "lunode.json"
 local misuse = require "spec.support.misuse"
+local repeated = require "spec.support.repeated"
 local support = require "spec.support.etcd"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
@@ -338,7 +339,7 @@ describe("a client of etcd", function()
     local server = support.start()
     local client <close> = etcd.connect { endpoints = server.endpoints, timeout = 100 }
     for i = 1, 37 do
-      assert.is_nil((client:put("k" .. i, ("x"):rep(1400000))))
+      assert.is_nil((client:put("k" .. i, repeated("x", 1400000))))
     end
     local err = client:list "k"
     assert.matches("^EMSGSIZE .*read a longer prefix", err.code .. " " .. err.message)

@@ -2,6 +2,7 @@
 
 local kit = require "spec.contract.kit"
 local msgpack = require "lunode.msgpack"
+local repeated = require "spec.support.repeated"
 local resp = require "lunode.resp"
 
 -- A digit, and so many bytes.
@@ -144,7 +145,7 @@ local function contract(world)
   end)
 
   it("stops reading while it waits, and while its replies are not read", function()
-    local go, count, reply = task.event(), 0, ("r"):rep(1 << 20)
+    local go, count, reply = task.event(), 0, repeated("r", 1 << 20)
     local client, _, seen = serve(function()
       count = count + 1
       go:wait()
@@ -356,7 +357,7 @@ local function contract(world)
       client:shutdown()
       client:resume()
       closes(seen, "closed")
-      kit.till(world, function() return #got.data == 40 << 18 end, "all replies")
+      kit.till(world, function() return got.size == 40 << 18 end, "all replies")
     end)
 
     it("ends if the connection closes before its replies are read", function()

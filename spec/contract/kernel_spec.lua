@@ -3,6 +3,7 @@
 
 local cleanup = require "lunode.test.cleanup"
 local kit = require "spec.contract.kit"
+local repeated = require "spec.support.repeated"
 local tmp = require "lunode.test.tmp"
 
 local function contract(world)
@@ -83,7 +84,7 @@ local function contract(world)
     it("resets a peer whose queue is full, and what was in it is dropped", function()
       local client, server, here = pair()
       server:pause()
-      client:write(("x"):rep(20000000))
+      client:write(repeated("x", 20000000))
       kit.settle(world)
       server:abort()
       assert.same({ "connect", "close:ECONNRESET" }, ended(here))
@@ -189,7 +190,7 @@ local function contract(world)
       end
       local client, server, here = pair()
       server:pause()
-      client:write(("x"):rep(20000000))
+      client:write(repeated("x", 20000000))
       client:close()
       local begun = world.loop.now()
       till(function()
@@ -230,7 +231,7 @@ local function contract(world)
     it("does not keep our queue from being sent, and on_writable comes when it has drained", function()
       local client, server, here, there = pair({ on_end = keep_open })
       server:pause()
-      client:write(("x"):rep(5000000))
+      client:write(repeated("x", 5000000))
       kit.settle(world)
       assert.is_true(client:stats().queued > 0)
       server:shutdown()
@@ -240,7 +241,7 @@ local function contract(world)
       assert.is_true(client:is_open())
       server:resume()
       till(function()
-        return #there.data == 5000000
+        return there.size == 5000000
       end)
       till(function()
         return here.events[3]

@@ -2,6 +2,7 @@
 -- (signals, descriptors, random numbers of the kernel) is in spec/bindings/io/loop_spec.lua.
 
 local kit = require "spec.contract.kit"
+local repeated = require "spec.support.repeated"
 
 local function contract(world)
   local loop = world.loop
@@ -370,7 +371,7 @@ local function contract(world)
   end)
 
   it("gives back memory that is free", function()
-    assert.equal(3, #table.concat({ ("x"):rep(50000000), "abc" }):sub(-3))
+    assert.equal(3, #table.concat({ repeated("x", 50000000), "abc" }):sub(-3))
     collectgarbage()
     local before = loop.process().rss
     loop.trim()

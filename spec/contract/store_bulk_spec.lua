@@ -2,6 +2,7 @@
 -- and members with scores.
 
 local cleanup = require "lunode.test.cleanup"
+local collections = require "lunode.collections"
 local geo = require "lunode.geo"
 local kit = require "spec.contract.kit"
 local prng = require "spec.support.prng"
@@ -53,14 +54,10 @@ local function contract(world)
         met[member] = (met[member] or 0) + 1
       end
     end
-    local names = {}
+    local names, in_first = {}, collections.set_of(lists[1])
     for member, times in pairs(met) do
-      local in_first = false
-      for _, other in ipairs(lists[1]) do
-        in_first = in_first or other == member
-      end
       if how == "union" or how == "intersection" and times == #lists
-        or how == "difference" and in_first and times == 1 then
+        or how == "difference" and in_first[member] and times == 1 then
         names[#names + 1] = name_of(member)
       end
     end

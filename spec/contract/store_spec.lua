@@ -5,6 +5,7 @@ local cleanup = require "lunode.test.cleanup"
 local hll = require "lunode.hll"
 local kit = require "spec.contract.kit"
 local prng = require "spec.support.prng"
+local repeated = require "spec.support.repeated"
 local resp = require "lunode.resp"
 local score = require "lunode.score"
 local store = require "lunode.store"
@@ -807,7 +808,7 @@ local function contract(world, engine)
         if chance:int(1, 3) == 1 then
           s:delete(key)
         else
-          s:put(key, ("v"):rep(chance:pick { 0, 1, 9, 10, 11, 99, 100, 101, 5000, 70000 }))
+          s:put(key, repeated("v", chance:pick { 0, 1, 9, 10, 11, 99, 100, 101, 5000, 70000 }))
         end
       end
       if round % 7 == 0 then

@@ -7,6 +7,8 @@ local M = {}
 
 M.SEGMENT, M.TABLE = "/log/%x+%.log$", "%.ldb$"
 
+local ZEROS = ("\0"):rep(4096)
+
 ---The sorted paths of the files below `dir` that match.
 function M.list(dir, pattern)
   local paths = {}
@@ -19,7 +21,12 @@ end
 
 ---The bytes of a file, without the zeros at the end of a segment. An empty file counts as one byte.
 function M.used(path)
-  return (tmp.read(path, 0, 4 << 20) or ""):match "^.*[^%z]" or "\0"
+  local bytes = tmp.read(path, 0, 4 << 20) or ""
+  local size = #bytes
+  while size >= #ZEROS and bytes:sub(size - #ZEROS + 1, size) == ZEROS do -- the pattern takes a step for each byte
+    size = size - #ZEROS
+  end
+  return bytes:sub(1, size):match "^.*[^%z]" or "\0"
 end
 
 ---@return string path, integer middle

@@ -2,6 +2,7 @@
 
 local certificate = require "spec.support.certificate"
 local cleanup = require "lunode.test.cleanup"
+local repeated = require "spec.support.repeated"
 
 describe_both("a lunode.socket TCP object", function(world)
   local function test(name, body)
@@ -42,7 +43,7 @@ describe_both("a lunode.socket TCP object", function(world)
 
   test("times out on a peer that does not read, and resumes from the index that it returned", function(_, task)
     local client, stream = pair()
-    local data = ("0123456789"):rep(2000000)
+    local data = repeated("0123456789", 2000000)
     client:settimeout(0)
     local sent, err, last = client:send(data)
     assert.same({ nil, "timeout" }, { sent, err })
@@ -55,7 +56,7 @@ describe_both("a lunode.socket TCP object", function(world)
 
   test("stops reading while nobody receives", function(_, task)
     local _, stream = pair()
-    local block = ("x"):rep(1 << 20)
+    local block = repeated("x", 1 << 20)
     assert.equal("ETIMEDOUT", select(3, task.with_timeout(0.3, function()
       for _ = 1, 64 do assert(stream:write(block)) end
     end)))

@@ -6,6 +6,7 @@ local kit = require "spec.contract.kit"
 local loop = require "lunode.loop"
 local misuse = require "spec.support.misuse"
 local patience = require "lunode.test.patience"
+local repeated = require "spec.support.repeated"
 local task = require "lunode.task"
 local tcp_client = require "lunode.tcp_client"
 local tmp = require "lunode.test.tmp"
@@ -295,7 +296,7 @@ kit.describe_real("a stream", function(world)
       local n = math.max(600, volume(2000)) -- more than the kernel's buffers hold
       local writer = task.spawn(function()
         for _ = 1, n do
-          assert(a:write(("x"):rep(10000)) == true)
+          assert(a:write(repeated("x", 10000)) == true)
         end
         a:close()
       end)
@@ -365,7 +366,7 @@ kit.describe_real("a stream", function(world)
       b.conn:pause()
       local writer = task.spawn(function()
         repeat
-          local ok = a:write(("x"):rep(100000))
+          local ok = a:write(repeated("x", 100000))
         until not ok
       end)
       while not a.writer do
@@ -427,7 +428,7 @@ kit.describe_real("a stream", function(world)
         local writer = task.spawn(function()
           local ok, err, code
           repeat
-            ok, err, code = a:write(("x"):rep(100000))
+            ok, err, code = a:write(repeated("x", 100000))
           until not ok
           return ok, err, code
         end)

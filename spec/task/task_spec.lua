@@ -314,10 +314,10 @@ kit.describe_real("a task", function(world)
 
     it("by a stack overflow is told as any other", function()
       local errors = collect_errors()
-      local function recurse(n)
-        return 1 + recurse(n + 1)
+      local function recurse(...)
+        return 1 + recurse(...)
       end
-      task.spawn(recurse, 1)
+      task.spawn(recurse, ("x"):rep(FULL and 1 or 100):byte(1, -1)) -- large frames fill the stack with few calls
       wait.turns(2)
       assert.equal(1, #errors)
       assert.matches("stack overflow", errors[1])

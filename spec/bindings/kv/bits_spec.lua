@@ -2,6 +2,7 @@
 
 local bits = require "lunode.bits"
 local lcs = require "lunode.lcs"
+local repeated = require "spec.support.repeated"
 
 describe("lunode.bits", function()
   it("counts and finds bits in a range, both ends included", function()
@@ -58,7 +59,7 @@ describe("lunode.lcs", function()
   end)
 
   it("is not for strings whose table would not fit into memory", function()
-    local long = ("x"):rep(1 << 24)
+    local long = repeated("x", 1 << 24)
     assert.error_matches(function() lcs.of(long, long) end, "the strings are too long")
     assert.error_matches(function() lcs.of("x") end, "string expected")
   end)

@@ -4,6 +4,7 @@ local cleanup = require "lunode.test.cleanup"
 local misuse = require "spec.support.misuse"
 local msgpack = require "lunode.msgpack"
 local prng = require "spec.support.prng"
+local repeated = require "spec.support.repeated"
 local tcp_client = require "lunode.tcp_client"
 local tcp_server = require "lunode.tcp_server"
 local wait = require "lunode.test.wait"
@@ -29,7 +30,10 @@ end
 --- Decodes, and checks that no shorter prefix is taken for a whole value, and that what follows is left alone.
 local function decode(bytes, options)
   for n = 0, #bytes - 1 do
-    assert.same({ n = 1 }, table.pack(msgpack.decode(bytes:sub(1, n), 1, options)))
+    local results = table.pack(msgpack.decode(bytes:sub(1, n), 1, options))
+    if results.n ~= 1 or results[1] ~= nil then -- an assertion takes much longer than the decoding
+      assert.same({ n = 1 }, results)
+    end
   end
   local value, next_position, code = msgpack.decode("junk" .. bytes .. "\xc1", 5, options)
   assert.equal(5 + #bytes, next_position)
@@ -281,7 +285,7 @@ describe("msgpack", function()
   end)
 
   it("decodes whatever it has encoded, and so does JSON", function()
-    local list, text = { ("x"):rep(1 << 20):byte(1, 1 << 19) }, ("x"):rep(65 << 20)
+    local list, text = { repeated("x", 1 << 19):byte(1, -1) }, repeated("x", 65 << 20)
     assert.equal(1 << 19, #msgpack.decode(msgpack.encode { list, list, list })[3])
     assert.is_true(text == msgpack.decode(msgpack.encode(text)))
     local json = require "lunode.json"

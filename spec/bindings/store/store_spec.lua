@@ -2,6 +2,7 @@
 -- and full disks, core/store/store_test.c checks.
 
 local loop = require "lunode.loop"
+local repeated = require "spec.support.repeated"
 local resp = require "lunode.resp"
 local store = require "lunode.store"
 local wait = require "lunode.test.wait"
@@ -614,7 +615,7 @@ for _, engine in ipairs { "leveldb", "rocksdb" } do
         local manifest, log = find(dir .. "/db/MANIFEST-*"), find(dir .. "/db/*.log")
         local before = tmp.read(manifest)
         for i = 1, 20 do -- more than a memtable
-          s:put("k" .. i, ("v"):rep(1 << 20))
+          s:put("k" .. i, repeated("v", 1 << 20))
           assert.is_true(s:commit(true))
         end
         require("lunode.test.wait").till(function()
@@ -664,7 +665,7 @@ for _, engine in ipairs { "leveldb", "rocksdb" } do
         local manifest, log = find(dir .. "/db/MANIFEST-*"), find(dir .. "/db/*.log")
         local before = tmp.read(manifest)
         for i = 1, 20 do -- more than a memtable
-          s:put("k" .. i, ("v"):rep(1 << 20))
+          s:put("k" .. i, repeated("v", 1 << 20))
           assert.is_true(s:commit(false))
         end
         require("lunode.test.wait").till(function()
