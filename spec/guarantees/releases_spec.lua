@@ -6,7 +6,6 @@ local files = require "lunode.command.files"
 local lunode = require "spec.support.lunode"
 local packs = require "lunode.cli.deploy_pack"
 local process = require "lunode.test.process"
-local releases = require "spec.support.releases"
 local rows = require "spec.guarantees.rows"
 local rpc = require "lunode.rpc"
 local tmp = require "lunode.test.tmp"
@@ -179,32 +178,5 @@ rows.real(it, "after a deploy: an online, stopped or continuous backup, or BGSAV
       await_label(cluster, "one!", first)
       cluster:stop(first)
     end
-  end,
-})
-
-rows.real(it, "a member of a release without `deploy` refuses it, or gets the code after its upgrade", {
-  ["bare driver"] = NO_CONSOLE,
-  standalone = rows.NO_MEMBERS,
-  clustered = function(cluster)
-    local released = releases.build "5804374b"
-    if not released then
-      return require("busted").pending "this checkout has no such history"
-    end
-    local old, script = cluster[3], write_release(cluster, "one")
-    old.bin = data.sh("realpath %s", released):match "[^\n]+"
-    launch(cluster)
-    assert.matches("too old; upgrade it", deploy(cluster, 1, script))
-    assert.matches("n3 is running", (select(2, cluster:lunode("deploy", script, cluster[1].dir, cluster[2].dir))))
-    await_label(cluster, nil)
-    cluster:stop(old)
-    cluster:check(cluster[1], cluster[2])
-    deploy(cluster, 0, script)
-    cluster:start(old)
-    cluster:check(cluster[1], cluster[2])
-    await_label(cluster, "one!", cluster[1], cluster[2])
-    cluster:stop(old)
-    old.bin = nil
-    cluster:start(old)
-    await_label(cluster, "one!")
   end,
 })

@@ -1,5 +1,5 @@
--- Upgrades of a service. From release 0.1.0, whose entries have format 1, the whole cluster is stopped. The full run
--- builds the releases, and upgrades under load.
+-- Upgrades of a stopped service from release 0.1.0, whose entries have format 1. The full run builds that release and
+-- 0.2.0, and upgrades under load.
 
 local etcd = require "spec.support.etcd"
 local kit = require "spec.service.kit"
@@ -147,7 +147,7 @@ if os.getenv "LUNODE_FULL" ~= "1" then
   return
 end
 
-local function describe_upgrade(release, is_rolling)
+local function describe_upgrade(release)
   local released = releases.build(release)
   if not released then
     return pending(("needs the commit %s, and this checkout has no such history"):format(release))
@@ -198,20 +198,16 @@ local function describe_upgrade(release, is_rolling)
         end, 60, "progress of " .. key)
       end
     end
-    local step = is_rolling and 1 or #nodes
-    for first = 1, #nodes, step do
-      local stopped = table.move(nodes, first, first + step - 1, 1, {})
-      advance()
-      for _, node in ipairs(stopped) do
-        node.process:kill(signal)
-        node.process:wait(30)
-      end
-      for _, node in ipairs(stopped) do
-        node.words[1] = lunode.bin
-        node.process = process.start(node.words)
-      end
-      order(stopped[1], "wait")
+    advance()
+    for _, node in ipairs(nodes) do
+      node.process:kill(signal)
+      node.process:wait(30)
     end
+    for _, node in ipairs(nodes) do
+      node.words[1] = lunode.bin
+      node.process = process.start(node.words)
+    end
+    order(nodes[1], "wait")
     wait.till(function()
       return client:clock()
     end, 60, "the switch to format 2")
@@ -253,10 +249,8 @@ local function describe_upgrade(release, is_rolling)
   end)
 end
 
-describe("an upgrade of a stopped cluster from a52a55f", function()
-  describe_upgrade("a52a55f", false)
-end)
-
-describe("a rolling upgrade from 42858d0a", function()
-  describe_upgrade("42858d0a", true)
-end)
+for _, release in ipairs { "a52a55f", "42858d0a" } do
+  describe("an upgrade of a stopped cluster from " .. release, function()
+    describe_upgrade(release)
+  end)
+end

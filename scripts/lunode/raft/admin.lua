@@ -51,13 +51,6 @@ local metatable = { __index = methods, __name = "lunode.raft.admin" }
 local has_build, build = pcall(require, "lunode_build") -- CMake writes it
 local GIT_COMMIT = has_build and build:match "commit (%x+)$" or ""
 
----The commit of a member that does not report one. Only one release of 0.1.0 answers status requests.
----@param reported any  the member's version
----@return string  "" if it is not known
-function M.release_commit(reported)
-  return reported == "0.1.0" and "a52a55f" or ""
-end
-
 ---@param parts lunode.raft.admin_parts
 ---@return lunode.raft.admin
 function M.new(parts)
@@ -245,7 +238,7 @@ end
 
 -- One word for how it goes with a member. `peer` is how the leader sees it, `own` what it says of itself.
 local function state_of(own, peer, lag, leads)
-  local health = own and (own.state or own.diverged and "diverged" or own.full and "disk full") or "ok"
+  local health = own and own.state or "ok"
   if own and own.rebuild == "running" and not own.full then
     return "rebuilding"
   elseif health ~= "ok" then
@@ -265,7 +258,7 @@ end
 -- Followers send each other nothing until the leader fails, and that is too late to find out that they cannot.
 local function missing_link(config, id, answers)
   for _, other in ipairs(config.ids) do
-    local unreached = answers[other] and answers[other].unreached -- older releases do not report it
+    local unreached = answers[other] and answers[other].unreached
     if type(unreached) == "table" and collections.index_of(unreached, id) then
       return ("%s cannot connect to it at %s; check that address and the network"):format(other,
         config.members[id].address or "?")
@@ -296,7 +289,7 @@ local function member_row(admin, id, answers, leader, commit, map)
     "last-contact-ms", leads and 0 or peer and math.floor((tonumber(peer.silent_for) or 0) * 1000) or -1,
     "state", unlinked and "partitioned" or state, "version", own and tostring(own.version) or "",
     "page", own and tostring(own.page or "") or "", "rebuild", own and tostring(own.rebuild or "") or "",
-    "git-commit", own and tostring(own.git_commit or M.release_commit(own.version)) or "",
+    "git-commit", own and tostring(own.git_commit or "") or "",
     "problem", unlinked or tostring(problem or ""), "warning", own and tostring(own.warning or "") or "",
     "code", tostring(code.running or ""), "deploy", tostring(code.deploy or ""),
     "deploy-reason", tostring(code.reason or ""), "compared", own and tostring(own.compared or "") or "",

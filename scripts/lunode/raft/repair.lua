@@ -173,20 +173,11 @@ function methods:has_forked(fork)
   self.storage:keep_note("forked", self.health.causes.forked)
 end
 
--- The leader's record is the only other evidence of the loss, so this member's own must be durable first. A leader of
--- an older release cannot forget an acknowledgement, but its successor starts without any.
-local function ask_to_resend(self, leader, answers)
-  local successor
-  for _, own in ipairs(answers) do
-    successor = own.id ~= leader and not own.problem and self.core.config:is_voter(own.id) and own.id or successor
-  end
+-- The leader's record is the only other evidence of the loss, so this member's own must be durable first.
+local function ask_to_resend(self, leader)
   self.lost_term = nil
   self.storage.metadata:sync(self.storage:when_durable(function()
-    ask(self, leader, function(is_done)
-      if is_done == false and successor then
-        self.admin.questions:ask(leader, TIMEOUT, ignore, "change", { kind = "transfer", id = successor })
-      end
-    end, "resend")
+    ask(self, leader, ignore, "resend")
   end))
 end
 
@@ -303,7 +294,7 @@ local function conclude(self, answers)
   health.obstacle, self.logged = shown, is_due and shown or nil
   local causes, leader = health.causes, self.core.leader
   if health.floor and leader and self.lost_term == self.core.term then
-    ask_to_resend(self, leader, answers)
+    ask_to_resend(self, leader)
   end
   local cause = causes.blank or causes.halted or causes.outvoted or causes.damaged
   if reason or not (cause and self.since) or loop.now() < self.since + GRACE * (#self.attempts + 1)

@@ -43,6 +43,16 @@ local function restart(cluster, name)
   cluster:leader()
 end
 
+-- Members of format 4 do not share a cluster with current ones, so all restart together.
+local function upgrade_all(cluster)
+  for _, name in ipairs(cluster.names) do
+    cluster.states[name].is_old = false
+    cluster.world:restart(name)
+  end
+  cluster.world:run(2)
+  cluster:leader()
+end
+
 local function assert_no_mismatch(cluster)
   cluster:run(2.5)
   cluster:agree()
@@ -256,14 +266,12 @@ describe("data of keys format 4", function()
         store_hint(cluster, name, i)
         if name ~= leader then
           cluster:is_up(name).db.store:commit(true)
-          cluster.states[name].is_old = false
           cluster:is_up(name).cluster.options.format = 9
         end
       end
       assert.equal(0, verify(cluster, ask))
-      cluster.states[leader].is_old = false
+      upgrade_all(cluster)
       for i, name in ipairs(cluster.names) do
-        restart(cluster, name)
         store_hint(cluster, name, i)
       end
       assert.equal(0, verify(cluster, ask))
@@ -290,10 +298,7 @@ describe("data of keys format 4", function()
     local live = rows()
     fill_and_empty()
     assert(rows() > live)
-    for _, name in ipairs(cluster.names) do
-      cluster.states[name].is_old = false
-      restart(cluster, name)
-    end
+    upgrade_all(cluster)
     fill_and_empty()
     assert_no_mismatch(cluster)
     assert.equal(live, rows())

@@ -165,10 +165,6 @@ describe("the commands of Redis 8 and Valkey 9", function()
     local CALL = "return redis.call(unpack(ARGV))"
     local REFUSED = {
       { "unknown command", { "DROP", "a" } },
-      { "needs all members", { "DELEX", "a" } },
-      { "needs all members", { "ONCE", "id", "DELEX", "a" } },
-      { "EXECABORT", { "MULTI" }, { "DELEX", "a" }, { "EXEC" } },
-      { "EXECABORT", { "MULTI" }, { "ONCE", "id", "DELEX", "a" }, { "EXEC" } },
       { "Unknown Redis command", { "EVAL", CALL, 0, "DELEX", "a" } },
       { "unknown command", { "EVAL", CALL, 0, "ONCE", "id", "DELEX", "a" } },
       { "Invalid command", { "EVAL", "return redis.acl_check_cmd('DELEX', 'a')", 0 } },
@@ -215,29 +211,6 @@ describe("the commands of Redis 8 and Valkey 9", function()
         cluster:agree()
       end)
   end
-
-  sim_it("abort a whole transaction if one of its shards is not upgraded", { seeds = 1 }, function(world)
-    local groups = groups_kit.groups(world, { g1 = 1, g2 = 1 }, { cross_slot = true, prepare = function()
-      require("lunode.kv").command = function() end -- with the kit's custom command, every transaction is checked
-      local driver = require "lunode.raft.driver"
-      local open = driver.open
-      function driver.open(options)
-        options.format = options.id == "g2-1" and 6 or options.format
-        return open(options)
-      end
-    end })
-    groups_kit.wait(world, groups)
-    local a, b = groups_kit.key(1, 2), groups_kit.key(2, 2)
-    local replies = kv_kit.ask_at(world, groups.g1.places[1], { "MSETEX", 2, a, 1, b, 2 }, { "EXISTS", a, b })
-    assert.matches("needs all members", replies[1].err)
-    assert.equal(0, replies[2])
-    for _, key in ipairs { a, b } do
-      replies = kv_kit.ask_at(world, groups.g1.places[1], { "MULTI" }, { "SET", key, 1 }, { "DELEX", b },
-        { "EXEC" }, { "EXISTS", key })
-      assert.matches("needs all members", replies[4].err)
-      assert.equal(0, replies[5])
-    end
-  end)
 
   for _, cross_slot in ipairs { false, true } do
     sim_it(("MSETEX spans shards, with cross_slot = %s"):format(cross_slot), { seeds = 1 }, function(world)

@@ -37,46 +37,48 @@ local function formats(world, cluster)
 end
 
 describe("the newest keys format", function()
-  for format = 4, 8 do
-    sim_it("comes into force when the last member is upgraded from format " .. format, { seeds = 1 }, function(world)
-      local cluster = cluster_kit.cluster(world, 3, { prepare = old_members("n3", format) })
-      assert.equal(tostring(format):rep(3), formats(world, cluster))
-      upgrade(world, cluster, "n3")
-      assert.equal("999", formats(world, cluster))
-    end)
-  end
-
-  sim_it("comes into force when a whole cluster of format 3 is stopped and upgraded", { seeds = 2 }, function(world)
-    local cluster = cluster_kit.cluster(world, 3, { prepare = old_members "n" })
-    assert.equal("333", formats(world, cluster))
-    kit.ask_at(world, cluster.places[1], { "RPUSH", "l", "a", "b" }, { "INCR", "n" })
-    for _, name in ipairs(cluster.names) do
-      world:crash(name)
-    end
-    for _, name in ipairs(cluster.names) do
-      cluster.states[name].is_upgraded = true
-      world:restart(name)
-    end
+  sim_it("comes into force when the last member is upgraded from format 8", { seeds = 1 }, function(world)
+    local cluster = cluster_kit.cluster(world, 3, { prepare = old_members("n3", 8) })
+    assert.equal("888", formats(world, cluster))
+    upgrade(world, cluster, "n3")
     assert.equal("999", formats(world, cluster))
-    assert.same({ { "a", "b" }, 2 }, kit.ask_at(world, cluster.places[2], { "LRANGE", "l", 0, -1 }, { "INCR", "n" }))
   end)
 
-  sim_it("is not held back by a member of format 3, which is refused until it is upgraded", { seeds = 1 },
+  for format = 3, 7 do
+    sim_it("comes into force when a whole cluster is stopped and upgraded from format " .. format, { seeds = 1 },
+      function(world)
+        local cluster = cluster_kit.cluster(world, 3, { prepare = old_members("n", format) })
+        assert.equal(tostring(format):rep(3), formats(world, cluster))
+        kit.ask_at(world, cluster.places[1], { "RPUSH", "l", "a", "b" }, { "INCR", "n" })
+        for _, name in ipairs(cluster.names) do
+          world:crash(name)
+        end
+        for _, name in ipairs(cluster.names) do
+          cluster.states[name].is_upgraded = true
+          world:restart(name)
+        end
+        assert.equal("999", formats(world, cluster))
+        assert.same({ { "a", "b" }, 2 },
+          kit.ask_at(world, cluster.places[2], { "LRANGE", "l", 0, -1 }, { "INCR", "n" }))
+      end)
+  end
+
+  sim_it("is not held back by a member of format 7, which is refused until it is upgraded", { seeds = 1 },
     function(world)
-      local cluster = cluster_kit.cluster(world, 3, { prepare = old_members "n" })
-      assert.equal("333", formats(world, cluster))
+      local cluster = cluster_kit.cluster(world, 3, { prepare = old_members("n", 7) })
+      assert.equal("777", formats(world, cluster))
       upgrade(world, cluster, "n1")
       upgrade(world, cluster, "n2")
       world:run(5)
       assert.same({ 1 }, kit.ask_at(world, cluster.places[1], { "INCR", "n" }))
       assert.matches("n3[^\n]* is refused: [^\n]*only consecutive releases can share a cluster", world:trace())
-      assert.same({ "4", "3" }, { cluster:is_up("n1").db.format, cluster:is_up("n3").db.format })
+      assert.same({ "8", "7" }, { cluster:is_up("n1").db.format, cluster:is_up("n3").db.format })
       upgrade(world, cluster, "n3")
       assert.equal("999", formats(world, cluster))
     end)
 
   sim_it("is not brought forward by a command of format 7, which writes a large hash", { seeds = 1 }, function(world)
-    local cluster = cluster_kit.cluster(world, 3, { prepare = old_members("n3", 7) })
+    local cluster = cluster_kit.cluster(world, 3, { prepare = old_members("n", 7) })
     world:run(3)
     local function is_packed(key)
       assert.same({ 1 }, kit.ask_at(world, cluster.places[1], { "HSETEX", key, "EX", 1000, "FIELDS", 1, "f", "v" }))
@@ -84,22 +86,10 @@ describe("the newest keys format", function()
     end
     cluster:is_up("n1").db.format_7 = false -- as before the first entry of that format
     assert.same({ false, "777" }, { is_packed "old", formats(world, cluster) })
-    upgrade(world, cluster, "n3")
+    for _, name in ipairs(cluster.names) do
+      upgrade(world, cluster, name)
+    end
     assert.same({ "999", false, true }, { formats(world, cluster), is_packed "old", is_packed "new" })
-  end)
-
-  sim_it("waits for all shards, so that slots move both ways during an upgrade", { seeds = 1 }, function(world)
-    local moving = moves_kit.start(world, { g1 = 1, g2 = 1 }, { prepare = old_members("^g", 7) })
-    local g1, g2, key = moving.groups.g1, moving.groups.g2, moves_kit.key(0)
-    assert.same({ "7", "7" }, { formats(world, g1), formats(world, g2) })
-    upgrade(world, g1, "g1-1")
-    assert.equal("7", formats(world, g1))
-    kit.ask_at(world, moving.places[1], { "HSETEX", key, "EX", 1000, "FIELDS", 1, "f", "v" })
-    moving:move(0, 3, "g1", "g2")
-    moving:wait()
-    assert.same({ { "f", "v" } }, kit.ask_at(world, g2.places[1], { "HGETALL", key }))
-    upgrade(world, g2, "g2-1")
-    assert.same({ "9", "9" }, { formats(world, g1), formats(world, g2) })
   end)
 
   sim_it("holds back a small hash with deadlines from a group of format 7", { seeds = 1 }, function(world)

@@ -64,7 +64,7 @@ end
 describe("a member", function()
   local refusals = {
     ["that speaks a newer version"] = {
-      { [3] = 4, [4] = 3 }, "it supports protocol versions 3 to 4, but this member supports 1 to 2",
+      { [3] = 5, [4] = 4 }, "it supports protocol versions 4 to 5, but this member supports 1 to 3",
     },
     ["of another cluster"] = { { [5] = "other" }, "it belongs to the cluster other, and this is spec" },
     ["of another cluster with the same name"] = {

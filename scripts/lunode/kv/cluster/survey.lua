@@ -1,6 +1,6 @@
 -- Asks all other nodes of a deployment a question for a client, whose command waits meanwhile. Subscriptions and
 -- running scripts are local to a node, but a client that is not cluster-aware expects a reply about the whole server.
--- A node that is down, slow or of an earlier release is left out.
+-- A node that is down or slow is left out.
 --
 -- A question is a command's words, and its answer that command's reply for the asked node alone. Shards send it over
 -- links. The members of an unsharded cluster know only each other's cluster addresses:
@@ -14,8 +14,6 @@ local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"
 
 local M = {}
-
-local FIRST_FORMAT = 5 -- of entries, of the releases whose members answer
 
 ---@class (partial) lunode.kv.node
 ---@field survey lunode.kv.survey?  of a member of a cluster
@@ -63,10 +61,7 @@ local function others(self)
       list[#list + 1] = not (name == groups.name and id == driver.id) and nodes[id] or nil
     end
   end
-  for _, id in ipairs(not groups and driver:config().ids or {}) do
-    list[#list + 1] = id ~= driver.id and driver:format_of(id) >= FIRST_FORMAT and id or nil
-  end
-  return list
+  return groups and list or driver:others()
 end
 
 ---Sends a question to a node of a sharded deployment. Each command has its own link, so that SCRIPT KILL waits behind

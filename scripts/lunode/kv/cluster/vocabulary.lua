@@ -17,7 +17,6 @@ local M = {}
 
 local MOST_NAMES = 10000 -- that a member may tell
 local UNKNOWN = "ERR the member %s does not know '%s' yet: it runs another version, or lacks a script"
-local NOT_UPGRADED = "ERR '%s' needs all members of the cluster at a version after 0.4.0: upgrade or start the others"
 
 ---@class lunode.kv.vocabulary
 ---@field facts lunode.raft.facts
@@ -99,21 +98,15 @@ function methods:link_changed(id, up)
   self.facts:link_changed(id, up)
 end
 
----Whether new entries have format 7, and so may use its commands.
----@return boolean
-function methods:has_format_7()
-  return self.member:format() >= 7
-end
-
 ---Why a command cannot be written to the log; nil: it can.
 ---@param entry table
 ---@return lunode.resp.raw?
 function methods:refusal(entry)
   if self.known[entry] then
     return nil
-  elseif entry.options.gated == 7 then -- an older member that reports the name has a custom command
-    self.uses_format_7 = self.uses_format_7 or self:has_format_7()
-    return not self.uses_format_7 and resp.error(NOT_UPGRADED:format(entry.name)) or nil
+  elseif entry.options.gated == 7 then -- every member that is admitted has it
+    self.uses_format_7 = true
+    return nil
   end
   local name = name_of(entry)
   for _, id in ipairs(self.member:config().ids) do

@@ -24,7 +24,6 @@ local shard_subscriptions = require "lunode.kv.groups.shard_subscriptions"
 local slot = require "lunode.slot"
 local strays = require "lunode.kv.groups.strays"
 local transitions = require "lunode.groups.transitions"
-local upgrade = require "lunode.kv.groups.upgrade"
 local versions = require "lunode.kv.groups.transactions.versions"
 
 local single, slot_of, slot_of_first = key_slots.single, slot.of, slot.of_first
@@ -43,7 +42,6 @@ local TRY_AGAIN = errors.refusal("TRYAGAIN", "The slot is being handed over; the
 ---@field liveness lunode.kv.liveness
 ---@field scripts lunode.kv.shard_scripts
 ---@field subscriptions lunode.kv.shard_subscriptions
----@field upgrade lunode.kv.shard_upgrade
 ---@field homing lunode.task?  sees to it that slots can leave
 local methods = setmetatable({}, { __index = places.methods })
 local metatable = { __index = methods, __name = "lunode.kv.groups" }
@@ -81,7 +79,6 @@ function methods:tick()
   self:write_map()
   resolver.tick(self)
   self.versions:tick()
-  self.upgrade:tick()
 end
 
 -- ---------------------------------------------------------------- where a key is
@@ -294,7 +291,6 @@ end
 
 function methods:close()
   copying.stop(self)
-  self.upgrade:close()
   self.moves:close()
   self.scripts:close()
   self.liveness:close()
@@ -341,7 +337,7 @@ function M.open(node, given)
   end
   self.router, self.moves, self.versions = routers.new(node, self), moving.new(self), versions.new(self)
   self.liveness, self.scripts = liveness.new(node), scripts.new(self.router, self)
-  self.subscriptions, self.upgrade = shard_subscriptions.new(self.router, self), upgrade.new(self)
+  self.subscriptions = shard_subscriptions.new(self.router, self)
   node.groups, node.router = self, self.router
   if given.cross_slot then
     self.router.crossing = require("lunode.kv.groups.transactions").new(self.router)

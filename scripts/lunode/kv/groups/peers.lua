@@ -14,6 +14,7 @@ local msgpack = require "lunode.msgpack"
 local order = require "lunode.kv.groups.order"
 local resp = require "lunode.resp"
 local sessions = require "lunode.kv.path.session"
+local versions = require "lunode.raft.links.versions"
 
 local M = {}
 
@@ -74,11 +75,29 @@ function methods:begin()
   return say_hello(self)
 end
 
+local function refuse(self, reason)
+  logger.warn("groups: the node at %s is refused: %s", self.address, tostring(reason):sub(1, 500))
+end
+
+local function choose_protocol(self)
+  if self.protocol == 3 then
+    self.stage = "protocol"
+    return resp.command("HELLO", "3")
+  end
+  self.is_done = true
+end
+
 ---@param reply string  its bytes
 ---@return string? bytes  to say next; nil: `is_done`, or it has failed
 function methods:step(reply)
   local value = resp.decode(reply)
-  if type(value) == "table" and value.err then
+  if self.stage == "version" then -- after an error, such as BUSY, the node is admitted
+    local fault = versions.fault(type(value) == "string" and value:match "\nlunode_version:(%S+)")
+    if fault then
+      return refuse(self, fault)
+    end
+    return choose_protocol(self)
+  elseif type(value) == "table" and value.err then
     if self.handshake then
       self.handshake:step { "refused", value.err } -- the next link may use the alternate secret
     end
@@ -95,12 +114,12 @@ function methods:step(reply)
     if verdict == "say" then
       return resp.command("CLUSTER", "LINK", msgpack.encode(what))
     elseif verdict ~= "known" then
-      logger.warn("groups: the node at %s is refused: %s", self.address, tostring(what):sub(1, 500))
-    elseif self.protocol == 3 then
-      self.stage = "protocol"
-      return resp.command("HELLO", "3")
+      refuse(self, what)
+    elseif versions.is_in_doubt(what.version) then
+      self.stage = "version"
+      return resp.command("INFO", "server")
     else
-      self.is_done = true
+      return choose_protocol(self)
     end
   end
 end

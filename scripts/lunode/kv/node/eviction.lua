@@ -135,7 +135,7 @@ local function delete_some(self, total, count)
   end
   self.rests_until = loop.now() + LATE
   if node.idle_times and self.by == "use" then
-    self.asking = found -- each member serves reads itself; one that hangs, is down or of release 0.1.0 has no say
+    self.asking = found -- each member serves reads itself; one that hangs or is down has no say
     node.idle_times:poll(node.cluster:others(), MAX_WAIT, function(answers)
       if self.asking ~= found or node.cluster.closed then
         return

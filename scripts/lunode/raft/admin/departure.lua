@@ -91,8 +91,7 @@ local function is_last_healthy(self, id)
   return self.control.core.config:is_voter(id) and is_healthy(self, id)
 end
 
--- The new leader refuses changes until it has committed an entry, which a read waits for. One of an earlier release
--- does not ask this member to finish its writes.
+-- The new leader refuses changes until it has committed an entry, which a read waits for.
 local function hand_over(self, successor, change, fn, change_here)
   self.control.transfer(successor, function(ok)
     if not ok then
@@ -138,7 +137,7 @@ function methods:change(change, fn)
   if successor then
     hand_over(self, successor, change, fn, change_here)
   elseif drains then
-    questions:ask(id, DRAIN + 1, change_here, "leave", true) -- whatever it answers: older releases refuse
+    questions:ask(id, DRAIN + 1, change_here, "leave", true) -- whatever it answers
   else
     change_here()
   end

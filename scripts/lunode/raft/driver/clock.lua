@@ -2,7 +2,7 @@
 -- Time in the log expires keys and starts scheduled work, which a later correction of the clock cannot undo.
 --
 -- Clocks are kept as offsets from this member's monotonic clock, so they are asked for only when a connection is new,
--- when a clock has changed, and once a minute. Members of earlier releases do not answer, and have no vote.
+-- when a clock has changed, and once a minute.
 --
 --   {"clock", monotonic time of the sender, whether its own clock has changed}      {"clock", that time, wall time}
 

@@ -11,6 +11,7 @@ local mail = require "lunode.raft.links.mail"
 local questions = require "lunode.raft.links.questions"
 local requests = require "lunode.raft.driver.requests"
 local transport = require "lunode.raft.links.transport"
+local versions = require "lunode.raft.links.versions"
 
 local M = {}
 
@@ -32,6 +33,7 @@ local ELECTION = {
 ---@field mail lunode.raft.mail
 ---@field admin_mail lunode.raft.mail
 ---@field questions lunode.raft.questions  of the driver's parts. Their word on the wire is "admin", as in all releases
+---@field versions lunode.raft.versions
 ---@field founding lunode.raft.founding
 ---@field core lunode.raft?  once Raft has started
 ---@field notices table[]  of commits, at most one for each peer
@@ -233,8 +235,11 @@ local function accept(self, who, fn)
     end))
   end
   local known, namesake = disk_of(self, id), self.transport:namesake(who)
+  local too_old = self.versions:refusal(who)
   if self.applier:was_removed(id) then
     fn(WAS_REMOVED:format(id))
+  elseif too_old then
+    fn(too_old)
   elseif known and known ~= disk then
     fn(("%s has a different disk than before, so it has lost its data; remove it, and add it under another id%s")
       :format(id, self.founding.is_active and "; if the cluster has never had a leader, start all members again "
@@ -336,6 +341,8 @@ function M.open(parts)
   self.admin_mail = self.options.node and self.mail or mail.new(links, "admin", {})
   self.questions = questions.new(self.admin_mail, "admin", self.on_request)
   self.admin_mail:listen(self.questions, "admin")
+  self.versions = versions.new(links, self.questions, self.options.node and "told" or "admin")
+  self.admin_mail:listen(self.versions)
   self.founding = founding.new(self.control, self.storage, links, self.begin)
   return self
 end

@@ -228,8 +228,8 @@ local function warn_of_unasked(reload, warnings)
   for _, id in ipairs(reload.upgrades.driver:config().ids) do
     ids[#ids + 1] = not reload.answers.prepare[id] and id or nil
   end
-  warnings[#warnings + 1] = ids[1] and ("the files of %s were not checked: a member that is down or runs 0.4.0 takes "
-    .. "no part"):format(table.concat(ids, ", "))
+  warnings[#warnings + 1] = ids[1] and ("the files of %s were not checked: a member that is down takes no part")
+    :format(table.concat(ids, ", "))
 end
 
 ---Removes the temporary store of a dry run, which a crash leaves behind.

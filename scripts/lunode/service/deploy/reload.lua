@@ -27,7 +27,6 @@ local MAX_ABORT = 5 -- seconds
 ---@field request lunode.service.deploy_request
 ---@field code lunode.service.code?  as this member has prepared it
 ---@field answers table<string, table<string, table>>  the latest, by step and member
----@field released table<string, boolean>  the members of 0.4.0 that were asked
 ---@field offer lunode.service.offer?  this member's, once the commit has begun
 ---@field objection string?  set by the caller to abandon the reload
 ---@field unconfirmed string[]  after a success, the members that are not known to run the code
@@ -41,40 +40,20 @@ local metatable = { __index = methods, __name = "lunode.service.reload" }
 function M.new(upgrades, is_dry_run, release)
   local self = setmetatable({
     upgrades = upgrades, token = upgrades.new_token(), code = nil, answers = { prepare = {}, commit = {} },
-    released = {}, offer = nil, unconfirmed = {},
+    offer = nil, unconfirmed = {},
     request = { is_dry_run = is_dry_run, release = release, modules = {} },
   }, metatable)
   upgrades.reloads[self.token] = self
   return self
 end
 
-local function is_released(self, id)
-  local fact = self.upgrades:fact_of(id)
-  return fact[1] ~= nil and fact[8] == nil
-end
-
--- Has a member of 0.4.0 read and offer its files, and makes an answer of what it tells.
-local function ask_released(self, id)
-  local upgrades, fact, code_id = self.upgrades, self.upgrades:fact_of(id), self.code.id
-  if not self.released[id] then
-    self.released[id], upgrades.faults[id] = upgrades.driver:tell(id, { "reload" }) or nil, nil
-  end
-  local fault = upgrades.faults[id]
-  return (fault or fault == false and fact[1] == code_id) and {
-    id = code_id, version = self.code.definition.version, err = fault, runs = upgrades.machine.code_id == code_id,
-    started = fact[5], failure = fact[6],
-  } or nil
-end
-
 -- Asks the connected members once. Returns the first objection so far, and the ids of these members.
-local function round(self, step, with_released)
+local function round(self, step)
   local upgrades, answers, code, asked, objection = self.upgrades, self.answers[step], self.code, {}, self.objection
   for _, id in ipairs(upgrades.driver:config().ids) do
-    if upgrades:is_present(id) and not is_released(self, id) then
+    if upgrades:is_present(id) then
       asked[#asked + 1] = id
       upgrades:ask(id, step, self.token, self.request)
-    elseif upgrades:is_present(id) and with_released then
-      asked[#asked + 1], answers[id] = id, ask_released(self, id)
     end
     local answer = answers[id]
     for name in pairs(answer and answer.modules or {}) do -- into a set
@@ -96,10 +75,10 @@ local function has_majority(upgrades)
 end
 
 -- If the script is unchanged, each member only takes its own settings, and needs none of the others for that.
-local function collect(self, deadline, with_released)
+local function collect(self, deadline)
   local upgrades = self.upgrades
   while true do
-    local objection, asked = round(self, "prepare", with_released)
+    local objection, asked = round(self, "prepare")
     local is_new = self.code.id ~= upgrades.machine.code_id
     local missing = is_new and not has_majority(upgrades) and M.NO_MAJORITY
     local is_loading = false -- a worker's module, which has a time limit of its own
@@ -130,7 +109,7 @@ function methods:prepare(deadline)
   if prepared.err then
     return prepared.err, true
   end
-  return collect(self, deadline, false)
+  return collect(self, deadline)
 end
 
 -- The modules that are not replicated, and of which a member has, or may have, another text than this one.
@@ -183,7 +162,7 @@ end
 local function survey(self, deadline)
   while not self.offer and loop.now() <= deadline do
     local is_complete = true
-    for _, id in ipairs(select(2, round(self, "prepare", false))) do
+    for _, id in ipairs(select(2, round(self, "prepare"))) do
       is_complete = is_complete and self.answers.prepare[id] ~= nil
     end
     if is_complete then
@@ -203,12 +182,11 @@ local function abort(self, message, seconds)
   for _, id in ipairs(upgrades.driver:config().ids) do
     upgrades:ask(id, "abort", self.token, failure)
   end
-  local has_effect = failure.id == old and next(self.released) -- a member of 0.4.0 has taken its settings
-  while not has_effect and machine.code_id == old and loop.now() <= deadline do
+  while machine.code_id == old and loop.now() <= deadline do
     local is_rejected = reject_all(self, message)
     if is_rejected and (code or has_majority(upgrades)) then -- an absent majority may have files that load
       return errors.definite("ECODE", message)
-    elseif is_rejected or is_released(self, upgrades.driver:leader() or "") then
+    elseif is_rejected then
       break
     end
     task.sleep(AGAIN)
@@ -243,7 +221,7 @@ local function commit(self, seconds)
     elseif upgrades.own.id ~= self.code.id then
       return nil, errors.indefinite("ECODE", "another deploy has begun meanwhile")
     end
-    local objection, asked = round(self, "commit", true)
+    local objection, asked = round(self, "commit")
     local is_done, is_deciding, failure = review(self, asked)
     self.offer = upgrades.offer
     if runs and not is_deciding and (is_done or loop.now() > deadline) then
