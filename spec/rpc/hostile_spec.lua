@@ -233,18 +233,18 @@ describe("a server", function()
   end)
 
   it("stops reading a client that reads no responses", function()
-    local calls = 0
+    local calls, count, reply = 0, kit.FULL and 2000 or 600, ("x"):rep(100000)
     local _, address = kit.serve({
       big = function()
         calls = calls + 1
-        return ("x"):rep(100000)
+        return reply
       end,
       add = METHODS.add,
     }, { max_queued = 1 << 18 })
     local raw = kit.raw(address, { cap = 1 << 30 })
     wait.till(function() return raw.conn:is_open() end)
     raw.conn:pause()
-    for id = 1, 2000 do
+    for id = 1, count do
       raw.send(array { 0, id, "big", array {} })
     end
     wait.till(function() return calls > 0 end)
@@ -252,7 +252,7 @@ describe("a server", function()
     assert.is_true(calls < 300, calls .. " calls have run")
     assert.equal(3, kit.peer(address):call("add", { 1, 2 }))
     raw.conn:resume()
-    wait.till(function() return #raw.got == 2000 end, 30, "all responses")
+    wait.till(function() return #raw.got == count end, 30, "all responses")
   end)
 
   it("answers a client that sends megabytes of requests before it reads", function()
