@@ -16,12 +16,13 @@ local function exists(release)
   return process.run { "git", "cat-file", "-e", release .. "^{commit}" } == 0
 end
 
--- Writes the release's files into a directory. Returns false if the checkout has no such commit.
-function M.extract(release, dir)
+-- Writes the release's files into a directory: all, or those below `paths`, which are separated by spaces.
+-- Returns false if the checkout has no such commit.
+function M.extract(release, dir, paths)
   if not exists(release) then
     return false
   end
-  data.sh("mkdir -p %s && git archive %s | tar -x -C %s", dir, release, dir)
+  data.sh("mkdir -p %s && git archive %s " .. (paths or "") .. " | tar -x -C %s", dir, release, dir)
   return true
 end
 
