@@ -36,7 +36,8 @@ describe("a version of a script", function()
 
   it("lends its modules to the process only until it is discarded", function()
     local globals, script = open { lent = "return {}" }
-    assert.equal(globals.require "lent", (require "lent"))
+    local value = require "lent"
+    assert.equal(value, globals.require "lent")
     script.resources:discard()
     assert.is_nil(package.loaded.lent)
   end)

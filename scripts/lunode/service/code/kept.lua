@@ -1,0 +1,62 @@
+-- This member's texts of the modules and `dofile` files that the running code uses and the log lacks, in the file
+-- `script-modules` of its data directory. During a rolling restart the member has the files of the new script, but
+-- still runs the old one from the log, which needs its own.
+--
+--   {1, the id of the code, a hash of the texts, texts}                MessagePack
+--   texts: {{name → lunode.node.module}, {path → text}}, encoded too
+
+local file_io = require "lunode.file_io"
+local hash = require "lunode.hash"
+local logger = require "lunode.logger"
+local msgpack = require "lunode.msgpack"
+
+local M = {}
+
+local FORMAT, FILE, MAX_BYTES = 1, "/script-modules", 64 << 20
+local MODE = 384 -- 0600
+
+---@class lunode.service.kept_texts
+---@field modules table<string, lunode.node.module>
+---@field files table<string, string>
+
+local written = setmetatable({}, { __mode = "k" }) ---@type table<lunode.service.code, true>
+
+---@param dir string
+---@param id integer
+---@return lunode.service.kept_texts?  nil if the file is missing, damaged, or for other code
+function M.read(dir, id)
+  local ok, parts = pcall(msgpack.decode, (file_io.read_now(dir .. FILE, MAX_BYTES)))
+  if not (ok and type(parts) == "table" and parts[1] == FORMAT and parts[2] == id) then
+    return nil
+  elseif type(parts[4]) ~= "string" or hash.of(0, parts[4]) ~= parts[3] then
+    return nil
+  end
+  local texts = msgpack.decode(parts[4])
+  return { modules = texts[1], files = texts[2] }
+end
+
+local function on_written(_, err)
+  if err then
+    logger.warn("cannot record the script's modules: %s", err)
+  end
+end
+
+---Records the texts, once for each code.
+---@param dir string
+---@param code lunode.service.code  is from this member's files, and runs
+function M.write(dir, code)
+  if written[code] or code.release then
+    return
+  end
+  written[code] = true
+  local files = {}
+  for path in pairs(code.resources.files) do -- into another table
+    files[path] = assert(code.chunks)[path]
+  end
+  if next(code.late) or next(files) then
+    local texts = msgpack.encode { code.late, files }
+    file_io.write(dir .. FILE, msgpack.encode { FORMAT, code.id, hash.of(0, texts), texts }, MODE, on_written)
+  end
+end
+
+return M
