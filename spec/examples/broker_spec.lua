@@ -134,7 +134,7 @@ describe("pubsub_broker.lua", function()
     local before, sent, line = rss(), 0, "PUB a " .. text .. "\n"
     local heard = 0
     wait.till(function() -- at the pace at which the quick one hears it: a hundred ahead at most
-      local _, more = quick.got:gsub("MSG a ", "")
+      local _, more = quick.got:gsub("MSG a x*", "")
       heard = heard + more
       quick.got = more > 0 and "" or quick.got
       talker.got = ""
@@ -148,10 +148,12 @@ describe("pubsub_broker.lua", function()
     assert.is_true(grown < 12 * 1024, ("the broker has grown by %d KiB"):format(grown))
     for _, client in ipairs(slow) do
       client.conn:resume()
-    end
-    for _, client in ipairs(slow) do
-      hears(client, "MISSED ")
-      assert.is_true(tonumber(client.got:match("MISSED (%d+)\n")) > count / 2)
+      local missed = wait.till(function()
+        local got = client.got
+        client.got = got:sub(-100) -- megabytes precede the notice, so each is searched only once
+        return got:find("MISSED", 1, true) and got:match("MISSED (%d+)\n")
+      end, 30, "a slow client to be told")
+      assert.is_true(tonumber(missed) > count / 2)
     end
   end)
 end)

@@ -198,8 +198,9 @@ describe("chat.lua", function()
       quick[i] = tcp_client.connect("127.0.0.1", port, {
         on_read = function(_, data)
           joined = joined or data:find("welcome", 1, true)
-          local _, more = data:gsub("y", "") -- of lines: no name or notice has one
-          bytes = bytes + more
+          for first, after in data:gmatch "()y+()" do -- of lines: no name or notice has one
+            bytes = bytes + after - first
+          end
           received[i] = bytes // #line
         end,
       })
@@ -236,12 +237,11 @@ describe("chat.lua", function()
     local missed = 0
     for _, member in ipairs(slow) do
       member.conn:resume()
-    end
-    for _, member in ipairs(slow) do
-      wait.till(function()
-        return member.got:match("%* you were too slow and missed (%d+) messages\n")
-      end, 30, "a slow member to be told")
-      missed = missed + tonumber(member.got:match("missed (%d+) messages"))
+      missed = missed + tonumber(wait.till(function()
+        local text = member.got
+        member.got = text:sub(-100) -- megabytes precede the notice, so each is searched only once
+        return text:find("missed", 1, true) and text:match("%* you were too slow and missed (%d+) messages\n")
+      end, 30, "a slow member to be told"))
     end
     assert.is_true(missed > 10)
   end)

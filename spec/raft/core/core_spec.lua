@@ -233,15 +233,15 @@ describe("a message from a peer", function()
     return m
   end
 
-  -- What must hold of a server whatever it is told.
+  -- What must hold of a server whatever it is told. Plain `assert` is many times as fast as luassert's functions.
   local function check(n)
     local c = n.core
-    assert.is_true(c.commit <= c.log.last)
-    assert.is_true(c.handed <= c.commit and c.applied <= c.handed)
-    assert.is_true(c.log.persisted <= c.log.last and c.log.first <= c.log.last + 1)
-    assert.equal(c.log.last_term, c.log:term(c.log.last))
-    assert.is_true(c.term >= c.log.last_term)
-    assert.is_true(c.configs[1] ~= nil and c.config == c.configs[#c.configs].config)
+    assert(c.commit <= c.log.last)
+    assert(c.handed <= c.commit and c.applied <= c.handed)
+    assert(c.log.persisted <= c.log.last and c.log.first <= c.log.last + 1)
+    assert(c.log.last_term == c.log:term(c.log.last))
+    assert(c.term >= c.log.last_term)
+    assert(c.configs[1] ~= nil and c.config == c.configs[#c.configs].config)
   end
 
   it("never raises, nor breaks the state, whatever it holds", function()
@@ -273,7 +273,7 @@ describe("a message from a peer", function()
           n:apply()
         end
         check(n)
-        assert.is_true(n.core.commit >= committed)
+        assert(n.core.commit >= committed)
         committed = n.core.commit
       end
     end

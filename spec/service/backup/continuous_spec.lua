@@ -41,13 +41,13 @@ describe("a continuous backup of a service", function()
       return lunode.start { "backup", "--continuous", cluster.data(1), out }
     end
     local function applied()
-      return wait.till(function()
+      return wait.till_final(function()
         return tonumber((select(2, lunode.run { "attach", cluster.data(1), "-e", "status().applied" })))
       end, 60, "the console")
     end
     local function wait_for_copy()
       local last = applied()
-      return wait.till(function() -- a copy that starts late may begin after that entry
+      return wait.till_final(function() -- a copy that starts late may begin after that entry
         local copied = index()
         return copied >= last and copied
       end, 60, "entry " .. last)
@@ -64,7 +64,7 @@ describe("a continuous backup of a service", function()
     assert.equal(3, restored("--to", tostring(third)))
     assert.equal(6, restored())
     local idle = ("@%.3f"):format(require("lunode.loop").time()) -- only a watermark can cover it
-    wait.till(function()
+    wait.till_final(function()
       return lunode.run { "restore", "--to", idle, out, tmp.dir() .. "/idle" } == 0
     end, 60, "the backup to cover " .. idle)
     counter:close()
@@ -88,7 +88,9 @@ describe("a continuous backup of a service", function()
     wait.till(function() return copier:stdout():find "following" end, 60)
     assert.equal(0, (lunode.run { "deploy", script "two", "data", cwd = dir }))
     local now = ("@%.3f"):format(require("lunode.loop").time())
-    wait.till(function() return lunode.run { "restore", "--to", now, "history", "restored", cwd = dir } == 0 end, 60)
+    wait.till_final(function()
+      return lunode.run { "restore", "--to", now, "history", "restored", cwd = dir } == 0
+    end, 60)
     assert.equal("two", start "restored")
   end)
 end)
