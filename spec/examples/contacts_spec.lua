@@ -50,7 +50,7 @@ local function start(world, name, fn)
 end
 
 describe(SCRIPT, function()
-  sim_it("keeps each user's contacts unique and in order under faults", { seeds = 3, full = 100 }, function(world)
+  sim_it("keeps each user's contacts unique and in order under faults", { seeds = 1, full = 100 }, function(world)
     service.simulate(world, SCRIPT)
     local users = {}
     for offset, name in ipairs { "ann", "bo" } do

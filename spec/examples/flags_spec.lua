@@ -2,7 +2,7 @@
 local mailbox = require "spec.support.mailbox"
 local service = require "lunode.service"
 
-sim_it("examples/flags.lua keeps the applications' copies up to date", { seeds = 2, full = 100 }, function(world)
+sim_it("examples/flags.lua keeps the applications' copies up to date", { seeds = 1, full = 100 }, function(world)
   local addresses, apps, watching = service.simulate(world, "examples/flags.lua"), {}, 0
   for i = 1, 2 do
     apps[i] = mailbox.spawn(world, { addresses[i], addresses[3] }, function(flags)

@@ -2,7 +2,7 @@
 local mailbox = require "spec.support.mailbox"
 local service = require "lunode.service"
 
-sim_it("examples/jobs.lua loses no job, and does none twice", { seeds = 2, full = 100 }, function(world)
+sim_it("examples/jobs.lua loses no job, and does none twice", { seeds = 1, full = 100 }, function(world)
   local addresses, acked, done, dead = service.simulate(world, "examples/jobs.lua"), {}, 0, 0
   for _ = 1, 2 do -- the workers start first, and block until there is a job
     mailbox.spawn(world, addresses, function(jobs)

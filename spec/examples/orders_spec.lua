@@ -2,7 +2,7 @@
 
 local service = require "lunode.service"
 
-local ORDERS, SECONDS, RUNS = 24, 8, { seeds = 2, full = 100 }
+local ORDERS, SECONDS, RUNS = 24, 8, { seeds = 1, full = 100 }
 
 describe("examples/orders.lua", function()
   sim_it("charges and credits each paid order once, and lets the others expire", RUNS, function(world)

@@ -61,7 +61,7 @@ describe("examples/primary_backup.lua", function()
     assert.is_truthy(err:find("`lunode run " .. SCRIPT .. " --help`", 1, true))
   end)
 
-  sim_it("is one register on a calm network, and does all it is asked", { seeds = 5 }, function(world)
+  sim_it("is one register on a calm network, and does all it is asked", { seeds = 1, full = 50 }, function(world)
     start(world)
     local h = clients(world, 3)
     world:run(20)
@@ -69,7 +69,7 @@ describe("examples/primary_backup.lua", function()
     assert(h:check("register", { initial = "" }))
   end)
 
-  sim_it("is two, where each side of a partition thinks the other one dead", { seeds = 5 }, function(world)
+  sim_it("is two, where each side of a partition thinks the other one dead", { seeds = 1, full = 50 }, function(world)
     start(world)
     local h = clients(world, 2)
     world:run(0.5)
@@ -79,7 +79,7 @@ describe("examples/primary_backup.lua", function()
     assert.equal("EVIOLATED", code)
   end)
 
-  sim_it("is one, with a witness on either side of the partition", { seeds = 10 }, function(world)
+  sim_it("is one, with a witness on either side of the partition", { seeds = 2, full = 100 }, function(world)
     start(world, WITNESS)
     local h = clients(world, 2)
     local with_witness = world.seed % 2 == 0 and { "n1", "client1", "n3" } or { "n1", "client1" }
@@ -94,7 +94,7 @@ describe("examples/primary_backup.lua", function()
 
   local WHATEVER = { "split", "isolate", "one_way", "flapping", "latency", "reset", "half_open", "pause" }
 
-  sim_it("is one whatever happens to the network, with a witness", { seeds = 30, full = 300 }, function(world)
+  sim_it("is one whatever happens to the network, with a witness", { seeds = 8, full = 300 }, function(world)
     start(world, WITNESS)
     local h = clients(world, 3)
     world:explore { duration = 6, kinds = WHATEVER }

@@ -49,7 +49,7 @@ local function publish(relay)
 end
 
 describe("examples/relay.lua", function()
-  sim_it("delivers signed events in order, beside a silent subscriber", { seeds = 2, full = 100 }, function(world)
+  sim_it("delivers signed events in order, beside a silent subscriber", { seeds = 1, full = 100 }, function(world)
     local posts, run = start(world, 3, 100)
     run(function(relay)
       relay:subscribe("news", "http://hooks/good")

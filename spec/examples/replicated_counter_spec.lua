@@ -14,7 +14,7 @@ local SCRIPT = "examples/replicated_counter.lua"
 local FULL = os.getenv "LUNODE_FULL" == "1"
 
 describe("examples/replicated_counter.lua", function()
-  sim_it("counts on, right, while its nodes crash one after the other", { seeds = 5 }, function(world)
+  sim_it("counts on, right, while its nodes crash one after the other", { seeds = 1, full = 50 }, function(world)
     local names = world:cluster(SCRIPT, 3).ids
     local h, adds = history.new { world = world }, 0
     world:node("client", function()
@@ -52,7 +52,7 @@ describe("examples/replicated_counter.lua", function()
     assert(h:check "counter")
   end)
 
-  sim_it("is a counter whatever fails", { seeds = 2, full = 100 }, function(world)
+  sim_it("is a counter whatever fails", { seeds = 1, full = 100 }, function(world)
     local workload = world:cluster(SCRIPT, 3):workload("counter", {
       protocol = function(address, name, key, n)
         local peer <close> = require("lunode.rpc").peer(address)

@@ -40,7 +40,7 @@ describe(EXAMPLE, function()
     assert.is_true(select(2, tmp.read(EXAMPLE):gsub("\n", "")) <= 150)
   end)
 
-  sim_it("has every acknowledged entry on every member, whatever fails", { seeds = 4, full = 100 }, function(world)
+  sim_it("has every acknowledged entry on every member, whatever fails", { seeds = 2, full = 100 }, function(world)
     local cluster = world:cluster(EXAMPLE, 3)
     local log = append(world, 300, 0)
     world:explore { duration = 5, nodes = cluster.ids }

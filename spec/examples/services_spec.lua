@@ -5,7 +5,7 @@ local service = require "lunode.service"
 local services = require "spec.support.services"
 
 local FAULTS = { "split", "reset", "kill", "crash", "pause" }
-local COUNTS = { seeds = 2, full = 100 }
+local COUNTS = { seeds = 1, full = 100 }
 
 -- Runs a task of a client's while the members fail, and until it has ended.
 local function while_all_fails(world, members, ...)

@@ -4,6 +4,8 @@
 local scenarios = require "spec.sim.scenarios"
 local sim = require "lunode.sim"
 
+local FULL = os.getenv "LUNODE_FULL"
+
 local function example(name)
   return scenarios.file("examples/" .. name .. ".lua")
 end
@@ -141,7 +143,7 @@ describe("in the simulator,", function()
   end
 
   it("gossip learns of all members, of one that dies, and of its return", function()
-    for seed = 1, 5 do
+    for seed = 1, FULL and 5 or 2 do
       local world = cluster(seed)
       for i = 1, 5 do
         assert(world:run_until(agree(world, "alive", ("127.1.0.%d:7000"):format(i)), 20))
@@ -169,7 +171,7 @@ describe("in the simulator,", function()
 
   it("gossip converges after a swarm of faults, then suspects nobody and still detects a crash", function()
     local kinds = {}
-    for seed = 1, os.getenv "LUNODE_FULL" and 100 or 5 do
+    for seed = 1, FULL and 100 or 5 do
       local world = cluster(seed)
       world:swarm { duration = 30, quiet = 0, intensity = 6 }
       world:run(50)
@@ -251,7 +253,7 @@ describe("in the simulator,", function()
   end)
 
   it("a key-value node keeps what it acknowledged with sync always, whatever the power does", function()
-    for seed = 1, 10 do
+    for seed = 1, FULL and 10 or 3 do
       local world = sim.new { seed = seed }
       world:node("server", scenarios.kv_node, { "127.1.0.1:7000", "data", "always" })
       local call = redis(world, "server:7000")

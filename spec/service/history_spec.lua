@@ -134,11 +134,11 @@ local function run(world, is_spread)
 end
 
 describe("a history of nondeterministic handlers", function()
-  sim_it("is linearizable through failovers and a reload", { seeds = 3, full = 500 }, function(world)
+  sim_it("is linearizable through failovers and a reload", { seeds = 1, full = 500 }, function(world)
     run(world, false)
   end)
 
-  sim_it("is linearizable through failovers, slot moves and a reload", { seeds = 2, full = 500 }, function(world)
+  sim_it("is linearizable through failovers, slot moves and a reload", { seeds = 1, full = 500 }, function(world)
     run(world, true)
   end)
 end)

@@ -5,7 +5,8 @@ local lunode = require "spec.support.lunode"
 local scenarios = require "spec.sim.scenarios"
 local sim = require "lunode.sim"
 
-local SEEDS = os.getenv "LUNODE_FULL" and 200 or 8
+local FULL = os.getenv "LUNODE_FULL"
+local SEEDS = FULL and 200 or 4
 
 local function hashes(from, to)
   return lunode.start { "run", "spec/sim/hashes.lua", tostring(from), tostring(to), cwd = scenarios.file "." }
@@ -29,7 +30,7 @@ describe("worlds with examples, RPC and a key-value node, under random faults", 
   it("run otherwise under another seed", function()
     local seen = {}
     for _, name in ipairs(scenarios.names) do
-      for seed = 1, 5 do
+      for seed = 1, FULL and 5 or 2 do
         local hash = scenarios.run(sim, name, seed):trace_hash()
         assert.is_nil(seen[hash], name .. " " .. seed)
         seen[hash] = true

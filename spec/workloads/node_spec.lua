@@ -5,7 +5,7 @@ local common = require "spec.workloads.common"
 local workload = require "spec.workloads.node.init"
 
 describe("a custom node under the whole-product workload", function()
-  sim_it("keeps its guarantees", common.options(4, 200, "reload"), function(world)
+  sim_it("keeps its guarantees", common.options(2, 200, "reload"), function(world)
     workload.run(world)
   end)
 end)

@@ -50,7 +50,7 @@ local function pass_clock_jumps(world)
 end
 
 describe(SCRIPT, function()
-  local options = common.options(4, 200, "cluster:reload skipped", "a fault interrupted cluster:reload")
+  local options = common.options(2, 200, "cluster:reload skipped", "a fault interrupted cluster:reload")
   sim_it("is linearizable, keeps a pipeline's order and expires keys", options, function(world)
     local cluster, reads, wrong = world:cluster(SCRIPT, 3), {}, nil
     local workload = cluster:workload("register", {

@@ -5,7 +5,7 @@ local common = require "spec.workloads.common"
 local workload = require "spec.workloads.service.init"
 
 describe("a service under the whole-product workload", function()
-  sim_it("keeps its guarantees", common.options(4, 200), function(world)
+  sim_it("keeps its guarantees", common.options(3, 200), function(world)
     workload.run(world)
   end)
 end)

@@ -310,7 +310,7 @@ describe("a workload", function()
   end
 
   for _, model in ipairs { "register", "counter", "set", "list" } do
-    sim_it("accepts a correct " .. model, { seeds = 2, full = 40 }, function(world)
+    sim_it("accepts a correct " .. model, { seeds = 1, full = 40 }, function(world)
       local workload = world:cluster(central "self.store", 2):workload(model)
       world:explore { duration = 3 }
       workload:check()

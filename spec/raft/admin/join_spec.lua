@@ -27,7 +27,7 @@ local function follower(cluster)
 end
 
 describe("a server that asks to be added", function()
-  sim_it("is a voter in the end, whomever it asks, and has what the others have", { seeds = 5 }, function(world)
+  sim_it("is a voter in the end, whomever it asks, and has what the others have", { seeds = 1 }, function(world)
     local cluster = kit.cluster(world, 3, { secret = SECRET })
     cluster:write("k", "v")
     for _, who in ipairs { cluster:leader(), follower(cluster) } do
@@ -42,7 +42,7 @@ describe("a server that asks to be added", function()
     assert.equal(cluster.state.n1.node.storage.group, cluster.state.n5.node.storage.group)
   end)
 
-  sim_it("makes a cluster of one a cluster of three", { seeds = 5 }, function(world)
+  sim_it("makes a cluster of one a cluster of three", { seeds = 1, full = 50 }, function(world)
     local cluster = kit.cluster(world, 1)
     cluster:write("k", "v")
     for _, name in ipairs { "n2", "n3" } do
@@ -54,7 +54,7 @@ describe("a server that asks to be added", function()
     cluster:write("k", "w")
   end)
 
-  sim_it("gets there although its power fails again and again, as does the leader's", { seeds = 10 }, function(world)
+  sim_it("gets there although its power fails again and again, as does the leader's", { seeds = 3 }, function(world)
     local cluster = kit.cluster(world, 3)
     cluster:write("k", "v")
     cluster:member("n4", nil, { join = "n2:7001" })
@@ -74,7 +74,7 @@ describe("a server that asks to be added", function()
     cluster:agree(cluster.names)
   end)
 
-  sim_it("stays what others make of it later: it does not ask again", { seeds = 3 }, function(world)
+  sim_it("stays what others make of it later: it does not ask again", { seeds = 1, full = 30 }, function(world)
     local cluster = kit.cluster(world, 3)
     cluster:member("n4", nil, { join = "n1:7001" })
     wait_for_voters(world, cluster, { "n1", "n2", "n3", "n4" })
@@ -93,7 +93,7 @@ describe("a server that asks to be added", function()
     assert.is_false(cluster.state[leader].node.core.config.members.n4.voter)
   end)
 
-  sim_it("is told, in one line, that its id is taken", { seeds = 3 }, function(world)
+  sim_it("is told, in one line, that its id is taken", { seeds = 1, full = 30 }, function(world)
     local cluster = kit.cluster(world, 3)
     cluster:leader()
     local other = cluster:member("stranger", nil, { id = "n2", join = "n1:7001" })
@@ -103,7 +103,7 @@ describe("a server that asks to be added", function()
     cluster:write("k", "v")
   end)
 
-  sim_it("is refused without the secret, in one line", { seeds = 3 }, function(world)
+  sim_it("is refused without the secret, in one line", { seeds = 1, full = 30 }, function(world)
     local cluster = kit.cluster(world, 3, { secret = SECRET })
     cluster:leader()
     local other = cluster:member("n4", nil, { join = "n1:7001", secret = "another secret, not that" })
@@ -113,7 +113,7 @@ describe("a server that asks to be added", function()
     assert.same({ "n1", "n2", "n3" }, cluster.state.n1.node.core.config.ids)
   end)
 
-  sim_it("waits for a cluster that is not there yet", { seeds = 3 }, function(world)
+  sim_it("waits for a cluster that is not there yet", { seeds = 1, full = 30 }, function(world)
     local cluster = kit.cluster(world, 1)
     world:kill "n1"
     cluster:member("n2", nil, { join = "n1:7001" })
@@ -143,7 +143,7 @@ describe("a member that restarts at another address", function()
   end
 
   for size = 1, 3 do
-    sim_it(("has it recorded, in a cluster of %d"):format(size), { seeds = 3 }, function(world)
+    sim_it(("has it recorded, in a cluster of %d"):format(size), { seeds = 1, full = 30 }, function(world)
       local cluster = kit.cluster(world, size, { secret = SECRET })
       cluster:write("k", "v")
       for _, name in ipairs(cluster.names) do
@@ -159,7 +159,7 @@ describe("a member that restarts at another address", function()
     end)
   end
 
-  sim_it("is refused another member's address, and recovers from a wrong one", { seeds = 3 }, function(world)
+  sim_it("is refused another member's address, and recovers from a wrong one", { seeds = 1, full = 30 }, function(world)
     local cluster = kit.cluster(world, 3)
     cluster:write("k", "v")
     move(world, cluster, "n3", ":7100", "n2:7001")

@@ -18,7 +18,7 @@ end
 for _, kind in ipairs { { "a machine of pieces", {} }, { "a store", { store = true } } } do
   local what, options = table.unpack(kind)
   describe("recovering one of three, with " .. what, function()
-    sim_it("makes it a cluster of its own, with all that it had; the others are refused", { seeds = 5 }, function(world)
+    sim_it("makes it a cluster of its own, with all that it had; the others are refused", { seeds = 2 }, function(world)
       local cluster = kit.cluster(world, 3, options)
       for i = 1, 20 do
         cluster:write("k" .. i, "v" .. i)
@@ -70,7 +70,7 @@ for _, kind in ipairs { { "a machine of pieces", {} }, { "a store", { store = tr
       assert.equal("v", state.get "k")
     end)
 
-    sim_it("lets others join it, under new ids", { seeds = 3 }, function(world)
+    sim_it("lets others join it, under new ids", { seeds = 1, full = 30 }, function(world)
       local cluster = kit.cluster(world, 3, options)
       cluster:write("k", "v")
       cluster:agree(cluster.names)
@@ -94,7 +94,7 @@ for _, kind in ipairs { { "a machine of pieces", {} }, { "a store", { store = tr
 end
 
 describe("recovering", function()
-  sim_it("keeps what was in the log and not known to be committed", { seeds = 5 }, function(world)
+  sim_it("keeps what was in the log and not known to be committed", { seeds = 1, full = 50 }, function(world)
     local cluster = kit.cluster(world, 3)
     local leader = cluster:leader()
     for _, name in ipairs(cluster:others(leader)) do

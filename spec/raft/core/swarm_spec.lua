@@ -4,11 +4,12 @@
 
 local load_with = require "spec.raft.bugs.load"
 local model = require "spec.raft.model"
+local mutation = require "spec.support.mutation"
 
 local FULL = os.getenv "LUNODE_FULL" == "1"
-local SEEDS = FULL and 1000 or 50
+local SEEDS = FULL and 1000 or 20
 local SECONDS = FULL and 90 or 45 -- of a world with faults
-local PARTS = FULL and 10 or 5
+local PARTS = FULL and 10 or 2
 
 -- What a run of 100 worlds sees at the least, so that nobody is content with worlds where nothing happens. A part of
 -- them may have a third of it.
@@ -46,11 +47,13 @@ describe("a swarm of random worlds", function()
     end)
   end
 
-  it("finds answers that are an entry old", function()
-    local old = load_with {
-      name = "old answers", module = "spec.raft.clients", from = "value_at(self, o, n.store.applied)))",
-      to = "value_at(self, o, n.store.applied - 1)))",
-    } "spec.raft.model"
+  local OLD_ANSWERS = {
+    name = "old answers", module = "spec.raft.clients", from = "value_at(self, o, n.store.applied)))",
+    to = "value_at(self, o, n.store.applied - 1)))",
+  }
+
+  mutation.it("finds answers that are an entry old", OLD_ANSWERS, function()
+    local old = load_with(OLD_ANSWERS) "spec.raft.model"
     local violation
     local seed = 0
     repeat

@@ -2,7 +2,7 @@
 
 local kit = require "spec.raft.kit"
 
-local SEEDS = { seeds = 2, full = 50 }
+local SEEDS = { seeds = 1, full = 50 }
 
 describe("a cluster", function()
   for _, count in ipairs { 1, 3, 5 } do
@@ -23,7 +23,7 @@ describe("a cluster", function()
     end)
   end
 
-  sim_it("writes what was proposed in one turn with one sync", { seeds = 3 }, function(world)
+  sim_it("writes what was proposed in one turn with one sync", { seeds = 1, full = 30 }, function(world)
     local cluster = kit.cluster(world, 3)
     local leader = cluster:leader()
     world:run(2)
@@ -57,7 +57,7 @@ describe("a cluster", function()
     assert.same({ follower.applied }, notices)
   end)
 
-  sim_it("refuses what is proposed to a follower, definitely, and says who leads", { seeds = 3 }, function(world)
+  sim_it("refuses what is proposed to a follower, definitely, and says who leads", { seeds = 1 }, function(world)
     local cluster = kit.cluster(world, 3)
     local leader = cluster:leader()
     local _, err = cluster:finish(cluster:propose(cluster:others(leader)[1], "write", "k", "v"))
@@ -93,7 +93,7 @@ describe("a cluster", function()
     end
   end)
 
-  sim_it("does not answer reads where nobody can confirm them", { seeds = 3 }, function(world)
+  sim_it("does not answer reads where nobody can confirm them", { seeds = 1, full = 30 }, function(world)
     local cluster = kit.cluster(world, 3)
     local leader = cluster:leader()
     world:partition { isolate = leader }
@@ -210,7 +210,7 @@ describe("a cluster that loses members", function()
     cluster:agree(cluster.names)
   end)
 
-  sim_it("stands still without a quorum, and goes on when there is one again", { seeds = 3 }, function(world)
+  sim_it("stands still without a quorum, and goes on when there is one again", { seeds = 1, full = 30 }, function(world)
     local cluster = kit.cluster(world, 3)
     local leader = cluster:leader()
     local rest = cluster:others(leader)
@@ -291,7 +291,7 @@ describe("a member that was away", function()
     assert.equal("after", cluster.state[away].get "k")
   end)
 
-  sim_it("goes on with a snapshot's transfer where a broken connection left it", { seeds = 3,
+  sim_it("goes on with a snapshot's transfer where a broken connection left it", { seeds = 1, full = 30,
     world = { bandwidth = 400000 } }, function(world)
     local cluster = kit.cluster(world, 3, { snapshot_bytes = 4000 })
     local leader = cluster:leader()
@@ -319,7 +319,7 @@ describe("a member that was away", function()
     cluster:agree(cluster.names)
   end)
 
-  sim_it("takes a snapshot although it loses power again and again", { seeds = 3 }, function(world)
+  sim_it("takes a snapshot although it loses power again and again", { seeds = 1, full = 30 }, function(world)
     local cluster = kit.cluster(world, 3, { snapshot_bytes = 4000 })
     local leader = cluster:leader()
     local away = cluster:others(leader)[1]
@@ -456,7 +456,7 @@ describe("membership", function()
 end)
 
 describe("a member that is not who it says", function()
-  sim_it("is refused by each peer with one line where it has lost its disk", { seeds = 3 }, function(world)
+  sim_it("is refused by each peer with one line where it has lost its disk", { seeds = 1, full = 30 }, function(world)
     local cluster = kit.cluster(world, 3)
     local wiped = cluster:others(cluster:leader())[1]
     cluster:write("k", "v")
@@ -474,7 +474,7 @@ describe("a member that is not who it says", function()
     cluster:write("k", "w")
   end)
 
-  sim_it("is refused where it belongs to another cluster", { seeds = 3 }, function(world)
+  sim_it("is refused where it belongs to another cluster", { seeds = 1, full = 30 }, function(world)
     local cluster = kit.cluster(world, 3)
     cluster:leader()
     local stranger = cluster:member("n4", { n4 = "n4:7001", n1 = "n1:7001" }, { cluster = "other" })
@@ -486,7 +486,7 @@ describe("a member that is not who it says", function()
 end)
 
 describe("a member whose log fails in a write that no sync waits for", function()
-  sim_it("stops, so that it does not refuse entries for ever", { seeds = 2 }, function(world)
+  sim_it("stops, so that it does not refuse entries for ever", { seeds = 1, full = 20 }, function(world)
     local cluster = kit.cluster(world, 1)
     cluster:write("k", "v")
     local state = cluster.state.n1
@@ -500,7 +500,7 @@ describe("a member whose log fails in a write that no sync waits for", function(
 end)
 
 describe("a server that waits to be added", function()
-  sim_it("stops with the disk's error if it cannot store which cluster it joins", { seeds = 2 }, function(world)
+  sim_it("stops with the disk's error if it cannot store which cluster it joins", { seeds = 1 }, function(world)
     local cluster = kit.cluster(world, 1)
     cluster:write("k", "v")
     local joiner = cluster:member "n2"

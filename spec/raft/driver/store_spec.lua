@@ -3,7 +3,7 @@
 
 local kit = require "spec.raft.kit"
 
-local FEW = { seeds = 2, full = 50 }
+local FEW = { seeds = 1, full = 50 }
 
 local function cluster_of(world, count, options)
   options = options or {}
@@ -71,7 +71,7 @@ describe("a cluster whose state is a store", function()
       assert.is_true(kept >= 20000 and kept < 30000, "the log holds " .. kept .. " bytes")
     end)
 
-  sim_it("goes on where its store may hold less than it would flush", { seeds = 2 }, function(world)
+  sim_it("goes on where its store may hold less than it would flush", { seeds = 1, full = 20 }, function(world)
     local cluster = cluster_of(world, 3, { overlay = 100000, limit = 5000 })
     for i = 1, 50 do
       cluster:write("k" .. i, ("v"):rep(1000))
@@ -328,7 +328,7 @@ end)
 
 describe("a follower that is slow", function()
   for _, kind in ipairs { "slow_reader", "pause", "disk_stall" } do
-    sim_it("does not slow the others, by " .. kind .. ", and catches up", { seeds = 2 }, function(world)
+    sim_it("does not slow the others, by " .. kind .. ", and catches up", { seeds = 1, full = 20 }, function(world)
       local cluster = cluster_of(world, 3, { log_keep = 20000, overlay = 20000 })
       local follower = cluster:others(cluster:leader())[1]
       world:fault {

@@ -78,15 +78,15 @@ local function run(world, count, kinds, options)
 end
 
 describe("a cluster in a swarm", function()
-  sim_it("of the network's faults is linearizable", { seeds = 2, full = 75 }, function(world)
+  sim_it("of the network's faults is linearizable", { seeds = 1, full = 75 }, function(world)
     run(world, 3, NETWORK)
   end)
 
-  sim_it("of failing processes is linearizable", { seeds = 2, full = 75 }, function(world)
+  sim_it("of failing processes is linearizable", { seeds = 1, full = 75 }, function(world)
     run(world, 3, PROCESSES, { snapshot_bytes = 2000 })
   end)
 
-  sim_it("of failing disks is linearizable", { seeds = 2, full = 75 }, function(world)
+  sim_it("of failing disks is linearizable", { seeds = 1, full = 75 }, function(world)
     run(world, 3, DISKS, { snapshot_bytes = 2000 })
   end)
 
@@ -103,7 +103,7 @@ describe("a cluster in a swarm", function()
     run(world, 3, all(), setmetatable({ spare = 3 }, { __index = STORE }))
   end)
 
-  sim_it("of all faults is linearizable, with five members", { seeds = 2, full = 75 }, function(world)
+  sim_it("of all faults is linearizable, with five members", { seeds = 1, full = 75 }, function(world)
     run(world, 5, all(), { snapshot_bytes = 1000 })
   end)
 

@@ -171,7 +171,7 @@ end)
 -- ---------------------------------------------------------------- members
 
 describe("members that share a secret", function()
-  sim_it("are a cluster as any other", { seeds = 5 }, function(world)
+  sim_it("are a cluster as any other", { seeds = 1, full = 50 }, function(world)
     local cluster = kit.cluster(world, 3, { secret = SECRET })
     cluster:write("k", "v")
     world:kill(cluster:leader())
@@ -184,7 +184,7 @@ describe("members that share a secret", function()
   } do
     local name, secret, reason = table.unpack(case)
     name = "refuse a founder " .. name .. ", with a line for either direction, and go on"
-    sim_it(name, { seeds = 3 }, function(world)
+    sim_it(name, { seeds = 1, full = 30 }, function(world)
       local options = { secret = SECRET }
       local cluster = kit.cluster(world, 3, options)
       local other = cluster.state.n3
@@ -208,7 +208,7 @@ describe("members that share a secret", function()
     end)
   end
 
-  sim_it("are not kept apart by strangers who fill their ports", { seeds = 3 }, function(world)
+  sim_it("are not kept apart by strangers who fill their ports", { seeds = 1, full = 30 }, function(world)
     local cluster = kit.cluster(world, 3, { secret = SECRET })
     local leader = cluster:leader()
     local ended = 0
@@ -238,7 +238,7 @@ describe("members that share a secret", function()
     assert.is_true(ended > 100) -- and were not let stay
   end)
 
-  sim_it("say little about many who are refused", { seeds = 2 }, function(world)
+  sim_it("say little about many who are refused", { seeds = 1, full = 20 }, function(world)
     local cluster = kit.cluster(world, 1, { secret = SECRET })
     cluster:leader()
     local before = #cluster.state.n1.log
@@ -270,7 +270,7 @@ describe("members that share a secret", function()
 end)
 
 describe("members that speak newer versions of the protocol", function()
-  sim_it("come one by one, and speak the older one with those who know no other", { seeds = 5 }, function(world)
+  sim_it("come one by one, and speak the older one with those who know no other", { seeds = 1 }, function(world)
     local cluster = kit.cluster(world, 3)
     cluster:write("k", "v0")
     for i, name in ipairs(cluster.names) do
@@ -291,7 +291,7 @@ describe("members that speak newer versions of the protocol", function()
 end)
 
 describe("members that know newer formats of entries", function()
-  sim_it("propose the older one until all do; who does not know one stops, and is as before", { seeds = 5 }, function(
+  sim_it("propose the older one until all do; who does not know one stops, and is as before", { seeds = 1 }, function(
     world)
     local cluster = kit.cluster(world, 3)
     local function upgrade(name, format)

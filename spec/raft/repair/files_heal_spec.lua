@@ -180,7 +180,7 @@ for _, kind in ipairs { "kv", "service" } do
     end)
 
     for _, fault in ipairs { "file_cut", "file_lost" } do
-      sim_it(("heals after %s"):format(fault), { seeds = 4, full = 100, world = SEEDS.world }, function(world)
+      sim_it(("heals after %s"):format(fault), { seeds = 2, full = 100, world = SEEDS.world }, function(world)
         local cluster = kit.start(world, kind)
         local leader, odd = cluster:roles()
         assert(cluster:append(leader, "k", "precious"))

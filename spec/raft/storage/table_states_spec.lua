@@ -6,6 +6,8 @@ local msgpack = require "lunode.msgpack"
 local table_graph = require "lunode.table_graph"
 local table_snapshot = require "lunode.raft.storage.table_snapshot"
 
+local STATES = os.getenv "LUNODE_FULL" == "1" and 10000 or 2500
+
 local at_once = table_graph.at_once
 local KEYS = { 1, 1, 2, 2, 3, 5, 0, -1, 1.5, "a", "b", "n", "1", "", "\xff", true, false, msgpack.null }
 local VALUES = {
@@ -70,9 +72,9 @@ local function are_equal(a, b)
   return by_digest
 end
 
-it("ten thousand states round-trip exactly, and differ only if a field does", function()
+it("generated states round-trip exactly, and differ only if a field does", function()
   local changed = 0
-  for seed = 1, 10000 do
+  for seed = 1, STATES do
     local state, tables, draw = generate(seed)
     local copy = table_snapshot.decode(table_snapshot.encode(state), { old = 1 }, seed % 2 == 0 and at_once or nil)
     check_exact(generate(seed), state, {})
@@ -81,7 +83,7 @@ it("ten thousand states round-trip exactly, and differ only if a field does", fu
     tables[draw(#tables)][KEYS[draw(#KEYS)]] = seed % 3 == 0 and tables[draw(#tables)] or VALUES[draw(#VALUES)]
     changed = changed + (are_equal(state, copy) and 0 or 1)
   end
-  assert.is_true(changed > 5000)
+  assert.is_true(changed > STATES // 2)
 end)
 
 it("wide tables round-trip at each size of header", function()

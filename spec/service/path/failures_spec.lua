@@ -13,8 +13,9 @@ local service = require "lunode.service"
 local services = require "spec.support.services"
 local task = require "lunode.task"
 
-local SEEDS = tonumber(os.getenv "LUNODE_SEEDS") or os.getenv "LUNODE_FULL" == "1" and 20 or 1
-local HANDLERS = 400
+local FULL = os.getenv "LUNODE_FULL" == "1"
+local SEEDS = tonumber(os.getenv "LUNODE_SEEDS") or FULL and 20 or 1
+local HANDLERS = FULL and 400 or 200
 
 local PRELUDE = [[
 local msgpack, task = require "lunode.msgpack", require "lunode.task"

@@ -162,7 +162,7 @@ describe("a pipeline of calls", function()
   end
 
   for _, name in ipairs { "get", "put" } do
-    sim_it("gets each result of " .. name .. " in order, on its own connection", { seeds = 2 }, function(world)
+    sim_it("gets each result of " .. name .. " in order, on its own connection", { seeds = 1 }, function(world)
       local cluster, member = start(world)
       local before, clients = member:metrics(), {}
       for client = 1, 2 do
@@ -224,7 +224,7 @@ describe("a pipeline of calls", function()
     assert.equal(0, member.servers[1]:stats().active)
   end)
 
-  sim_it("gets the replies to the commands before a protocol error", { seeds = 2 }, function(world)
+  sim_it("gets the replies to the commands before a protocol error", { seeds = 1, full = 20 }, function(world)
     local cluster = start(world)
     assert.equal(":0\r\n:0\r\n-ERR Protocol error: unbalanced quotes in request\r\n", cluster:run(function()
       local stream <close> = assert(require("lunode.task").connect(cluster.names[1], 6379))

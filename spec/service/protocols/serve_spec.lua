@@ -66,7 +66,7 @@ describe("serve", function()
     end
   end
 
-  sim_it("listens once the cluster's status shows no problem", { seeds = 3, full = 20 }, function(world)
+  sim_it("listens once the cluster's status shows no problem", { seeds = 1, full = 20 }, function(world)
     service.simulate(world, SCRIPT, 3)
     world:run(3)
     world:restart "n3"
@@ -79,7 +79,7 @@ describe("serve", function()
     assert.equal("first n3", body)
   end)
 
-  sim_it("is replaced with the code, and finishes its requests at SIGTERM", { seeds = 2, full = 20 }, function(world)
+  sim_it("is replaced with the code, and finishes its requests at SIGTERM", { seeds = 1, full = 20 }, function(world)
     local _, files = service.simulate(world, SCRIPT)
     world:run(3)
     local seen = {}

@@ -177,7 +177,7 @@ describe("a service that is spread", function()
     assert.is_true(later.id > seen.id)
   end)
 
-  sim_it("counts each call once while slots move, and leaders are killed and cut off", { seeds = 2, full = 50 },
+  sim_it("counts each call once while slots move, and leaders are killed and cut off", { seeds = 1, full = 50 },
     function(world)
       local addresses, _, groups = service.simulate(world, SCRIPT, { g1 = 3, g2 = 1 })
       groups:order("add-group", "g1")

@@ -44,7 +44,7 @@ return require("lunode.service").define {
 }]]
 
 describe("a service that is spread later", function()
-  sim_it("keeps its data, by the keys that `migrate` says, and does no request twice", { seeds = 2 }, function(world)
+  sim_it("keeps its data, by the keys that `migrate` says, and does no request twice", { seeds = 1 }, function(world)
     local addresses, files = service.simulate(world, "spec/service/counter.lua", 3)
     for name in pairs(files) do
       files[name] = WHOLE

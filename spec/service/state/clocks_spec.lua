@@ -29,7 +29,7 @@ local function start(world, members)
 end
 
 describe("a service's time", function()
-  sim_it("ignores a leader whose clock is ahead for a moment", { seeds = 2, full = 20 }, function(world)
+  sim_it("ignores a leader whose clock is ahead for a moment", { seeds = 1, full = 20 }, function(world)
     local cluster, expect_no_harm, leader = start(world, 3)
     world:jump_clock(leader, DAYS)
     cluster:call(leader, "now")
@@ -100,7 +100,7 @@ describe("a service's time", function()
     end)
   end
 
-  sim_it("follows at once if all clocks jump", { seeds = 3, full = 30 }, function(world)
+  sim_it("follows at once if all clocks jump", { seeds = 1, full = 30 }, function(world)
     local cluster, _, leader, follower = start(world, 3)
     local before = cluster:call(leader, "now")
     for _, name in ipairs(cluster.names) do
@@ -123,7 +123,7 @@ describe("a kv cluster", function()
     end
   end)
 
-  sim_it("expires keys when all clocks jump, and not when one does", { seeds = 2, full = 20 }, function(world)
+  sim_it("expires keys when all clocks jump, and not when one does", { seeds = 1, full = 20 }, function(world)
     local cluster = cluster_kit.cluster(world, 3)
     local leader = cluster:leader()
     kv_kit.ask_at(world, cluster.places[1], { "SET", "k", "1", "EX", "3600" })

@@ -37,7 +37,7 @@ local function follow(cluster, prefix, options, addresses)
 end
 
 describe("a watch", function()
-  sim_it("reports each expiry once while the slot moves", { seeds = 2, full = 20 }, function(world)
+  sim_it("reports each expiry once while the slot moves", { seeds = 1, full = 20 }, function(world)
     local cluster = kit.start(world, kit.script("sharded = true," .. FIELDS), { members = { g1 = 1, g2 = 1 } })
     cluster.groups:order("add-group", "g1")
     cluster:wait_for_moves()

@@ -256,7 +256,7 @@ describe("a watch in a cluster", function()
     end)
   end
 
-  sim_it("has no gap and no duplicate under a fault swarm", { seeds = 2, full = 100 }, function(world)
+  sim_it("has no gap and no duplicate under a fault swarm", { seeds = 1, full = 100 }, function(world)
     local addresses = mailbox.simulate(world, 3)
     local first, second = follow(world, addresses), follow(world, { addresses[3], addresses[2] })
     count(world, addresses)

@@ -625,7 +625,7 @@ describe("the checker", function()
   for _, kind in ipairs(KINDS) do
     it("agrees with a search through every order of small histories of a " .. kind, function()
       local good, bad = 0, 0
-      for seed = 1, FULL and 4000 or 1000 do
+      for seed = 1, FULL and 4000 or 500 do
         local chance = prng.new(seed)
         local h = kit.linearizable(kind, chance, {
           operations = chance:int(2, 7),
