@@ -54,7 +54,7 @@ struct ln_system {
     int (*getpeername)(int fd, struct sockaddr *addr, socklen_t *len);
     int (*getsockopt)(int fd, int level, int option, void *value, socklen_t *len);
     int (*setsockopt)(int fd, int level, int option, const void *value, socklen_t len);
-    int (*ioctl)(int fd, unsigned long request, int *value); /* SIOCOUTQ */
+    int (*ioctl)(int fd, unsigned long request, int *value); /* SIOCOUTQ, SIOCINQ */
     int (*mkdir)(int process, const char *path, mode_t mode);
     int (*open)(int process, const char *path, int flags); /* of a directory */
     int (*openat)(int dir_fd, const char *name, int flags, ...);

@@ -87,6 +87,15 @@ static int call_realpath(lua_State *L) {
     return 1;
 }
 
+static int call_readlink(lua_State *L) {
+    char target[PATH_MAX];
+    ssize_t len = readlink(check_text(L, 1), target, sizeof target);
+    if (len < 0)
+        return push_status(L, -errno);
+    lua_pushlstring(L, target, (size_t)len);
+    return 1;
+}
+
 static int call_chmod(lua_State *L) {
     return push_status(L, status_of(chmod(check_text(L, 1), (mode_t)luaL_checkinteger(L, 2))));
 }
@@ -314,6 +323,7 @@ static const luaL_Reg functions[] = {
     {"stat", call_stat},
     {"lstat", call_lstat},
     {"realpath", call_realpath},
+    {"readlink", call_readlink},
     {"chmod", call_chmod},
     {"symlink", call_symlink},
     {"sync", call_sync},

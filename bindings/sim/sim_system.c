@@ -6,11 +6,13 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/sock_diag.h>
+#include <linux/sockios.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/ioctl.h>
 #include <unistd.h>
 
 /* What a method has returned. A failure is nil and the name of an errno or of a status. */
@@ -283,8 +285,7 @@ static int sim_setsockopt(int fd, int level, int option, const void *value, sock
 }
 
 static int sim_ioctl(int fd, unsigned long request, int *value) {
-    int queued = ask(fd, NULL, "out_queue", "");
-    (void)request;
+    int queued = ask(fd, NULL, request == SIOCINQ ? "in_queue" : "out_queue", "");
     *value = queued < 0 ? 0 : queued;
     return queued < 0 ? -1 : 0;
 }

@@ -272,7 +272,8 @@ static void on_start(struct ln_job *job) {
 static void on_timeout(struct ln_timer *timer) {
     struct ln_stream *s = LN_OWNER(struct ln_stream, timer, timer);
     const struct client *c = s->maker;
-    ln_stream_abort(s, ln_lookup_active(&c->lookup) ? LN_ELOOKUP_TIMEOUT : LN_ECONNECT_TIMEOUT);
+    if (!ln_stream_extend_handshake(s, on_timeout))
+        ln_stream_abort(s, ln_lookup_active(&c->lookup) ? LN_ELOOKUP_TIMEOUT : LN_ECONNECT_TIMEOUT);
 }
 
 static struct client *client_new(struct ln_loop *loop, int64_t timeout,

@@ -156,7 +156,9 @@ static void on_shaken(struct ln_stream *s) {
 }
 
 static void on_shake_timeout(struct ln_timer *timer) {
-    ln_stream_abort(LN_OWNER(struct ln_stream, timer, timer), -ETIMEDOUT);
+    struct ln_stream *s = LN_OWNER(struct ln_stream, timer, timer);
+    if (!ln_stream_extend_handshake(s, on_shake_timeout))
+        ln_stream_abort(s, -ETIMEDOUT);
 }
 
 /* Nobody hears of the connection before the handshake is done. */

@@ -52,9 +52,14 @@ static void finish(struct ln_stream *s) {
         (void)ln_stream_shutdown(s);
 }
 
+/* An owner that has paused until there is room on a failed socket would wait for ever. */
+static bool has_limit(const struct ln_stream *s) {
+    return !s->end.is_noticed || (s->failure != LN_OK && s->full && s->paused);
+}
+
 static void on_limit(struct ln_timer *timer) {
     struct ln_stream *s = LN_OWNER(struct ln_stream, end.limit, timer);
-    if (s->state != LN_STREAM_OPEN || ln_stream_takes_input(s))
+    if (s->state != LN_STREAM_OPEN || ln_stream_takes_input(s) || !has_limit(s))
         return;
     if (s->failure != LN_OK) {
         if (has_input(s) || s->paused) /* on_end would claim that all input was read */
@@ -68,19 +73,33 @@ static void on_limit(struct ln_timer *timer) {
     }
 }
 
-static void wait_for_owner(struct ln_stream *s) {
-    bool (*on_hangup)(struct ln_stream * s) = s->end.on_hangup;
-    s->end.on_hangup = NULL;
-    if (on_hangup)
-        s->end.is_noticed = on_hangup(s);
-    if (s->failure != LN_OK && !s->resume_job.next) /* it may be waiting for on_writable */
-        ln_stream_flush_later(s);
-    if (s->end.is_noticed || ln_timer_active(&s->end.limit))
-        return;
-    int64_t wait = has_input(s) ? KEPT_INPUT_WAIT : LAST_MESSAGE_WAIT;
-    int rc = ln_timer_start(s->loop, &s->end.limit, wait, 0, on_limit);
+static void start_limit(struct ln_stream *s, int64_t wait, ln_timer_fn fn) {
+    int rc = ln_timer_start(s->loop, &s->end.limit, wait, 0, fn);
     if (rc != LN_OK)
         ln_stream_abort(s, rc);
+}
+
+static void on_delay(struct ln_timer *timer) {
+    struct ln_stream *s = LN_OWNER(struct ln_stream, end.limit, timer);
+    start_limit(s, KEPT_INPUT_WAIT - LAST_MESSAGE_WAIT, on_limit);
+    if (s->state == LN_STREAM_OPEN && s->end.events && !s->end.is_noticed)
+        s->end.events->on_delay(s);
+}
+
+void ln_stream_limit_end(struct ln_stream *s) {
+    bool is_waiting = s->state == LN_STREAM_OPEN && !ln_stream_takes_input(s);
+    if (is_waiting && has_limit(s) && !ln_timer_active(&s->end.limit))
+        start_limit(s, LAST_MESSAGE_WAIT, has_input(s) ? on_delay : on_limit);
+}
+
+static void wait_for_owner(struct ln_stream *s) {
+    if (s->end.events && !s->end.is_reported) {
+        s->end.is_reported = true;
+        s->end.is_noticed = s->end.events->on_hangup(s);
+    }
+    if (s->failure != LN_OK && !s->resume_job.next) /* it may be waiting for on_writable */
+        ln_stream_flush_later(s);
+    ln_stream_limit_end(s);
 }
 
 void ln_stream_settle(struct ln_stream *s) {
@@ -131,6 +150,6 @@ void ln_stream_fail(struct ln_stream *s, int status) {
         ln_stream_offer_later(s);
 }
 
-void ln_stream_on_hangup(struct ln_stream *s, bool (*on_hangup)(struct ln_stream *s)) {
-    s->end.on_hangup = on_hangup;
+void ln_stream_set_end_events(struct ln_stream *s, const struct ln_stream_end_events *events) {
+    s->end.events = events;
 }

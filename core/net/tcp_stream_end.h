@@ -9,8 +9,24 @@
  * ahead, and so notices that the peer leaves. */
 void ln_stream_set_busy(struct ln_stream *s, bool busy);
 
-/* The callback runs once if the peer has left and the owner holds up the end. It returns whether
- * the owner has taken notice, in which case the end waits for it without a limit. */
-void ln_stream_on_hangup(struct ln_stream *s, bool (*on_hangup)(struct ln_stream *s));
+struct ln_stream_end_events {
+    /* Runs once if the peer has left and the owner holds up the end. Returns whether the owner has
+     * taken notice, in which case the end waits for it without a limit. */
+    bool (*on_hangup)(struct ln_stream *s);
+    /* The owner has not taken notice, and kept input makes the end wait for seconds. */
+    void (*on_delay)(struct ln_stream *s);
+    /* The socket has failed with a full queue, so on_writable will not come. Returns whether the
+     * owner has stopped waiting for it. Otherwise the end has a limit in spite of on_hangup. */
+    bool (*on_discard)(struct ln_stream *s);
+};
+
+/* Borrows the events, all of which are required. */
+void ln_stream_set_end_events(struct ln_stream *s, const struct ln_stream_end_events *events);
+
+/* Bytes in the kernel's receive queue, including the overhead of TLS. */
+size_t ln_stream_unread(const struct ln_stream *s);
+
+/* Whether the loop takes bytes from that queue. */
+bool ln_stream_is_reading(const struct ln_stream *s);
 
 #endif

@@ -1,9 +1,11 @@
 #include "tcp_stream.h"
+#include "tcp_stream_end.h"
 #include "tcp_test.h"
 #include "tls_test.h"
 
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <time.h>
 
 static char block[64 << 10];
 
@@ -474,6 +476,68 @@ static void a_peer_that_takes_nothing_ends_after_the_write_timeout(void **state)
     assert_int_equal(client.close_status, LN_EWRITE_TIMEOUT);
 }
 
+/* The loop does not turn, as in a process that is paused. */
+static void hold_up(int64_t nanoseconds) {
+    (void)nanosleep(&(struct timespec){.tv_nsec = (long)nanoseconds}, NULL);
+}
+
+static void bytes_that_wait_in_the_kernel_put_the_timeouts_off(void **state) {
+    (void)state;
+    connect_pair();
+    ln_stream_pause(client.s);
+    assert_int_equal(ln_stream_write(server_end.s, "x", 1), LN_OK);
+    WAIT_FOR(ln_stream_unread(client.s) > 0);
+    ln_stream_resume(client.s);
+    set_timeouts(client.s, LN_SECOND / 50, LN_SECOND / 50, 0);
+    hold_up(LN_SECOND / 20);
+    WAIT_FOR(!client.s);
+    assert_string_equal(client.trail, "CRX");
+}
+
+static void bytes_that_stay_in_the_kernel_do_so_only_once(void **state) {
+    (void)state;
+    connect_pair();
+    ln_stream_pause(client.s);
+    assert_int_equal(ln_stream_write(server_end.s, "x", 1), LN_OK);
+    set_timeouts(client.s, LN_SECOND / 50, 0, 0);
+    WAIT_FOR(!client.s);
+    assert_int_equal(client.close_status, LN_EIDLE_TIMEOUT);
+}
+
+static void a_connect_survives_a_loop_that_was_held_up(void **state) {
+    (void)state;
+    struct ln_tcp_server_options options = server_options();
+    struct ln_addr addr = listen_locally(&options);
+    assert_int_equal(ln_tcp_connect(loop, &addr, 1, 1, &end_events, &client, &client.s), LN_OK);
+    hold_up(LN_SECOND / 2);
+    WAIT_FOR(client.trail[0]);
+    assert_int_equal(client.connect_status, LN_OK);
+}
+
+static void pause_and_fill(struct end *e) {
+    ln_stream_pause(e->s);
+    while (ln_stream_write(e->s, block, sizeof block) == LN_OK)
+        continue;
+}
+
+static void a_failed_socket_reports_no_room(void **state) {
+    (void)state;
+    connect_pair();
+    ln_stream_pause(client.s);
+    server_end.on_read = pause_and_fill;
+    server_end.consume_step = 2; /* the rest keeps the stream open */
+    assert_int_equal(ln_stream_write(client.s, "abc", 3), LN_OK);
+    WAIT_FOR(server_end.got_len > 0);
+    ln_stream_reset(client.s);
+    WAIT_FOR(!client.s);
+    pause_and_fill(&server_end);
+    WAIT_FOR(ln_buffer_len(ln_stream_out(server_end.s)) == 0);
+    memset(server_end.trail, 0, sizeof server_end.trail);
+    assert_int_equal(ln_stream_write(server_end.s, "x", 1), LN_STREAM_FULL);
+    assert_int_equal(ln_loop_step(loop, 0), LN_OK);
+    assert_string_equal(server_end.trail, "");
+}
+
 static void keepalive_reaches_the_socket(void **state) {
     (void)state;
     connect_pair();
@@ -593,6 +657,10 @@ int main(void) {
         TEST(writing_does_not_put_the_read_timeout_off),
         TEST(while_paused_the_read_timeout_waits),
         TEST(a_peer_that_takes_nothing_ends_after_the_write_timeout),
+        TEST(bytes_that_wait_in_the_kernel_put_the_timeouts_off),
+        TEST(bytes_that_stay_in_the_kernel_do_so_only_once),
+        TEST(a_connect_survives_a_loop_that_was_held_up),
+        TEST(a_failed_socket_reports_no_room),
         TEST(keepalive_reaches_the_socket),
         TEST(a_keepalive_that_the_system_refuses_is_told),
         TEST(without_a_connection_there_are_no_addresses),

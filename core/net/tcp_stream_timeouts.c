@@ -1,9 +1,16 @@
 /* Timeouts of a stream. One timer, for whichever would be due first; bytes that come or go only
- * note the time, and a timer that finds it was early starts anew. */
+ * note the time, and a timer that finds it was early starts anew.
+ *
+ * A timeout measures the peer. Timers run before sockets are read, and this process may have been
+ * paused or busy, so both of the kernel's queues are examined before a timeout expires. */
 #include "tcp_stream_impl.h"
 
 #include <linux/sockios.h>
 #include <sys/ioctl.h>
+
+/* A timer that is later than this shows that the process was paused or busy. */
+#define HELD_UP   (LN_SECOND / 10)
+#define MAX_GRACE LN_SECOND
 
 static void on_timeout(struct ln_timer *timer);
 
@@ -12,11 +19,34 @@ size_t ln_stream_unacknowledged(const struct ln_stream *s) {
     return s->fd >= 0 && LN_SYS(ioctl, s->fd, SIOCOUTQ, &left) == 0 ? (size_t)left : 0;
 }
 
+size_t ln_stream_unread(const struct ln_stream *s) {
+    int unread = 0;
+    return s->fd >= 0 && LN_SYS(ioctl, s->fd, SIOCINQ, &unread) == 0 ? (size_t)unread : 0;
+}
+
 void ln_stream_note_progress(struct ln_stream *s) {
     size_t left = ln_stream_unacknowledged(s);
-    if (left > 0 && s->bytes_written - left != s->delivered)
+    if (left > 0 ? s->bytes_written - left != s->delivered : s->want_write)
         s->last_write = ln_loop_now(s->loop);
     s->delivered = s->bytes_written - left;
+}
+
+/* The same bytes count once, or they would keep a paused stream open for ever. */
+static void note_arrivals(struct ln_stream *s) {
+    size_t unread = ln_stream_unread(s);
+    if (unread > 0 && s->bytes_read + unread != s->arrived)
+        s->last_read = ln_loop_now(s->loop);
+    else if (s->answered - s->last_read > HELD_UP) /* the peer was waiting for that reply */
+        s->last_read = s->answered;
+    s->arrived = s->bytes_read + unread;
+}
+
+bool ln_stream_extend_handshake(struct ln_stream *s, ln_timer_fn fn) {
+    int64_t late = ln_loop_now(s->loop) - s->timer.due;
+    if (late <= HELD_UP || s->is_extended)
+        return false;
+    s->is_extended = true;
+    return ln_timer_start(s->loop, &s->timer, late < MAX_GRACE ? late : MAX_GRACE, 0, fn) == LN_OK;
 }
 
 /* When the timeout would be due, and which status it has; INT64_MAX: there is none to wait for. */
@@ -63,6 +93,8 @@ static void on_timeout(struct ln_timer *timer) {
     int64_t now = ln_loop_now(s->loop);
     if (s->want_write || (next_timeout(s, &status) <= now && status == LN_EIDLE_TIMEOUT))
         ln_stream_note_progress(s);
+    if (next_timeout(s, &status) <= now && status != LN_OK)
+        note_arrivals(s);
     /* A peer that may be waiting for held output is not to blame for its silence. */
     if (ln_gate_holds(&s->barred) && !s->want_write && next_timeout(s, &status) <= now &&
         (status == LN_EIDLE_TIMEOUT || s->last_write <= s->last_read))

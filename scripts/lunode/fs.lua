@@ -39,9 +39,9 @@ function M.absolute(path)
   return assert(posix.realpath ".") .. "/" .. path
 end
 
----@return string path  of the running program
+---@return string path  of the running program, or of the one that has replaced it
 function M.executable()
-  return (assert(posix.realpath "/proc/self/exe"))
+  return (assert(posix.readlink "/proc/self/exe"):gsub(" %(deleted%)$", ""))
 end
 
 ---@param program string

@@ -1,11 +1,11 @@
 -- Runs subprocesses without blocking the event loop. A program and its descendants are killed when its timeout expires.
 -- Guide: docs/guide/outside.md.
 
-local loop = require "lunode.loop"
 local options = require "lunode.rpc.options"
 local program = require "lunode.program"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
+local timeouts = require "lunode.timeouts"
 
 local M = {}
 
@@ -110,7 +110,7 @@ local function force_end(self)
 end
 
 local function end_in_time(self, seconds)
-  self.timer = loop.timer(seconds, function(timer)
+  self.timer = timeouts.timer(seconds, function(timer)
     if self.timed_out then
       return force_end(self)
     end

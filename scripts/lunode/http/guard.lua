@@ -6,6 +6,7 @@
 
 local loop = require "lunode.loop"
 local scheduler = require "lunode.task.scheduler"
+local timeouts = require "lunode.timeouts"
 
 local clock, on_raise, xpcall = loop.clock, scheduler.on_raise, xpcall
 
@@ -36,6 +37,8 @@ local function on_alarm(self)
   elseif self.task.scope then
     self.expired = self.expired or scheduler.interrupt_error("timed out", "ETIMEDOUT")
     scheduler.interrupt(self.task)
+  elseif timeouts.has_input(self.stream.conn) then
+    self:set_deadline(clock() + timeouts.MOMENT)
   else
     self.stream:close()
   end

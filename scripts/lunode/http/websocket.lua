@@ -10,6 +10,7 @@ local json = require "lunode.json"
 local loop = require "lunode.loop"
 local scheduler = require "lunode.task.scheduler"
 local streams = require "lunode.task.stream"
+local timeouts = require "lunode.timeouts"
 
 local M = {}
 
@@ -197,6 +198,7 @@ end
 local function on_timer(self)
   local stream, interval = self.stream, self.limits.ping_interval
   local is_taking = has_progressed(self) -- a ping or a close frame reaches the peer only after the backlog
+  self.heard = self.heard or timeouts.has_input(stream.conn)
   if self.close_code then
     self.stalled = is_taking and 0 or self.stalled + CLOSE_TIMEOUT
     -- A peer that still sends may be working through the messages in its own receive buffer.

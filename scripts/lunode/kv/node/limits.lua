@@ -5,6 +5,7 @@
 -- (node/client_memory).
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local timeouts = require "lunode.timeouts"
 
 local M = {}
 
@@ -59,7 +60,7 @@ local reading = setmetatable({}, { __mode = "k" }) -- by session: how much it ha
 function M.close_idle(node)
   local now, timeout = node.ctx.now or node:read_clock(), node.settings.timeout * 1000
   for _, session in ipairs(node:list_sessions()) do
-    if now - session.last > timeout and session:may_time_out() then
+    if now - session.last > timeout and session:may_time_out() and not timeouts.has_input(session.conn) then
       local left, seen = session.conn:unacknowledged(), reading[session]
       local delivered = session.conn:stats().bytes_written - left
       if left > 0 and delivered ~= (seen and seen.delivered) then

@@ -59,19 +59,37 @@ local function fail(list, err, time, fails_single)
   end
 end
 
-local function fail_all(self, ...)
+local function all_lists(self)
   local lists = append({}, self.confirmed)
   for _, id in ipairs(sorted.keys(self.asked)) do
     lists[#lists + 1] = self.asked[id]
   end
-  for _, list in ipairs(append(lists, { self.refused, self.fresh })) do
+  return append(lists, { self.refused, self.fresh })
+end
+
+local function fail_all(self, ...)
+  for _, list in ipairs(all_lists(self)) do
     fail(list, ...)
+  end
+end
+
+-- Time in which this process was paused or busy does not count as waiting for a leader.
+local function extend(self, seconds)
+  for _, list in ipairs(all_lists(self)) do
+    for i = 2, #list, 2 do
+      list[i] = list[i] and list[i] + seconds
+    end
   end
 end
 
 -- A sound member that has a read index will get there, however long it takes to catch up. Another one may not.
 local function watch(self)
-  self.timer = loop.timer(self.control.options.heartbeat, function()
+  local options = self.control.options
+  local due = loop.now() + options.heartbeat
+  self.timer = loop.timer(options.heartbeat, function()
+    if loop.now() - due > options.election_timeout then
+      extend(self, loop.now() - due)
+    end
     local health, not_running = self.health, requests.not_running(self.control)
     if health.state ~= "ok" then
       local refusal = self.control.refusal()

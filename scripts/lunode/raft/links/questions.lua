@@ -4,6 +4,7 @@
 
 local loop = require "lunode.loop"
 local sorted = require "lunode.sorted"
+local timeouts = require "lunode.timeouts"
 
 local M = {}
 
@@ -53,7 +54,7 @@ function methods:ask(to, seconds, fn, ...)
   self.count = self.count + 1
   self.asked[number] = {
     to = to, fn = fn,
-    timer = loop.timer(seconds, function()
+    timer = timeouts.timer(seconds, function()
       self.silent[to] = true
       finish(self, number, nil, "no answer", false)
     end),

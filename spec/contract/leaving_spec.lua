@@ -1,0 +1,88 @@
+-- What a server learns of a client that has left while the server was busy with it.
+
+local kit = require "spec.contract.kit"
+
+local function contract(world)
+  local task = world.task
+
+  it("reports no room after a reset, and still delivers the remaining messages", function()
+    local messages, writable, results, is_closed = {}, 0, {}, false
+    local client, server = kit.pair(world, {}, {
+      decoder = "line", high = 10, low = 5,
+      on_message = function(conn, line)
+        messages[#messages + 1] = line
+        if line == "a" then
+          return conn:pause()
+        end
+        results[#results + 1] = conn:write "x"
+        return "a reply above the high watermark"
+      end,
+      on_writable = function() writable = writable + 1 end,
+      on_hangup = function(conn) conn:resume() end,
+      on_close = function() is_closed = true end,
+    })
+    client:write "a\nb\nc\n"
+    kit.till(world, function() return messages[1] and server:stats().bytes_read == 6 end)
+    client:reset()
+    kit.till(world, function() return is_closed end)
+    assert.same({ { "a", "b", "c" }, { false, false }, 0 }, { messages, results, writable })
+  end)
+
+  it("closes a connection that waits for room after a reset, also with on_hangup", function()
+    local is_closed = false
+    local client, server = kit.pair(world, {}, {
+      on_read = function(conn) conn:pause() end,
+      on_hangup = function(conn) assert.is_false(conn:write "x") end,
+      on_close = function() is_closed = true end,
+    })
+    client:write "a"
+    kit.till(world, function() return server:stats().bytes_read == 1 end)
+    client:shutdown()
+    kit.settle(world)
+    client:reset()
+    server:write "provokes the reset"
+    kit.till(world, function() return is_closed end)
+  end)
+
+  for _, how in ipairs { "close", "shutdown", "reset" } do
+    it("tells a stream's task of a " .. how, function()
+      local calls, line = 0, nil
+      local server <close> = assert(task.listen(kit.HOST, 0, {}, function(stream)
+        local left = task.event()
+        line = stream:read_line()
+        stream:on_hangup(function()
+          calls = calls + 1
+          left:resolve()
+        end)
+        left:wait()
+      end))
+      local client = kit.connect(world, select(2, server:sock()), {})
+      client:write "pop\n"
+      kit.till(world, function() return line end)
+      client[how](client)
+      kit.till(world, function() return server:connections() == 0 end)
+      assert.equal(1, calls)
+    end)
+  end
+
+  it("logs that a script needs on_hangup if its on_end is delayed", function()
+    local logger, gate, count = world.require "lunode.logger", task.event(), 0
+    local sink = logger.sink
+    local _ <close> = setmetatable({}, { __close = function() logger.sink = sink end })
+    function logger.sink(_, text)
+      count = count + (text:find "end the wait in on_hangup" and 1 or 0)
+    end
+    local client, server = kit.pair(world, {}, {
+      decoder = "line", on_message = task.handler(function() gate:wait() end), on_end = function(conn) conn:close() end,
+    })
+    client:write "pop\nping\n"
+    client:close()
+    kit.till(world, function() return count > 0 end)
+    gate:resolve()
+    kit.till(world, function() return not server:is_open() end)
+  end)
+end
+
+local real, simulated = kit.both()
+describe("a client that has left:", function() contract(real) end)
+describe("a client that has left, simulated:", function() contract(simulated) end)
