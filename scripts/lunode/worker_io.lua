@@ -13,7 +13,7 @@ local text_file = require "lunode.text_file"
 
 local M = {}
 
-local EXECUTABLE = fs.executable() -- now, because an upgrade may replace the file
+local EXECUTABLE = fs.executable()
 local EXIT_TIMEOUT = 2 -- seconds for the finalizers of a worker's module
 local MAX_LINE = 64 << 10
 

@@ -94,6 +94,14 @@ local function contract(world, has_virtual_time)
     assert.matches("was killed after a cancellation", world.require("lunode.logger").recent()[1].text)
   end)
 
+  with_pool("with let_finish completes a call that was cancelled", { let_finish = true }, function(pool)
+    pool:call "count"
+    local running = begin(pool, "sleep", { 0.01 })
+    running:cancel()
+    running:join()
+    assert.equal(3, pool:call "count")
+  end)
+
   with_pool("waits longer after each crash", {}, function(pool)
     local started = world.loop.now()
     for _ = 1, 4 do pool:call "exit" end
@@ -156,8 +164,37 @@ local function contract(world, has_virtual_time)
     end, module)
   end
 
+  with_pool("does not start a call that has too little time left", {}, function(pool)
+    pool:call("sleep", { 1 })
+    local running, late = begin(pool, "sleep", { 1 }), begin(pool, "sleep", { 1 }, { timeout = 1.5 })
+    local short = begin(pool, "count", {}, { timeout = 1.5 })
+    assert.same({ 2, "ETIMEDOUT definite", 3 }, { running:join(), outcome(late:join()), short:join() })
+  end)
+
+  with_pool("finishes a burst that fits into its timeout", { count = 2, timeout = 2.3 }, function(pool)
+    local burst = {}
+    for i = 1, 4 do burst[i] = begin(pool, "sleep", { 1 }) end
+    for _, call in ipairs(burst) do assert(call:join()) end
+  end)
+
+  with_pool("is replaced without a backoff after cancellations", {}, function(pool)
+    for _ = 1, 10 do
+      pool:call "count"
+      begin(pool, "sleep", { 1000 }):cancel()
+    end
+    assert.equal(1, pool:call("count", {}, { timeout = 0.5 }))
+  end)
+
+  with_pool("with let_finish is killed after the pool's timeout", { let_finish = true, timeout = 4 }, function(pool)
+    pool:call "count"
+    assert.equal("ETIMEDOUT unknown", outcome(pool:call("sleep", { 3 }, { timeout = 1 })))
+    assert.equal(3, pool:call "count")
+    begin(pool, "sleep", { 1000 }):cancel()
+    assert.equal(1, pool:call("count", {}, { timeout = 5 }))
+  end)
+
   with_pool("counts failures at the same time once for its backoff", { count = 6 }, function(pool)
-    for _ = 1, 6 do begin(pool, "sleep", { 1000 }, { timeout = 1 }) end
+    for _ = 1, 6 do begin(pool, "sleep_and_exit", { 1 }) end
     task.sleep(5)
     pool:call "exit"
     assert.equal(1, pool:call("count", {}, { timeout = 1 }))

@@ -22,6 +22,11 @@ function M.sleep(seconds)
   return M.count()
 end
 
+function M.sleep_and_exit(seconds)
+  M.sleep(seconds)
+  M.exit()
+end
+
 function M.swap_global(value)
   local before = rawget(_G, "in_worker")
   rawset(_G, "in_worker", value)

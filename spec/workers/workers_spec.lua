@@ -113,6 +113,29 @@ for _, kind in ipairs { "custom node", "service" } do
   end)
 end
 
+describe("the programs of a worker end", function()
+  local JOBS = [[return { run = function()
+    require("lunode.process").start { "sh", "-c", "echo $$ > started; exec sleep 1000" }
+    os.execute "echo $$ > executed; exec sleep 1000"
+  end }]]
+  local MAIN = [[local pool = require("lunode.workers").start("jobs", { timeout = 1000 })
+    local call = require("lunode.task").spawn(pool.call, pool, "run")
+    require("lunode.loop").signal("USR1", function() call:cancel() end)]]
+
+  for cause, signal in pairs { ["when it is killed"] = "USR1", ["when its parent dies"] = "USR2" } do
+    it(cause, function()
+      local dir = tmp.dir()
+      tmp.write(dir .. "/jobs.lua", JOBS)
+      local parent, pids = lunode.start { "run", tmp.write(dir .. "/main.lua", MAIN), cwd = dir }, {}
+      for i, name in ipairs { "/started", "/executed" } do
+        pids[i] = wait.till(function() return tonumber(tmp.read(dir .. name) or "") end)
+      end
+      parent:kill(signal)
+      wait.till(function() return has_ended(pids[1]) and has_ended(pids[2]) end)
+    end)
+  end
+end)
+
 describe("the settings of workers", function()
   local ASK = [[local function ask(pool)
     require("lunode.task").spawn(function() print("got", pool:call "get") end)

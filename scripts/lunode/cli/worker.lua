@@ -49,6 +49,9 @@ function M.main()
   loop.timer(MAX_SLEEP, function() end, MAX_SLEEP) -- so that a call that waits for nothing sleeps until its timeout
   while true do
     local request = receive()
+    for _ = 1, 2 do -- a kept connection may have a last message, and then its end
+      loop.step(0)
+    end
     is_answered = false
     loop.defer(function() serve(request) end)
     while not is_answered do
