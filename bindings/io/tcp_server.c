@@ -52,10 +52,25 @@ static void on_accept(struct ln_tcp_server *server, struct ln_stream *s, void *a
         ln_stream_discard(s);
 }
 
+/* Whoever keeps a closed server must not keep the code that it has called. */
+static int forget_callbacks(lua_State *L) {
+    const struct server_box *box = lua_touserdata(L, 1);
+    ln_process_push_pinned(L, box->process, box->ref);
+    lua_getiuservalue(L, -1, CALLBACKS);
+    for (lua_pushnil(L); lua_next(L, -2) != 0; lua_pop(L, 1))
+        if (lua_isfunction(L, -1)) {
+            lua_pushvalue(L, -2);
+            lua_pushboolean(L, false);
+            lua_rawset(L, -5);
+        }
+    return 0;
+}
+
 static void on_close(struct ln_tcp_server *server, void *arg) {
     struct server_box *box = arg;
     (void)server;
     box->server = NULL;
+    (void)ln_process_call(box->process, forget_callbacks, box, 0);
     ln_process_unpin(box->process->main, box->process, &box->ref);
 }
 

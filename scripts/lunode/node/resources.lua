@@ -75,10 +75,10 @@ M.on_dismissed = function() end
 function M.new(related)
   return setmetatable({
     name = nil, is_loading = false, opened = {}, compact_at = MIN_PRUNED, tasks = {}, prune_at = MIN_PRUNED,
-    taken = {}, files = {}, file_count = 0, is_displaced = false, listeners = {}, predecessors = {}, served = {},
+    taken = {}, files = {}, file_count = 0, is_displaced = false, listeners = {}, predecessors = {},
     handlers = setmetatable({}, WEAK_KEYS), deadline = math.huge, is_rehearsal = false, is_retired = false,
     is_closed = false, borrowers = 0, on_take_over = {}, versions = related and related.versions or {},
-    routes = setmetatable({}, WEAK_KEYS),
+    routes = setmetatable({}, WEAK_KEYS), served = setmetatable({}, WEAK_KEYS),
   }, metatable)
 end
 
