@@ -11,7 +11,7 @@ local function add(ctx, row, amount)
   return sum
 end
 
-local own = {}
+local own, stopped_timers = {}, 0
 
 function own.hello(client) return ("%s %s"):format(EDITION, client.data.name) end
 function own.name(client, name) client.data.name = name return "named" end
@@ -25,6 +25,15 @@ function own.timeout(client, seconds) client:timeout(tonumber(seconds)) return "
 function own.expel(client, seconds) loop.timer(tonumber(seconds), function() client:close() end) return "ok" end
 function own.tick(client) loop.timer(1, function() client.data.ticks = (client.data.ticks or 0) + 1 end, 1) end
 function own.beat() end
+function own.stopped() return tostring(stopped_timers) end
+function own.heartbeats(client)
+  loop.timer(1, function(timer)
+    if not client:is_open() then
+      stopped_timers = stopped_timers + 1
+      timer:close()
+    end
+  end, 1)
+end
 function own.address(client) return client.address end
 function own.raise() error "a mistake" end
 function own.unformatted(client) client:call("add", { "k" }) end

@@ -104,7 +104,45 @@ local function call(address, name, key, value)
   return number, not number and (line or "no reply") or nil
 end
 
+-- It sends a heartbeat every half second, and holds its session until the end.
+local function holder(plan, member)
+  local task = require "lunode.task"
+  task.spawn(function()
+    local stream <close> = assert(task.connect(member, PORT))
+    stream:write "timeout 1.5\nwatch news/\nhold\n"
+    task.spawn(function()
+      repeat until not stream:read()
+      assert(plan.is_over, "a client that was never silent is disconnected")
+    end)
+    while not plan.is_over do
+      stream:write "beat\nget k\n"
+      task.sleep(0.5)
+    end
+  end)
+end
+
+-- Each pause is longer than the clients' timeouts, and shorter than a lease.
+local function pauses(world)
+  service.simulate(world, SCRIPT)
+  local plan, rng = { sessions = {}, taken = {}, jobs = 0, pushes = 0, running = 1 }, world:stream "pauses"
+  world:run(3)
+  world:node("client", client, { plan }).is_client = true
+  for _, member in ipairs(MEMBERS) do
+    world:node("holder-" .. member, holder, { plan, member }).is_client = true
+  end
+  for _, member in ipairs(MEMBERS) do
+    world:run(rng:between(1, 2))
+    world:fault { kind = "pause", nodes = { member }, duration = rng:between(2, 4) }
+    world:run(4)
+  end
+  world:eventually("pushes arrive", function() return plan.pushes > 0 end, 60)
+  plan.is_over = true
+  world:eventually("the client has left", function() return plan.running == 0 end, 60)
+end
+
 describe("a service's protocol", function()
+  sim_it("keeps the clients of a member that is paused for longer than their timeout", common.options(1, 100), pauses)
+
   sim_it("keeps the order of requests and pushes, and ends each session once", common.options(2, 200), workload)
 
   sim_it("is linearizable", common.options(2, 100), function(world)

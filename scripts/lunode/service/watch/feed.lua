@@ -18,6 +18,7 @@ local MAX_REUSED = 64 -- elements of a queue that is kept when it is empty
 ---@field caller lunode.service.caller?
 ---@field map lunode.prefix_map?  that has its topic
 ---@field since integer  it gets the entries after this one
+---@field is_ending boolean?  an unwatch waits for the earlier replies
 ---@field list table|false|nil  its topic, until it is removed
 
 ---@class lunode.service.feed
