@@ -8,6 +8,7 @@
 -- A request is encoded once, and has the same msgid on all links. The notification "$/timeout" sets the timeout of the
 -- requests that follow it.
 
+local congestion = require "lunode.rpc.congestion"
 local deadlines = require "lunode.rpc.deadlines"
 local errors = require "lunode.rpc.errors"
 local list = require "lunode.task.list"
@@ -28,6 +29,7 @@ local MAX_BYTES = 64 << 20 -- of unanswered calls
 local RESERVED = 1 << 20 -- bytes of unanswered calls that are sent even if the socket's queue is full
 local MAX_QUEUED = 2 * M.MAX_MESSAGE -- unless it has this many: calls that have timed out still occupy it
 local MAX_HELD = 16 << 20 -- bytes of waiting calls that are kept encoded; others are encoded again in their turn
+local MIN_BACKLOG = 8 << 10 -- undelivered bytes, from which the link may count as overloaded
 local OVERHEAD = 512 -- bytes that a waiting call takes, apart from its encoding
 
 ---@alias lunode.node.custom.on_end fun(request: table, id: string, value: any, err: lunode.rpc.error?, wake: function)
@@ -49,6 +51,7 @@ local OVERHEAD = 512 -- bytes that a waiting call takes, apart from its encoding
 ---@field connection lunode.rpc.connection
 ---@field incarnation string  identifies the member's process
 ---@field calls lunode.rpc.deadlines  the requests, sent or waiting
+---@field private congestion lunode.rpc.congestion
 ---@field private max_calls integer
 ---@field private timeout number  seconds that the receiver gives each handler
 ---@field private held table<integer, table>  the entries of the two queues, by msgid
@@ -134,6 +137,18 @@ function methods:pump()
   drain(self, self.direct)
 end
 
+-- The bytes that the member's machine has got, and those that are on their way or wait.
+local function measure(self)
+  local conn = self.connection.conn
+  local stats, unacknowledged = conn:stats(), conn:unacknowledged()
+  return stats.bytes_written - unacknowledged, stats.queued + unacknowledged + self.held_bytes
+end
+
+local function is_congested(self, request)
+  local delivered, backlog = measure(self)
+  return self.congestion:refuses(delivered, backlog, request.timeout)
+end
+
 ---@param request lunode.node.custom.request
 ---@param bytes string
 ---@return lunode.rpc.error? refusal
@@ -143,6 +158,8 @@ function methods:send(request, bytes)
     return errors.definite("EMSGSIZE", too_large(request.name, #bytes))
   elseif calls.entries[id] then
     return errors.definite("EBUSY", "the msgid is still in use, 2^32 calls later")
+  elseif self.congestion.since and is_congested(self, request) then
+    return errors.definite("EBUSY", ("%s was not sent: the link to %s is overloaded"):format(request.name, self.id))
   end
   calls:add(id, request)
   if not queue.first and has_room(self, queue) then
@@ -195,6 +212,7 @@ end
 
 local function expire(self, request)
   local err
+  self.congestion:suspect((measure(self)))
   if self.held[request.id] then
     release(self, self.held[request.id])
     err = errors.definite("ETIMEDOUT", ("%s was not sent in time: %s is congested"):format(request.name, self.id))
@@ -244,7 +262,7 @@ end
 function M.new(connection, incarnation)
   local self = setmetatable({
     id = connection.address, connection = connection, incarnation = incarnation,
-    max_calls = M.MAX_CALLS, timeout = M.TIMEOUT, held = {}, held_bytes = 0,
+    max_calls = M.MAX_CALLS, timeout = M.TIMEOUT, held = {}, held_bytes = 0, congestion = congestion.new(MIN_BACKLOG),
     nested = { first = false, last = false, count = 0, bytes = 0, factor = M.NESTED_FACTOR },
     direct = { first = false, last = false, count = 0, bytes = 0, factor = 1 },
   }, metatable)

@@ -1,5 +1,6 @@
 -- What a script gets from `driver.open` and from `self:replicate`: the public part of a driver.
 
+local backlogs = require "lunode.raft.driver.backlog"
 local prompt_writes = require "lunode.repl.writes"
 
 local M = {}
@@ -19,8 +20,12 @@ function M.new(driver, owned)
     change = function(_, change, fn) return driver:change(change, owned(fn)) end,
     transfer = function(_, to, fn) return driver:transfer(to, owned(fn)) end,
   } or {}
+  local backlog = backlogs.new(function(...) return driver:propose(...) end)
   function facade.propose(_, payload, fn, context, prefix)
     prompt_writes.announce() -- not in the driver, because lunode's own callers must not be suspended
+    if not fn then
+      return backlog:propose(payload, context, prefix)
+    end
     return driver:propose(payload, owned and owned(fn) or fn, context, prefix)
   end
   for _, name in ipairs(METHODS) do
