@@ -71,7 +71,9 @@ function M.compile_field(path, name, given)
   given = type(given) == "table" and given or { type = given }
   suggest.check(path, given, { "max", "min", "pattern", "type" }, 0)
   local kind, mark = tostring(given.type):match "^(.-)(%??)$"
-  require_that(suggest.nearest(kind, TYPES) == kind, "%s: there is no type %s%s", path, kind, suggest.hint(kind, TYPES))
+  if not collections.index_of(TYPES, kind) then
+    error(("%s: there is no type %s%s"):format(path, kind, suggest.hint(kind, TYPES)), 0)
+  end
   require_that(not (given.min or given.max) or kind ~= "boolean" and kind ~= "table" and math_type(given.min or 0)
     and math_type(given.max or 0), "%s: min and max must be numbers, and apply only to numbers and strings", path)
   require_that(not given.pattern or kind == "string" and type(given.pattern) == "string",
