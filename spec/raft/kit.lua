@@ -103,8 +103,9 @@ local function store_machine(state)
       return true
     end,
     pad = function(bytes)
+      local value = ("x"):rep(1000)
       for i = 1, bytes // 1000 do
-        rows:put(("p%08d"):format(i), ("x"):rep(1000))
+        rows:put(("p%08d"):format(i), value)
       end
       return true
     end,

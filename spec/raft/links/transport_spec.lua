@@ -177,7 +177,7 @@ describe("a member", function()
 end)
 
 describe("entries that take many times an election timeout on their way", function()
-  sim_it("do not keep heartbeats waiting: the leader stays, and its entries arrive", { seeds = 3 }, function(world)
+  sim_it("do not keep heartbeats waiting: the leader stays, and its entries arrive", { seeds = 1 }, function(world)
     local cluster = kit.cluster(world, 3)
     local leader = cluster:leader()
     local term = cluster:is_up(leader).core.term

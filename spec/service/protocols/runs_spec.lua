@@ -247,8 +247,10 @@ describe("a pipeline of calls", function()
     assert.matches("the result cannot be sent", reported)
   end)
 
+  local MIB = 'local MIB = ("x"):rep(1 << 20)' -- once, because `rep` copies byte by byte
+
   sim_it("is paused while its client does not read the responses", { seeds = 1 }, function(world)
-    local script = kit.script 'read = { get = function() return ("x"):rep(1 << 20) end }'
+    local script = kit.script("read = { get = function() return MIB end }", MIB)
     local cluster = kit.start(world, script, { members = 1 })
     local server = cluster.members[cluster:settle()].servers[1]
     cluster:spawn(function()
@@ -268,7 +270,7 @@ describe("a pipeline of calls", function()
   } do
     local port, kind, request = table.unpack(case)
     sim_it(("gets more large %s results than port %d queues"):format(kind, port), { seeds = 1 }, function(world)
-      local script = kit.script(kind .. ' = { get = function() return ("x"):rep(1 << 20) end }')
+      local script = kit.script(kind .. " = { get = function() return MIB end }", MIB)
       local cluster, received = kit.start(world, script, { members = 1 }), 0
       cluster:settle()
       cluster:spawn(function()
