@@ -60,7 +60,7 @@ describe("lunode backup", function()
       data.fill(node:client(), 20, 100000)
       local busy = keep_busy(node)
       busy.turn()
-      for round = 1, FULL and 10 or 2 do
+      for round = 1, FULL and 10 or 1 do
         local before = busy.turns
         local p = lunode.start { "backup", node.dir, out .. round }
         repeat

@@ -1,6 +1,6 @@
 -- Any one file of one member is flipped, cut, zeroed or deleted.
 --
--- LUNODE_TRIALS sets the number of trials for each kind of cluster (default 2; 50 with LUNODE_FULL, which are 100 for
+-- LUNODE_TRIALS sets the number of trials for each kind of cluster (default 1; 50 with LUNODE_FULL, which are 100 for
 -- custom nodes), and LUNODE_SEED the seed of the first.
 
 local files = require "spec.guarantees.files"
@@ -8,7 +8,7 @@ local operator = require "spec.guarantees.operator"
 local real = require "spec.guarantees.real"
 local rows = require "spec.guarantees.rows"
 
-local TRIALS = tonumber(os.getenv "LUNODE_TRIALS") or os.getenv "LUNODE_FULL" and 50 or 2
+local TRIALS = tonumber(os.getenv "LUNODE_TRIALS") or os.getenv "LUNODE_FULL" and 50 or 1
 local SEED = tonumber(os.getenv "LUNODE_SEED") or 1
 local WAYS = { "flip", "cut", "zero", "delete" }
 

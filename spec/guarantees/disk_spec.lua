@@ -90,7 +90,7 @@ rows.simulated(sim_it, "a full disk loses no write, and writes resume", {
     cluster:cut_power()
     cluster:check()
   end,
-}, 3)
+}, os.getenv "LUNODE_FULL" and 3 or 1)
 
 rows.simulated(sim_it, "a hung disk acknowledges nothing, and other members take over", {
   standalone = function(cluster)

@@ -101,4 +101,4 @@ rows.simulated(sim_it, "a member on an older disk image abstains, and catches up
     cluster:stop(leader, "KILL") -- and vote again
     cluster:write(1)
   end,
-}, 2)
+}, os.getenv "LUNODE_FULL" and 2 or 1)

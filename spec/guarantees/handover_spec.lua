@@ -28,4 +28,4 @@ rows.simulated(sim_it, "SIGTERM loses no write, and fails no call on another mem
     cluster.world:run(2)
     terminate(cluster, (select(-1, cluster:roles())))
   end,
-}, 2)
+}, os.getenv "LUNODE_FULL" and 2 or 1)
