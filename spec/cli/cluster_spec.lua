@@ -6,6 +6,7 @@ local patience = require "lunode.test.patience"
 local ports = require "lunode.test.ports"
 local redis = require "spec.support.redis"
 local task = require "lunode.task"
+local till_seldom = require "spec.support.till_seldom"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -300,7 +301,7 @@ describe("lunode cluster, beside three members with a secret and a password", fu
     end
 
     c.nodes.n5:kill9()
-    wait.till(function()
+    till_seldom(function()
       code, out = c:run("n1", "status")
       return code == 1 and out:find "\nn5 +%? .* unreachable\n"
     end, 20, "n5 to be missed")
@@ -316,7 +317,7 @@ describe("lunode cluster, beside three members with a secret and a password", fu
     c.nodes.n2:kill9()
     c.nodes.n3:kill9()
     local code, out, err
-    wait.till(function()
+    till_seldom(function()
       code, out, err = c:run("n1", "wait", "leader", "--timeout", "0.3")
       return code == 1
     end, 20, "n1 to step down")

@@ -9,6 +9,7 @@ local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
 local services = require "spec.support.services"
 local stores = require "lunode.store"
+local till_seldom = require "spec.support.till_seldom"
 local wait = require "lunode.test.wait"
 
 local function run(...)
@@ -74,7 +75,7 @@ describe("lunode cluster verify and rebuild, for kv", function()
     assert.matches("\nlunode_raft_diverged 1\n", select(2, run("curl", "-s", page .. "/metrics")))
     command(0, "n3 has the same data as n%d", "rebuild", "n3")
     assert.equal("10", n3:ask("GET", "balance"))
-    wait.till(function()
+    till_seldom(function()
       return select(2, run("curl", "-s", page .. "/readyz")) == "ok\n"
     end)
 

@@ -7,6 +7,7 @@ local maps = require "lunode.groups.map"
 local ports = require "lunode.test.ports"
 local resp = require "lunode.resp"
 local table_of = require "lunode.cli.groups_table"
+local till_seldom = require "spec.support.till_seldom"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -30,7 +31,7 @@ local function store()
   end
   local function run(...)
     local words, code, out = { "cluster", "--yes", env = { LUNODE_NODE = "127.0.0.1:" .. nodes[1].port }, ... }
-    wait.till(function()
+    till_seldom(function()
       code, out = lunode.run(words)
       return code == 0
     end, 30)
@@ -102,7 +103,7 @@ g1 → g3  5461 slots  5462-10922
       return lunode.run { "cluster", env = { LUNODE_NODE = "127.0.0.1:" .. port }, ... }
     end
     local code, out, err
-    wait.till(function() -- until it leads its group, and has its slots
+    till_seldom(function() -- until it leads its group, and has its slots
       code, out = run "groups"
       return code == 0 and out:find "g1 +n1 +n1 +16,384"
     end, 20)
@@ -127,7 +128,7 @@ g1 → g3  5461 slots  5462-10922
     data.fill(nodes[1]:client(), 400, 100000)
     start(2, disk .. "/data")
     run("move", "0-16383", "g2", "--no-wait")
-    wait.till(function()
+    till_seldom(function()
       local code, out = lunode.run { "cluster", "groups", "--node", "127.0.0.1:" .. nodes[1].port }
       return code == 1 and out:find "migration to g2 is blocked: .* full disk"
     end, 60)
@@ -187,7 +188,7 @@ g1 → g3  5461 slots  5462-10922
     end
     run("move", tostring(comes), "g2", "--rate", "1kb", "--no-wait")
     local backup
-    wait.till(function() -- it has a part of what is on its way
+    till_seldom(function() -- it has a part of what is on its way
       backup = back_up(nodes[2])
       return select(2, lunode.run { "dump", backup }):find "{comes}"
     end, 30)

@@ -5,6 +5,7 @@ local loop = require "lunode.loop"
 local lunode = require "spec.support.lunode"
 local process = require "lunode.test.process"
 local tcp_server = require "lunode.tcp_server"
+local till_seldom = require "spec.support.till_seldom"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -269,7 +270,7 @@ describe("lunode up", function()
     local here = workspace()
     local first = here.host .. ":7001"
     local up = here.start("--members", "2")
-    wait.till(function()
+    till_seldom(function()
       lunode.run { "cluster", "remove", "n2", "--node", first }
       local status = json.decode((select(2, lunode.run { "cluster", "status", "--node", first, "--format", "json" })))
       return status and status.leader == "n1" and status.voters == 1

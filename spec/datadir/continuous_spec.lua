@@ -7,6 +7,7 @@ local json = require "lunode.json"
 local loop = require "lunode.loop"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
+local till_seldom = require "spec.support.till_seldom"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -34,7 +35,7 @@ describe("a continuous backup", function()
 
   -- Until the copy has so many entries.
   local function wait_for(index)
-    wait.till(function()
+    till_seldom(function()
       local _, text = lunode.run { "check", out }
       return tonumber(text:match "up to %S+ %(entry (%d+)%)\n$" or 0) >= index
     end, 20, "entry " .. index)
@@ -70,7 +71,7 @@ describe("a continuous backup", function()
     node:start()
     set "5"
     wait_for(5)
-    wait.till(function() -- what its page tells
+    till_seldom(function() -- what its page tells
       local _, told = lunode.run { "attach", "-e", "node.runtime.followed and node.runtime.followed.since", node.dir }
       return math.abs((tonumber(told) or 0) - moment) < 60
     end)
@@ -173,7 +174,7 @@ describe("a continuous backup", function()
       client:call "EXEC"
     end
     client:call("SET", "end", "1")
-    wait.till(function()
+    till_seldom(function()
       return data.sh("%s dump --log %s/2*", lunode.bin, out):find 'SET "end"'
     end)
     assert.equal("7", restored "n")
@@ -187,7 +188,7 @@ describe("a continuous backup", function()
     local other = lunode.kv { "--id", "n2", "--cluster-listen", addresses[2], "--cluster-init", init }
     local function back_up(key)
       wait.till(function() return node:client():call("SET", key, "1").ok end, 60, "a leader")
-      wait.till(function() return select(2, lunode.run { "dump", out }):find(key) end, 60, key)
+      till_seldom(function() return select(2, lunode.run { "dump", out }):find(key) end, 60, key)
     end
     follow()
     back_up "first_key"
@@ -251,7 +252,7 @@ describe("a continuous backup", function()
 
     local function label_at(moment)
       local dir = tmp.dir() .. "/restored"
-      wait.till(function() return lunode.run { "restore", out, dir, "--to", moment } == 0 end, 60)
+      till_seldom(function() return lunode.run { "restore", out, dir, "--to", moment } == 0 end, 60)
       return lunode.kv({ dir = dir }):client():call "LABEL"
     end
 
@@ -353,7 +354,7 @@ describe("a continuous backup", function()
     data.sh("mv %s/2* %s", out, out .. os.date("!/%Y-%m-%dT%H%M%SZ", os.time() - 86400 - 60))
     set "2"
     follow()
-    wait.till(function()
+    till_seldom(function()
       local _, text = lunode.run { "check", out }
       return #history.list(out) == 2 and text:find ": covers " and not text:find "has a gap"
     end, 20, "a second copy that joins the first")

@@ -1,6 +1,7 @@
 -- What the tools for data directories say of a member that is known to have diverged.
 local lunode = require "spec.support.lunode"
 local shell_page = require "spec.support.shell_page"
+local till_seldom = require "spec.support.till_seldom"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -23,8 +24,8 @@ it("the backup of a diverged member has a warning, whether it runs or not", func
   tmp.write(dir .. "/c.lua", SCRIPT)
   local up = lunode.start { cwd = dir, "up", "--listen", host .. ":7000", "c.lua" }
   wait.till(function() return assert(up:is_alive(), up:stderr()) and up:stdout():find "ready" end, 120)
-  wait.till(function() return run("repl", "-e", ("peer('%s:7000'):diverge()"):format(host)):find "^0 true" end, 120)
-  wait.till(function()
+  till_seldom(function() return run("repl", "-e", ("peer('%s:7000'):diverge()"):format(host)):find "^0 true" end, 120)
+  till_seldom(function()
     run("cluster", "verify", "--data", "cluster")
     return up:stderr():find "health: the data of n3 have diverged"
   end, 120)

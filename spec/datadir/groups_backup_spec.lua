@@ -9,6 +9,7 @@ local redis = require "lunode.redis"
 local task = require "lunode.task"
 local tcp_client = require "lunode.tcp_client"
 local tcp_server = require "lunode.tcp_server"
+local till_seldom = require "spec.support.till_seldom"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -29,7 +30,7 @@ end
 
 local function succeed(node, ...)
   local words = { ... }
-  wait.till(function() return cluster(node, table.unpack(words)) == 0 end, 120)
+  till_seldom(function() return cluster(node, table.unpack(words)) == 0 end, 120)
 end
 
 local function start(server, group, dir)
@@ -91,7 +92,7 @@ describe("the continuous backup of a shard", function()
     local script = "redis.pcall('INCR', 'bob') return redis.call('INCR', KEYS[1])" -- bob is in a slot of g2
     assert.equal(1, client:call("EVAL", script, 1, "alice"))
     local now = ("@%.3f"):format(require("lunode.loop").time() + 0.01)
-    wait.till(function() return run("restore", "--to", now, dir .. "/history", dir .. "/restored") == 0 end, 60)
+    till_seldom(function() return run("restore", "--to", now, dir .. "/history", dir .. "/restored") == 0 end, 60)
     shard:kill9()
     assert.equal(0, (run("backup", shard.dir, dir .. "/killed")))
     assert.equal(0, (process.run { "tar", "-xzf", "spec/formats/shard-entries-1.tar.gz", "-C", dir }))
@@ -109,7 +110,7 @@ describe("the continuous backup of a shard", function()
     wait.till(function() return follower:stdout():find "following" end, 60)
     assert.equal(1, client:call("MSETNX", "alice", "1", "bob", "2"))
     local now = ("@%.3f"):format(require("lunode.loop").time() + 0.01)
-    wait.till(function() return run("restore", "--to", now, dir .. "/history", dir .. "/data") == 0 end, 60)
+    till_seldom(function() return run("restore", "--to", now, dir .. "/history", dir .. "/data") == 0 end, 60)
 
     local node = lunode.kv { dir = dir .. "/data" }
     assert.equal(3, node:client():call("INCRBY", "bob", "3")) -- a slot of g2
@@ -145,7 +146,7 @@ describe("lunode cluster backup", function()
     local plant = 'node.db.store:put(require("lunode.kv.keys").row "bob", require("lunode.kv.keys").string_value "7")'
     assert.equal(0, (run("attach", "-e", plant, node.dir)))
     node:client():call("INCR", "bob") -- neither of two members is a majority, so both keep serving
-    wait.till(function() return select(2, cluster(node, "verify")):find "diverged" end, 60)
+    till_seldom(function() return select(2, cluster(node, "verify")):find "diverged" end, 60)
     local code, output = cluster(node, "backup", tmp.dir() .. "/out")
     assert.equal(0, code, output)
     assert.matches("warning: group g2: the leader's data differ", output)

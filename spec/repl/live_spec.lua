@@ -5,6 +5,7 @@ local loop = require "lunode.loop"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
+local till_seldom = require "spec.support.till_seldom"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -63,9 +64,9 @@ local function start(kind, env)
       return %s]]):format(kind.client or "peer", node.address, calls, code), ...)
   end
   function node.logs(pattern)
-    wait.till(function() return node.process:stderr():find(pattern) end, 60, pattern)
+    wait.till_final(function() return node.process:stderr():find(pattern) end, 60, pattern)
   end
-  wait.till(function()
+  till_seldom(function()
     assert(not node.process:stderr():find "^lunode: ", node.process:stderr())
     return node.eval "1" == "1\n"
   end, 30, "the console")

@@ -4,6 +4,7 @@ local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
 local terminal = require "spec.support.terminal"
+local till_seldom = require "spec.support.till_seldom"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -34,7 +35,7 @@ local function start(script)
     local _, out, err = lunode.run { "attach", "a", "b c", cwd = dir, ... }
     return out .. err
   end
-  wait.till(function()
+  till_seldom(function()
     return attach("-e", "tasks()"):find(script and "\nn1 .*\nn2 " or "handling hold.*handling hold")
   end, 60)
   return attach, dir, nodes

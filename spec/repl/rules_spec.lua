@@ -3,6 +3,7 @@
 
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
+local till_seldom = require "spec.support.till_seldom"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -63,7 +64,9 @@ local function start(dir, name, words)
   local address = "127.0.0.1:" .. ports.free()
   local all = { cwd = dir, table.unpack(words) }
   local node = lunode.start(table.move({ "--data", name, "--listen", address }, 1, 4, #all + 1, all))
-  wait.till(function() return assert(node:is_alive(), node:stderr()) and attach(dir, name, "-e", "1") == "1\n" end, 60)
+  till_seldom(function()
+    return assert(node:is_alive(), node:stderr()) and attach(dir, name, "-e", "1") == "1\n"
+  end, 60)
   return address
 end
 
@@ -74,7 +77,7 @@ for name, kind in pairs(KINDS) do
     local load = 'c = %s(%q) while true do pcall(function() c:login("ann", %q) end) pcall(function() c:idle() end) '
       .. "task.sleep(0.1) end"
     lunode.start { "repl", "-e", load:format(kind.client, start(dir, "a", kind.words), SECRET) }
-    wait.till(function() return attach(dir, "a", "-e", "errors()"):find "app.lua:3" end, 60)
+    till_seldom(function() return attach(dir, "a", "-e", "errors()"):find "app.lua:3" end, 60)
     for _, tools in ipairs { TOOLS, kind.tools } do
       for tool, expected in pairs(tools) do
         local out = attach(dir, "a", "-e", tool)

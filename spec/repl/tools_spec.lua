@@ -6,8 +6,8 @@ local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
 local service = require "lunode.service"
 local services = require "spec.support.services"
+local till_seldom = require "spec.support.till_seldom"
 local tmp = require "lunode.test.tmp"
-local wait = require "lunode.test.wait"
 
 local function has(text, out)
   assert.truthy(out:find(text, 1, true), ("no %q in:\n%s"):format(text, out))
@@ -123,7 +123,7 @@ describe("the console of a service", function()
       process.start { lunode.bin, "run", script, "--data", dir .. "/data", "--listen", address, "--http", http }
     local shop <close> = service.connect { address }
     assert.equal(1, shop:call("add", { "a", 1 }, { timeout = 30 }))
-    wait.till(function()
+    till_seldom(function()
       return attach(dir .. "/data", "1") == "1\n"
     end, 30, "the console")
     return dir .. "/data", http, node

@@ -7,6 +7,7 @@
 --   data.small_disk("8m")                 -- a tmpfs, or nil and why there can be none
 
 local cleanup = require "lunode.test.cleanup"
+local posix = require "lunode.posix"
 local tmp = require "lunode.test.tmp"
 
 local M = {}
@@ -33,7 +34,7 @@ end
 ---@param path string
 ---@return boolean
 function M.exists(path)
-  return (pcall(M.sh, "test -e %s", path))
+  return posix.stat(path) ~= nil
 end
 
 ---@param path string

@@ -57,7 +57,7 @@ function M.run(options)
   while shell:is_alive() do
     local printed = shell:stdout()
     body.extend()
-    wait.till(function() return shell:stdout() ~= printed or not shell:is_alive() end, 100,
+    wait.till_final(function() return shell:stdout() ~= printed or not shell:is_alive() end, 100,
       "the output after:\n" .. printed)
   end
   return shell:wait(), shell:stdout(), shell:stderr()

@@ -13,6 +13,7 @@
 -- The screen is its lines without trailing spaces, each ended by "\n", what has been scrolled away included.
 
 local process = require "lunode.test.process"
+local till_seldom = require "spec.support.till_seldom"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -38,7 +39,7 @@ exec sleep 600
 ]]
 
 local function tmux(self, ...)
-  local words = { "tmux", "-u", "-S", self.socket }
+  local words = { "exec", "tmux", "-u", "-S", self.socket }
   for _, word in ipairs { ... } do
     words[#words + 1] = tmp.quote(word)
   end
@@ -127,7 +128,7 @@ end
 ---@return any
 function methods:wait(what, seconds)
   local screen
-  local ok, result = pcall(wait.till, function()
+  local ok, result = pcall(till_seldom, function()
     screen = self:screen()
     if type(what) == "string" then
       return screen:find(what, 1, true)
