@@ -107,7 +107,9 @@ M.client = socket_options(CLIENT)
 ---@param what string
 ---@return table
 function M.check(given, known, what)
-  suggest.check(what, given or {}, suggest.names(known), 3)
+  if given and (type(given) ~= "table" or suggest.unknown_key(given, known)) then -- only the error needs the names
+    suggest.check(what, given, suggest.names(known), 3)
+  end
   local options = {}
   for name, rule in pairs(known) do -- into another table: the order does not show
     options[name] = rule[2]
