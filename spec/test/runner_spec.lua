@@ -229,6 +229,8 @@ describe("a run of specs", function()
         it("a", function()
           local test = require "lunode.test"
           local p = test.process.start { "sleep", "1000" }
+          -- Until then, setpriv may not have asked for the signal that the death of its parent sends.
+          test.till(function() return require("lunode.test.tmp").read("/proc/" .. p.pid .. "/comm") == "sleep\n" end)
           print("PID " .. p.pid .. ".")
           test.till(function() end, 1000)
         end)
