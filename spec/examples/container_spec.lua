@@ -54,7 +54,7 @@ describe("members in containers", function()
     local function wait_for_voters(count)
       body.extend()
       local ids
-      wait.till(function()
+      wait.till_final(function()
         local status = json.decode(exec("lunode-0", "lunode", "cluster", "status", "--format", "json")) or {}
         ids = {}
         for _, member in ipairs(status.members or {}) do
@@ -67,7 +67,7 @@ describe("members in containers", function()
     end
     local function expect(name, reply, ...)
       local words = { "redis-cli", "-p", "6380", ... }
-      wait.till(function()
+      wait.till_final(function()
         return exec(name, table.unpack(words)) == reply .. "\n"
       end, 60, reply .. " from " .. name)
     end
@@ -96,7 +96,7 @@ describe("members in containers", function()
     local logged, command = tmp.read("docs/guide/containers.md"):match "(start%-member: .-)….- %-%- ([^\n]*)"
     assert.is_truthy(pods["lunode-1"]:stderr():find(logged, 1, true))
     assert.is_nil(tmp.read(volume .. "/identity"))
-    wait.till(function()
+    wait.till_final(function()
       exec("lunode-0", "sh", "-c", command)
       return tmp.read(volume .. "/identity")
     end, 120, "the replacement to join")

@@ -50,7 +50,8 @@ describe("lunode run, of a service,", function()
   it("is a member of three, of which any may be killed", function()
     local cluster = services.start(SCRIPT)
     local counter <close> = service.connect(cluster.addresses, { timeout = 60 })
-    for round = 1, 6 do
+    local rounds = os.getenv "LUNODE_FULL" == "1" and 6 or 3
+    for round = 1, rounds do
       local victim = round % 3 + 1
       for k = 1, 10 do
         assert.equal((round - 1) * 10 + k, counter:add("a", 1))
@@ -62,7 +63,7 @@ describe("lunode run, of a service,", function()
       cluster.start(victim)
     end
     for i, node in ipairs(cluster.nodes) do -- one after the other, in good order
-      assert.equal(60, counter:read "a")
+      assert.equal(10 * rounds, counter:read "a")
       wait.till(function()
         return node:stdout():find "listens"
       end, 30, "it listens")

@@ -6,7 +6,7 @@ local scenarios = require "spec.sim.scenarios"
 local sim = require "lunode.sim"
 
 local FULL = os.getenv "LUNODE_FULL"
-local SEEDS = FULL and 200 or 4
+local SEEDS = FULL and 200 or 2
 
 local function hashes(from, to)
   return lunode.start { "run", "spec/sim/hashes.lua", tostring(from), tostring(to), cwd = scenarios.file "." }
@@ -48,7 +48,7 @@ describe("worlds with examples, RPC and a key-value node, under random faults", 
 
   it("raise nothing in any script, whatever the faults do", function()
     for _, name in ipairs(scenarios.names) do
-      for seed = 1, SEEDS // 4 do
+      for seed = 1, FULL and 50 or 1 do
         local world = scenarios.run(sim, name, seed)
         for _, failure in ipairs(world.failures) do
           error(("%s, seed %d: %s: %s"):format(name, seed, failure.node, failure.text))

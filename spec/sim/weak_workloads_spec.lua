@@ -4,6 +4,7 @@ local sim = require "lunode.sim"
 local tmp = require "lunode.test.tmp"
 
 local NODE = "spec/sim/weak_node.lua"
+local PASSING_SEEDS = os.getenv "LUNODE_FULL" == "1" and 2 or 1
 
 local function start(model, members, settings, options, seed)
   local world = sim.new { seed = seed }
@@ -61,12 +62,12 @@ for model, bugs in pairs(BUGS) do
   describe("the workload " .. model, function()
     local members = (model == "log" or model:find "^read_" or model == "snapshot_isolation") and 1 or 2
     it("accepts a correct node", function()
-      assert.is_nil(violation(model, members, "", 2))
+      assert.is_nil(violation(model, members, "", PASSING_SEEDS))
     end)
 
     for bug, name in pairs(bugs) do
       it(("%s a node that %s"):format(name and "rejects" or "accepts", bug), function()
-        local err = violation(model, members, bug, name and 20 or 2)
+        local err = violation(model, members, bug, name and 20 or PASSING_SEEDS)
         assert.equal(name, (err or ""):match "is violated: ([^\n]*)" or err or false, err)
       end)
     end

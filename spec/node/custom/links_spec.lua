@@ -62,7 +62,7 @@ local METHODS = [[
   self.peers:serve {
     size = function(_, value) return #value end,
     left = function(ctx) return math.floor((ctx.deadline - loop.now()) * 10 + 0.5) / 10 end,
-    make = function(_, size) task.sleep(0.1) return ("x"):rep(size) end,
+    make = function(_, size) task.sleep(0.1) return ("x"):rep(1024):rep(size // 1024) end,
     hold = function(_, seconds)
       state.running = state.running + 1
       state.most = math.max(state.most, state.running)

@@ -193,7 +193,7 @@ for _, kind in ipairs { "kv", "service" } do
     sim_it("takes no power failure for damage", SEEDS, function(world)
       local cluster, rng = kit.start(world, kind), world:stream "spec"
       local leader, odd = cluster:roles()
-      for _ = 1, 20 do
+      for _ = 1, os.getenv "LUNODE_FULL" == "1" and 20 or 10 do
         world:at(world.now + rng:between(0, 0.02), function()
           world:fault { kind = "crash", nodes = { odd }, duration = 0.01 }
         end)

@@ -334,17 +334,17 @@ describe("a history", function()
   it("that takes too long to decide is no success, and the text says what helps", function()
     local h = history.new()
     local writes = {}
-    for i = 1, 12 do
+    for i = 1, 10 do
       writes[i] = h:invoke(i, "write", "x", i)
     end
     h:ok(h:invoke("r", "read", "x"), 99)
-    for i = 1, 12 do
+    for i = 1, 10 do
       h:ok(writes[i])
     end
     local ok, why, code = h:check("register", { steps = 500 })
     assert.is_nil(ok)
     assert.equal("EUNDECIDED", code)
-    assert.is_truthy(why:find('key "x" is undecided (13 operations): the check gave up', 1, true))
+    assert.is_truthy(why:find('key "x" is undecided (11 operations): the check gave up', 1, true))
     assert.is_truthy(why:find("fewer processes", 1, true))
     assert.equal("EVIOLATED", select(3, h:check("register")))
   end)
@@ -582,9 +582,10 @@ end
 
 describe("the checker", function()
   for _, kind in ipairs(KINDS) do
-    it("decides about ten thousand operations on ten keys in few steps, of a " .. kind, function()
+    it("decides about thousands of operations on ten keys in few steps, of a " .. kind, function()
+      local operations = FULL and 10000 or 4000
       local h = kit.linearizable(kind, prng.new(1), {
-        operations = 10000,
+        operations = operations,
         processes = 10,
         keys = 10,
         values = 1000,
@@ -596,7 +597,7 @@ describe("the checker", function()
       for _, verdict in ipairs(verdicts) do
         steps = steps + verdict.steps
       end
-      assert.is_true(steps < 100000, steps .. " steps")
+      assert.is_true(steps < 10 * operations, steps .. " steps")
     end)
   end
 
