@@ -28,8 +28,12 @@ local M = {}
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.test.process" }
 
+-- The kernel kills the program when this process dies, unless that happened before setpriv asked for it.
+local GUARD = '[ "$PPID" = "$0" ] && exec env "$@"'
+
 local function command(options)
-  local words = { "setpriv", "--pdeathsig", "KILL", "env", "--chdir", options.cwd or "." }
+  local own_pid = assert(posix.readlink "/proc/self")
+  local words = { "setpriv", "--pdeathsig", "KILL", "/bin/sh", "-c", GUARD, own_pid, "--chdir", options.cwd or "." }
   local names = sorted.keys(options.env or {})
   for _, name in ipairs(names) do
     if options.env[name] == false then
