@@ -56,13 +56,12 @@ describe("a server that was paused keeps a client of", function()
     end, sender("la", "te\n", "%a+")))
   end)
 
-  local GET, POST = "GET /a HTTP/1.1\r\nHost: h\r\n\r\n", "POST /b HTTP/1.1\r\nHost: h\r\nContent-Length: 4\r\n\r\n"
-  for option, before in pairs { idle_timeout = GET, head_timeout = POST:sub(1, 9), body_timeout = POST .. "la" } do
+  local POST = "POST /b HTTP/1.1\r\nHost: h\r\nContent-Length: 4\r\n\r\n"
+  for option, before in pairs { idle_timeout = "", head_timeout = POST:sub(1, 9), body_timeout = POST .. "la" } do
     it("HTTP's " .. option, function()
-      local during = before == GET and POST .. "late" or (POST .. "late"):sub(#before + 1)
+      local during = (POST .. "late"):sub(#before + 1)
       assert.equal("got late", run("n1", function()
         require("lunode.http").listen("0.0.0.0:80", {
-          ["GET /a"] = function() return "first" end,
           ["POST /b"] = function(request) return "got " .. request:body() end,
         }, { [option] = 2 })
       end, sender(before, during, "got late")))
@@ -72,11 +71,13 @@ describe("a server that was paused keeps a client of", function()
   it("a WebSocket's ping_interval", function()
     assert.equal("late", run("n1", function()
       require("lunode.http").listen("0.0.0.0:80", { ["GET /"] = function(request)
-        return request:websocket(function(socket) socket:send(socket:receive() or "") end, { ping_interval = 0.9999 })
+        return request:websocket(function(socket) socket:send(socket:receive() or "") end, { ping_interval = 0.9 })
       end })
     end, function(require)
       local socket = assert(require("lunode.http").websocket "ws://n1:80/")
+      socket.stream.conn:pause() -- so that it answers the first ping only during the pause
       require("lunode.task").sleep(1.5)
+      socket.stream.conn:resume()
       socket:send "late"
       return socket:receive()
     end))
