@@ -80,7 +80,7 @@ local function lock(endpoints, seen)
   end, 0.2)
 end
 
-sim_it("clients of etcd lose no write, no event and no lock, whatever fails", { seeds = 8 }, function(world)
+sim_it("clients of etcd lose no write, no event and no lock, whatever fails", { seeds = 2, full = 80 }, function(world)
   local server = etcd.simulate(world, "etcd", { compaction = 3 })
   local seen = { done = 0, maybe = 0, fence = 0, acts = 0, copy = {}, enough = false }
   world:node("counter", count, { server.endpoints, seen })

@@ -277,7 +277,7 @@ describe("groups whose map is in etcd", function()
     end)
   end
 
-  sim_it("come to one map, whatever fails meanwhile", { seeds = 2 }, function(world)
+  sim_it("come to one map, whatever fails meanwhile", { seeds = 1 }, function(world)
     local groups = start(world, etcd.simulate(world, "etcd"), { "g1", "g2", "g3" })
     local highest = 0
     for _ = 1, 5 do

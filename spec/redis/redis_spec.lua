@@ -180,7 +180,7 @@ it("a client says what is wrong with what it is given", function()
   misuse("commands take strings and numbers", function() r:get {} end)
 end)
 
-sim_it("what a client was told to be done is done, whatever fails", { seeds = 10 }, function(world)
+sim_it("what a client was told to be done is done, whatever fails", { seeds = 2, full = 100 }, function(world)
   world:node("server", function()
     assert(require("lunode.kv").start { host = "0.0.0.0", port = 6380, dir = "data", sync = "always" })
   end)

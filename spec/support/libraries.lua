@@ -16,9 +16,12 @@ local M = {}
 local FOLDER = "spec/support/clients/"
 local REQUEST = "kill the server\n"
 
+-- Looks for the modules without loading them, which takes as long as some of the programs.
+local FIND_PYTHON_MODULES = "import importlib.util, sys; sys.exit(not all(map(importlib.util.find_spec, sys.argv[1:])))"
+
 local kinds = {
   py = function(path, more)
-    local code = process.run { "/usr/bin/python3", "-c", "import redis.cluster" .. (more and ", " .. more or "") }
+    local code = process.run { "/usr/bin/python3", "-c", FIND_PYTHON_MODULES, "redis", more }
     if code ~= 0 then
       return nil, ("python3-%s is not installed"):format(more or "redis")
     end
@@ -34,7 +37,7 @@ local kinds = {
 
   js = function(path, more)
     local env = { NODE_PATH = "build/clients/node_modules" }
-    local all = "require('ioredis'); require('redis')" .. (more and ("; require('%s')"):format(more) or "")
+    local all = ("for (const name of ['ioredis', 'redis', '%s']) require.resolve(name)"):format(more or "redis")
     local code, _, err = process.run { "node", "-e", all, env = env }
     if code ~= 0 then
       return nil, "npm's libraries are not there: " .. (err:match "[%w_]*Error: [^\n]*" or err)
@@ -84,7 +87,7 @@ end
 
 -- Waits until it asks for the server to be killed (true), or has ended.
 local function asks(self)
-  return wait.till(function()
+  return wait.till_final(function()
     local _, requests = self.process:stdout():gsub(REQUEST, "")
     if requests > self.requests then
       self.requests = self.requests + 1

@@ -7,6 +7,7 @@
 --   node:client():call("PING"); node.host, node.port, node.dir, node.process
 --   local node = lunode.kv { small = true, "sync=always", "overlay=65536" }  -- see small_node.lua
 --   local node = lunode.kv { wrapper = { "strace", … }, patient = false }    -- does not wait until it answers
+--   local fresh_client = lunode.shared_kv()                      -- one node for several tests
 --   node:stop()      -- SIGTERM, waits, returns the exit code
 --   node:kill9()     -- SIGKILL, waits
 --   node:start()     -- again, on the same port and directory
@@ -105,6 +106,20 @@ function M.kv(options)
   }, metatable)
   self:start()
   return self
+end
+
+---Declares one node for the tests of the enclosing `describe`, because a start takes a second under ASan.
+---@return fun(): spec.redis.client  deletes all keys, and returns a new connection
+function M.shared_kv()
+  local node
+  require("busted").lazy_setup(function()
+    node = M.kv()
+  end)
+  return function()
+    local client = node:client()
+    assert(client:call("FLUSHALL").ok)
+    return client
+  end
 end
 
 ---Starts it (again), on the same port and directory.

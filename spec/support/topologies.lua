@@ -9,12 +9,11 @@
 --   deployment:stop()                -- raises unless every node exits cleanly
 
 local json = require "lunode.json"
-local loop = require "lunode.loop"
 local lunode = require "spec.support.lunode"
+local poll = require "spec.support.poll"
 local ports = require "lunode.test.ports"
 local redis = require "spec.support.redis"
 local tmp = require "lunode.test.tmp"
-local wait = require "lunode.test.wait"
 
 local M = {}
 
@@ -97,15 +96,8 @@ local function raft_status(node)
   return fields
 end
 
--- A connection for each question is expensive, so it asks less often than wait.till would.
 local function await(condition, what)
-  local due = 0
-  return wait.till(function()
-    if loop.now() >= due then
-      due = loop.now() + POLL_INTERVAL
-      return condition()
-    end
-  end, 60, what)
+  return poll(condition, 60, what, POLL_INTERVAL)
 end
 
 -- DBSIZE needs a leader in every group, and a cluster enables database 1 after all members have been in contact.

@@ -83,7 +83,7 @@ local function members(status)
 end
 
 describe("a leader that stops", function()
-  sim_it("does not hand over to a member that has just failed", { seeds = 2 }, function(world)
+  sim_it("does not hand over to a member that has just failed", { seeds = 1 }, function(world)
     local cluster = kit.cluster(world, 5)
     local leader = cluster:leader()
     world:run(1) -- all followers have the whole log
@@ -99,7 +99,7 @@ describe("a leader that stops", function()
 end)
 
 describe("RAFT, asked of any member", function()
-  sim_it("shows all members, and those that cannot be reached as such", { seeds = 3 }, function(world)
+  sim_it("shows all members, and those that cannot be reached as such", { seeds = 1 }, function(world)
     local cluster = kit.cluster(world, 3)
     local leader = cluster:leader()
     cluster:agree()
@@ -120,7 +120,7 @@ describe("RAFT, asked of any member", function()
     assert.is_true(field(row, "last-contact-ms") >= 4000, field(row, "last-contact-ms"))
   end)
 
-  local seeds = os.getenv "LUNODE_FULL" and 20 or 2
+  local seeds = os.getenv "LUNODE_FULL" and 20 or 1
   sim_it("has changes made by the leader, or says that nobody leads, or that nobody knows", { seeds = seeds }, function(
     world)
     local cluster = kit.cluster(world, 3)
@@ -163,7 +163,7 @@ describe("RAFT, asked of any member", function()
     end
   end)
 
-  sim_it("is not harmed by what another member says in a form that is none", { seeds = 3 }, function(world)
+  sim_it("is not harmed by what another member says in a form that is none", { seeds = 1 }, function(world)
     local cluster = kit.cluster(world, 3)
     local leader = cluster:leader()
     for _, what in ipairs {

@@ -38,11 +38,13 @@ return {
     name = "the same, by the assertion in the Raft core",
     module = "lunode.raft.core", from = "math.min(self.commit, self.log.persisted)", to = "self.log.persisted",
     scenario = random("alike", "NETWORK"), violation = "invariant: only committed entries are applied", seeds = 1,
+    is_covered = true,
   },
   {
     name = "a command draws lots on its own",
     module = "lunode.kv.node.context", from = "if not self.seed and not self.db.writing then", to = "if true then",
     scenario = random("alike", "NETWORK"), violation = DIVERGED,
+    is_covered = true,
   },
   {
     name = "a key's time to live goes by the member's clock",
@@ -50,6 +52,7 @@ return {
     from = "ctx.now, db.now, executor.seed = entry.time, entry.time, entry.seed",
     to = "node:read_clock() executor.seed = entry.seed",
     scenario = random("alike", "PROCESSES"), violation = DIVERGED,
+    is_covered = true,
   },
   {
     name = "a new leader reads before it knows what is committed",
@@ -62,5 +65,6 @@ return {
     module = "lunode.kv.cluster.watches", from = "return record ~= nil and is_same(ctx.db, record)",
     to = "return record ~= nil and (is_same(ctx.db, record) or self.node.writes.standing:leads())",
     scenario = random("alike", "NETWORK"), violation = DIVERGED, seed = 2,
+    is_covered = true,
   },
 }

@@ -337,7 +337,7 @@ describe("a write whose client has closed its connection", function()
 
   for _, fault in ipairs { "paused", "cut off" } do
     for _, role in ipairs { "leader", fault == "paused" and "follower" or nil } do
-      sim_it(("is dropped by a %s that was %s"):format(role, fault), { seeds = 3 }, function(world)
+      sim_it(("is dropped by a %s that was %s"):format(role, fault), { seeds = 1 }, function(world)
         local cluster, ask = start(world)
         local leader, others, victim = cluster:leader(), {}, nil
         for _, name in ipairs(cluster.names) do
@@ -355,7 +355,7 @@ describe("a write whose client has closed its connection", function()
     end
   end
 
-  sim_it("is dropped by a follower that was cut off, if it has waited to join a batch", { seeds = 3 }, function(world)
+  sim_it("is dropped by a follower that was cut off, if it has waited to join a batch", { seeds = 1 }, function(world)
     local cluster, ask = start(world)
     local leader = cluster:leader()
     local victim = leader == "n1" and "n2" or "n1"

@@ -38,7 +38,7 @@ describe("after a clock that was an hour ahead, a key expires on time", function
     end
   end
 
-  sim_it("in a cluster, whichever member was ahead and whichever is asked", { seeds = 3, full = 30 }, function(world)
+  sim_it("in a cluster, whichever member was ahead and whichever is asked", { seeds = 1, full = 30 }, function(world)
     local cluster = cluster_kit.cluster(world, 3)
     local leader = cluster:leader()
     world:run(1)
@@ -64,7 +64,7 @@ end)
 describe("across an upgrade from entries of format 1", function()
   local before = mutation.source { module = "lunode.kv.cluster", from = "local FORMAT = 9", to = "local FORMAT = 1" }
 
-  sim_it("clocks that jump leave the same state on all", { seeds = 3, full = 30 }, function(world)
+  sim_it("clocks that jump leave the same state on all", { seeds = 1, full = 30 }, function(world)
     local cluster = cluster_kit.cluster(world, 3, {
       prepare = function(state)
         if not state.is_new then

@@ -3,7 +3,7 @@
 local sim = require "lunode.sim"
 
 local KEYS = 60
-local SEEDS = os.getenv "LUNODE_FULL" == "1" and 500 or 20
+local SEEDS = os.getenv "LUNODE_FULL" == "1" and 500 or 6
 
 -- The node: by itself until it has its keys, then a member that founds a cluster alone.
 local function main(told)

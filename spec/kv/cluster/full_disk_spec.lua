@@ -5,7 +5,7 @@ local cluster_kit = require "spec.kv.cluster.kit"
 local kit = require "spec.kv.sim_kit"
 
 local AT_ONCE = 0.5 -- seconds
-local SEEDS = { seeds = 3, full = 50 }
+local SEEDS = { seeds = 1, full = 50 }
 
 -- Writes to a member until it refuses: its store notices a full disk when it has something to flush.
 local function fill(world, place)

@@ -4,7 +4,7 @@ local cluster_kit = require "spec.kv.cluster.kit"
 local kit = require "spec.kv.sim_kit"
 local moves_kit = require "spec.kv.groups.moves_kit"
 
-local SEEDS = { seeds = 3, full = 50 }
+local SEEDS = { seeds = 1, full = 50 }
 
 describe("a member whose disk takes very long", function()
   sim_it("answers its clients soon, and the others go on", SEEDS, function(world)

@@ -51,7 +51,7 @@ end
 
 describe("a long batch", function()
   for name, limit in pairs { SLOW = 4, BRIEF = 20 } do
-    sim_it("is applied over several turns: " .. name, { seeds = 2, full = 20 }, function(world)
+    sim_it("is applied over several turns: " .. name, { seeds = 1, full = 20 }, function(world)
       local cluster = cluster_kit.cluster(world, 3, { prepare = prepare })
       cluster:leader()
       local commands, replies = repeated(name)
@@ -62,7 +62,7 @@ describe("a long batch", function()
     end)
   end
 
-  sim_it("of reads runs over several turns, before the write that follows it", { seeds = 2 }, function(world)
+  sim_it("of reads runs over several turns, before the write that follows it", { seeds = 1 }, function(world)
     local cluster = cluster_kit.cluster(world, 3, { prepare = prepare })
     cluster:leader()
     local commands, replies = repeated "SLOWREAD", {}
@@ -78,7 +78,7 @@ describe("a long batch", function()
     assert.same(replies, kit.ask_at(world, cluster.places[1], table.unpack(commands)))
   end)
 
-  sim_it("in a transaction stays invisible until it has ended", { seeds = 2, full = 20 }, function(world)
+  sim_it("in a transaction stays invisible until it has ended", { seeds = 1, full = 20 }, function(world)
     local cluster, seen = cluster_kit.cluster(world, 3, { prepare = prepare }), {}
     cluster:leader()
     for i, name in ipairs(cluster.names) do

@@ -14,10 +14,10 @@
 local loop = require "lunode.loop"
 local lunode = require "spec.support.lunode"
 local networks = require "spec.support.networks"
+local poll = require "spec.support.poll"
 local ports = require "lunode.test.ports"
 local redis = require "spec.support.redis"
 local tmp = require "lunode.test.tmp"
-local wait = require "lunode.test.wait"
 
 local M = {}
 
@@ -224,7 +224,7 @@ end
 ---@param seconds? number
 ---@return spec.cluster.member
 function methods:leader(seconds)
-  return wait.till(function()
+  return poll(function()
     return find_leader(self)
   end, seconds or 20, "a leader")
 end
@@ -326,7 +326,7 @@ end
 ---@return string  what they hold
 function methods:agree(seconds)
   local got
-  wait.till(function()
+  poll(function()
     got = contents(self.members[1])
     for i = 2, #self.members do
       if not got or contents(self.members[i]) ~= got then

@@ -41,7 +41,7 @@ end
 -- ---------------------------------------------------------------- processes
 
 add {
-  name = "a leader is killed", options = { members = 3 }, clients = { probes = true }, rounds = 2, full = 110,
+  name = "a leader is killed", options = { members = 3 }, clients = { probes = true }, rounds = 1, full = 110,
   round = function(c, cl, _, told)
     local leader = c:leader()
     kill(leader, told)

@@ -5,7 +5,9 @@ local cluster_kit = require "spec.kv.cluster.kit"
 local kit = require "spec.kv.sim_kit"
 local worlds = require "spec.kv.cluster.worlds"
 
+local FULL = os.getenv "LUNODE_FULL" == "1"
 local PUSHES = 60
+local DRAIN = FULL and 30 or 8 -- seconds; longer than a consumer waits for a lost reply
 
 -- Over all seeds: what would not happen would not be tested.
 local totals = { runs = 0, got = 0, waited = 0, lost = 0 }
@@ -119,11 +121,22 @@ local function judge(told)
   totals.runs, totals.lost = totals.runs + 1, totals.lost + missing
 end
 
+-- Calls `run(1)` until every push is acknowledged, for at most `seconds`, and then lets the consumers empty the queue.
+local function finish(told, seconds, run)
+  for _ = 1, seconds do
+    if count(told.acked) == 2 * PUSHES then
+      break
+    end
+    run(1)
+  end
+  run(DRAIN)
+end
+
 describe("a queue", function()
   sim_it("hands out each element once, where nothing fails", { seeds = 2, full = 50 }, function(world)
     kit.server(world, "always")
     local told = start(world)
-    kit.run(world, 30)
+    finish(told, 20, function(seconds) kit.run(world, seconds) end)
     judge(told)
     assert.equal(2 * PUSHES, count(told.got))
   end)
@@ -137,7 +150,8 @@ describe("a queue", function()
         kinds = { "kill", "crash", "disk_latency", "disk_stall", "disk_enospc", "disk_eio", "clock_jump" },
       }
       world:swarm { duration = 20, quiet = 2, intensity = 2, kinds = { "reset", "half_open", "latency", "pause" } }
-      kit.run(world, 90)
+      kit.run(world, 22)
+      finish(told, 60, function(seconds) kit.run(world, seconds) end)
       judge(told)
     end)
 
@@ -145,7 +159,7 @@ describe("a queue", function()
     local cluster = cluster_kit.cluster(world, 3)
     cluster:leader()
     local told = start(world, cluster.places)
-    cluster:run(40)
+    finish(told, 30, function(seconds) cluster:run(seconds) end)
     judge(told)
     assert.equal(2 * PUSHES, count(told.got))
     cluster:agree()
@@ -155,8 +169,8 @@ describe("a queue", function()
     local cluster = cluster_kit.cluster(world, 3)
     cluster:leader()
     local told = start(world, cluster.places)
-    world:swarm { duration = 30, quiet = 5, intensity = 3, kinds = worlds.ALL, nodes = cluster.names }
-    cluster:run(35)
+    world:swarm { duration = FULL and 30 or 10, quiet = 5, intensity = 3, kinds = worlds.ALL, nodes = cluster.names }
+    cluster:run(FULL and 35 or 15)
     world:heal()
     for _, name in ipairs(cluster.names) do
       if world:get(name).state ~= "up" then
@@ -164,7 +178,7 @@ describe("a queue", function()
       end
     end
     cluster:leader(10)
-    cluster:run(60)
+    finish(told, 50, function(seconds) cluster:run(seconds) end)
     judge(told)
     cluster:agree()
   end)

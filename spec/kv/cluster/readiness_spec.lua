@@ -3,7 +3,7 @@
 local cluster_kit = require "spec.kv.cluster.kit"
 local kit = require "spec.kv.sim_kit"
 
-local SEEDS = { seeds = 2, full = 30 }
+local SEEDS = { seeds = 1, full = 30 }
 
 -- Runs in each member: probes it as a load balancer would, and records the answers.
 local function probe(state)

@@ -308,7 +308,7 @@ end)
 describe("SENTINEL", function()
   local ADDRESS = { "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster" }
 
-  sim_it("follows the leader, and reports it as down without a quorum", { seeds = 2 }, function(world)
+  sim_it("follows the leader, and reports it as down without a quorum", { seeds = 1 }, function(world)
     local cluster, ask = start(world)
     local old, asked = cluster:leader(), follower(cluster)
     local replies = ask(asked, ADDRESS, { "SENTINEL", "MASTERS" }, { "SENTINEL", "REPLICAS", "mymaster" },

@@ -5,6 +5,8 @@ local script = require "lunode.script"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
+local FULL = os.getenv "LUNODE_FULL" == "1"
+
 local TAKE = [[
   if redis.call("get", KEYS[1]) then return 0 end
   redis.call("set", KEYS[1], ARGV[1], "px", 100000)
@@ -65,7 +67,11 @@ describe("a script in a cluster", function()
   end)
 
   it("that does not end is undone by all, and they go on", function()
-    local c = kit.cluster { members = 3 }
+    local limits = tmp.write(tmp.dir() .. "/limits.lua", FULL and "" or [[
+      local runner = require "lunode.kv.commands.script_runner"
+      runner.STEPS, runner.FIRST_STEPS = 3000000, 300000
+    ]])
+    local c = kit.cluster { members = 3, words = { "--load", limits } }
     c:leader():ask("SET", "k", "before")
     local reply = c:follower():ask("EVAL", "redis.call('set', 'k', 'x') while true do redis.call('incr', 'n') end", "0")
     assert.matches("ended and undone", reply.err)

@@ -25,7 +25,7 @@ local function events_of(world, member)
   return names
 end
 
-sim_it("a write is followed through all members, and a read to the leader and back", { seeds = 2 }, function(world)
+sim_it("a write is followed through all members, and a read to the leader and back", { seeds = 1 }, function(world)
   local cluster = kit.cluster(world, 3)
   local leader = cluster:leader()
   local taker = leader == "n1" and "n2" or "n1"

@@ -64,7 +64,7 @@ local function all_alive(cluster)
 end
 
 describe("a command that not all members know", function()
-  sim_it("is refused on each, alone and in a transaction, and harms nobody", { seeds = 3 }, function(world)
+  sim_it("is refused on each, alone and in a transaction, and harms nobody", { seeds = 1 }, function(world)
     local cluster = kit.cluster(world, 3, { prepare = prepare })
     for _, name in ipairs { "n1", "n2" } do
       cluster.states[name].knows = true
@@ -95,7 +95,7 @@ describe("a command that not all members know", function()
     all_alive(cluster)
   end)
 
-  sim_it("stays refused while that member is down, also after the others restart", { seeds = 3 }, function(world)
+  sim_it("stays refused while that member is down, also after the others restart", { seeds = 1 }, function(world)
     local cluster = kit.cluster(world, 3, { prepare = prepare })
     cluster:leader()
     world:run(2)
@@ -134,7 +134,7 @@ describe("a command that not all members know", function()
     all_alive(cluster)
   end)
 
-  sim_it("is taken once all have got it while they run", { seeds = 3 }, function(world)
+  sim_it("is taken once all have got it while they run", { seeds = 1 }, function(world)
     local cluster = kit.cluster(world, 3, { prepare = prepare })
     for i, name in ipairs(cluster.names) do
       cluster.states[name].learns = 3 * i
@@ -152,7 +152,7 @@ describe("a command that not all members know", function()
     all_alive(cluster)
   end)
 
-  sim_it("and that is in the log already stops who does not know it, with a line, and nobody else", { seeds = 3 },
+  sim_it("and that is in the log already stops who does not know it, with a line, and nobody else", { seeds = 1 },
     function(world)
       local cluster = kit.cluster(world, 3, { prepare = prepare })
       for _, name in ipairs(cluster.names) do

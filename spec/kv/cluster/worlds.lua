@@ -30,6 +30,8 @@ local ANYTHING = "local~r,c=math.random~c={{'incr','ik'},{'rpush','lk',r(9)},{'l
   .. "for~i=1,r(12)do~redis.pcall(unpack(c[r(#c)]))end~if~r(9)==1~then~error('enough')end~return~r(1000)"
 local LIBRARY = "#!lua~name=sim^redis.register_function('anything',function()" .. ANYTHING .. "~end)"
 
+local FULL = os.getenv "LUNODE_FULL" == "1"
+
 local CLIENTS = { "ann", "bob", "cleo" }
 
 -- What depends on more than a key and its value. A transaction may be left open: then the next command is in it.
@@ -84,17 +86,26 @@ function M.linearizable(world, count, kinds, options)
   for i, name in ipairs(CLIENTS) do
     world:node(name, kit.client, { name, histories, i * 30, i, told, cluster.places })
   end
-  fail_for_a_while(world, cluster, kinds, slow and 6 or 3, 30)
+  fail_for_a_while(world, cluster, kinds, slow and 6 or 3, FULL and 30 or 15)
   if slow then
     slow:stop()
   end
   cluster:leader(10)
   world:node("reader", kit.client, { "reader", histories, 30, 1, told, cluster.places })
-  cluster:run(40)
-  assert(told.reader.ok == 30, "the cluster does not answer in the end")
-  for i, name in ipairs(CLIENTS) do
-    assert(told[name].ok + told[name].refused + told[name].unknown == 30 * i, "commands are open in the end")
+  local function are_done()
+    for i, name in ipairs(CLIENTS) do
+      if told[name].ok + told[name].refused + told[name].unknown ~= 30 * i then
+        return false
+      end
+    end
+    return true
   end
+  local deadline = world.now + 40
+  repeat
+    cluster:run(1)
+  until told.reader.ok == 30 and are_done() or world.now >= deadline
+  assert(told.reader.ok == 30, "the cluster does not answer in the end")
+  assert(are_done(), "commands are open in the end")
   cluster:agree()
   assert(histories.register:check(kit.register))
   assert(histories.counter:check "counter")

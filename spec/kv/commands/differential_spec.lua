@@ -80,8 +80,9 @@ describe("the generator and the comparison", function()
 
   it("find no difference between one redis-server and another", function()
     local d = differ.new(redis_server(), redis_server())
-    assert.equal("", table.concat(explore(d, SEED, 5000), "\n\n"))
-    assert.is_true(d.total >= 5000)
+    local count = FULL and 5000 or 2000
+    assert.equal("", table.concat(explore(d, SEED, count), "\n\n"))
+    assert.is_true(d.total >= count)
   end)
 
   it("find a reply that was altered, and shrink to the commands that it takes", function()
@@ -151,13 +152,9 @@ local function canonical(value)
   return (value.kind or "list") .. "(" .. table.concat(list, ",") .. ")"
 end
 
-local function resp3_clients(...)
-  local list = {}
-  for i, server in ipairs { ... } do
-    list[i] = server:client()
-    list[i]:call("HELLO", 3)
-  end
-  return table.unpack(list)
+local function with_resp3(client)
+  client:call("HELLO", 3)
+  return client
 end
 
 -- Redis has none of these.
@@ -184,8 +181,10 @@ local function all_names()
 end
 
 describe("the node", function()
+  local fresh_client = lunode.shared_kv()
+
   it("describes its commands as redis-server does: arity, flags, keys, categories, tips", function()
-    local real, ours = resp3_clients(redis_server(), lunode.kv())
+    local real, ours = with_resp3(redis_server():client()), with_resp3(fresh_client())
     local differences = {}
     for _, name in ipairs(all_names()) do
       local a, b = real:call("COMMAND", "INFO", name)[1], ours:call("COMMAND", "INFO", name)[1]
@@ -200,7 +199,7 @@ describe("the node", function()
   end)
 
   it("documents its commands with redis-server's fields", function()
-    local real, ours = resp3_clients(redis_server(), lunode.kv())
+    local real, ours = with_resp3(redis_server():client()), with_resp3(fresh_client())
     local differences = {}
     for _, name in ipairs(all_names()) do
       local a, b = real:call("COMMAND", "DOCS", name), ours:call("COMMAND", "DOCS", name)
@@ -221,8 +220,7 @@ describe("the node", function()
   end)
 
   it("meets every key when it is scanned in small steps, and those that match alone", function()
-    local node = lunode.kv()
-    local client, batch, expected = node:client(), {}, {}
+    local client, batch, expected = fresh_client(), {}, {}
     for i = 1, 3000 do
       batch[i] = { "SET", "{" .. i % 40 .. "}key:" .. i, i }
       expected[i] = batch[i][2]

@@ -78,12 +78,14 @@ local function words_of(text)
   return list
 end
 
+local fresh_client = lunode.shared_kv()
+
 for _, protocol in ipairs { 2, 3 } do
   describe(("functions beside redis-server, with RESP%d"):format(protocol), function()
     local clients, failures
 
     before_each(function()
-      clients, failures = { redis.reference({ "--databases", "1" }):client(), lunode.kv():client() }, {}
+      clients, failures = { redis.reference({ "--databases", "1" }):client(), fresh_client() }, {}
       for _, client in ipairs(clients) do
         client:call("HELLO", tostring(protocol))
         client:call("FUNCTION", "FLUSH")

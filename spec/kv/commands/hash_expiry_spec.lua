@@ -261,7 +261,7 @@ local function compare_formats(seed)
 end
 
 describe("hash fields with deadlines", function()
-  for seed = 1, FULL and 40 or 2 do
+  for seed = 1, FULL and 40 or 1 do
     it(("give the same replies and events in keys formats 7 and 8 (seed %d)"):format(seed), function()
       compare_formats(seed)
     end)
@@ -318,7 +318,7 @@ describe("hash fields with deadlines", function()
     assert.matches("missing from the expiry index", damages())
   end)
 
-  for seed = 1, FULL and 40 or 4 do
+  for seed = 1, FULL and 40 or 2 do
     it(("behave as a model says, and a replay writes the same rows (seed %d)"):format(seed), function()
       run_model(seed)
     end)

@@ -1,9 +1,11 @@
 -- What the comparison with redis-server (differential_spec) does not show: shapes of RESP3, walks, chance, sizes.
 local lunode = require "spec.support.lunode"
 
+local fresh_client = lunode.shared_kv()
+
 describe("commands on hashes", function()
   it("give clients of RESP3 maps, and pairs of fields and values", function()
-    local client = lunode.kv():client()
+    local client = fresh_client()
     client:call("HELLO", "3")
     client:call("HSET", "h", "f", "v")
     assert.equal("%1\r\n$1\r\nf\r\n$1\r\nv\r\n", client:raw { "HGETALL", "h" })
@@ -15,7 +17,7 @@ describe("commands on hashes", function()
   end)
 
   it("keep the order of a small hash that replaces a large one, whatever was read before", function()
-    local client, large = lunode.kv():client(), { "HSET", "h" }
+    local client, large = fresh_client(), { "HSET", "h" }
     for i = 1, 400 do
       large[#large + 1] = tostring(i)
     end
@@ -29,7 +31,7 @@ describe("commands on hashes", function()
   end)
 
   it("take fields and values of any length and bytes", function()
-    local client = lunode.kv():client()
+    local client = fresh_client()
     for _, n in ipairs { 0, 1, 200, 255, 256, 257, 500, 512, 5000, 1000000 } do
       local text = ("\0\xff\r\n"):rep(n // 4) .. ("x"):rep(n % 4)
       client:call("HSET", "h", "other", "")
@@ -45,7 +47,7 @@ describe("commands on hashes", function()
   end)
 
   it("take more fields than a call of Lua's has room for", function()
-    local client = lunode.kv():client()
+    local client = fresh_client()
     local command = { "HSET", "h" }
     for i = 1, 60000 do
       command[#command + 1], command[#command + 2] = "f" .. i, tostring(i)
@@ -58,7 +60,7 @@ describe("commands on hashes", function()
   end)
 
   it("meet every field in small steps of HSCAN, whatever else comes and goes", function()
-    local client, batch = lunode.kv():client(), {}
+    local client, batch = fresh_client(), {}
     for i = 1, 3000 do
       batch[i] = { "HSET", "h", "f" .. i, i }
     end
@@ -80,7 +82,7 @@ describe("commands on hashes", function()
   end)
 
   it("say of keys that hold something else that they do", function()
-    local client = lunode.kv():client()
+    local client = fresh_client()
     client:call("SET", "text", "x")
     client:call("HSET", "h", "f", "v")
     local refusal = client:call("HGET", "text", "f").err

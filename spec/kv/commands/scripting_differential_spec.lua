@@ -151,10 +151,13 @@ local function compare(clients, case)
   end
 end
 
+local fresh_client = lunode.shared_kv()
+
 -- Two clients, of redis-server and of the node.
 local function connect(protocol)
-  local clients = { redis.reference({ "--databases", "1" }):client(), lunode.kv():client() }
+  local clients = { redis.reference({ "--databases", "1" }):client(), fresh_client() }
   for _, client in ipairs(clients) do
+    client:call("SCRIPT", "FLUSH")
     client:call("HELLO", tostring(protocol))
   end
   return clients

@@ -5,6 +5,8 @@ local resp = require "lunode.resp"
 local script = require "lunode.script"
 local script_runner = require "lunode.kv.commands.script_runner"
 
+local FULL = os.getenv "LUNODE_FULL" == "1"
+
 describe("a script", function()
   local node, client
 
@@ -227,10 +229,12 @@ describe("a script", function()
   end)
 
   it("that takes too much memory is ended and undone", function()
+    -- 245 MB in a few large strings, because millions of small blocks take seconds under ASan.
+    local ballast = FULL and "" or "local s, b = ('x'):rep(1000):rep(1000), {} for i = 1, 245 do b[i] = s .. i end "
     for _, text in ipairs {
-      "local t = {} for i = 1, 1e8 do t[i] = {i} end",
+      ballast .. "local t = {} for i = 1, 1e8 do t[i] = {i} end",
       "local s = 'x' while true do s = s .. s end",
-      "return ('x'):rep(1000):rep(1000000)",
+      ballast .. "return ('x'):rep(1000):rep(1000000)",
     } do
       assert.matches("^ERR the script was ended and undone: .* memory",
         client:err("EVAL", "redis.call('set', 'k', 'v') " .. text, "0"))
@@ -353,6 +357,13 @@ describe("a script", function()
   end)
 
   it("is one command of a transaction", function()
+    local steps, first_steps = script_runner.STEPS, script_runner.FIRST_STEPS
+    if not FULL then
+      script_runner.STEPS, script_runner.FIRST_STEPS = 1000000, 100000
+    end
+    finally(function()
+      script_runner.STEPS, script_runner.FIRST_STEPS = steps, first_steps
+    end)
     client "MULTI"
     client("SET", "k", "1")
     client("EVAL", "return redis.call('incr', 'k')", "0")

@@ -16,8 +16,10 @@ require "lunode.kv.commands.sets"
 local FULL = os.getenv("LUNODE_FULL") == "1"
 
 describe("commands on sets", function()
+  local fresh_client = lunode.shared_kv()
+
   local function filled(count)
-    local client, batch = lunode.kv():client(), {}
+    local client, batch = fresh_client(), {}
     for i = 1, count do
       batch[i] = { "SADD", "s", "m" .. i }
     end
@@ -26,7 +28,7 @@ describe("commands on sets", function()
   end
 
   it("give clients of RESP3 sets", function()
-    local client = lunode.kv():client()
+    local client = fresh_client()
     client:call("HELLO", "3")
     client:call("SADD", "s", "a")
     assert.equal("~1\r\n$1\r\na\r\n", client:raw { "SMEMBERS", "s" })

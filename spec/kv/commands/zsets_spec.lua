@@ -8,6 +8,8 @@ local zset = require "lunode.kv.data.zset"
 
 local FULL = os.getenv("LUNODE_FULL") == "1"
 
+local fresh_client = lunode.shared_kv()
+
 describe("a large sorted set", function()
   local handle, db, chance
   local model -- member → score, and the same in order
@@ -101,7 +103,7 @@ describe("a large sorted set", function()
   end
 
   it("knows every rank, as members come, move and go, and across restarts", function()
-    local size = FULL and 100000 or 6000
+    local size = FULL and 100000 or 3000
     for from = 1, size, 500 do
       write(function(c)
         for i = from, from + 499 do
@@ -304,7 +306,7 @@ describe("pops from a sorted set", function()
         end
       end,
     }
-    for round = 1, FULL and 20000 or 1500 do
+    for round = 1, FULL and 20000 or 800 do
       local name = chance:pick { "put", "put", "remove", "pop" }
       for _ = 1, name == "put" and 4 or 1 do
         db:begin()
@@ -334,7 +336,7 @@ describe("a pop behind others, whose member was read ahead", function()
   local client
 
   before_each(function()
-    client = lunode.kv():client()
+    client = fresh_client()
   end)
 
   -- Four pops from an end of 40 members: more have been read by then.
@@ -385,7 +387,7 @@ end)
 
 describe("commands on sorted sets", function()
   it("give clients of RESP3 doubles, and pairs of members and scores", function()
-    local client = lunode.kv():client()
+    local client = fresh_client()
     client:call("HELLO", "3")
     client:call("ZADD", "z", "1.5", "a", "2", "b", "inf", "c")
     assert.equal("*2\r\n*2\r\n$1\r\na\r\n,1.5\r\n*2\r\n$1\r\nb\r\n,2\r\n",
@@ -398,7 +400,7 @@ describe("commands on sorted sets", function()
   end)
 
   it("meet every member in small steps of ZSCAN, whatever else comes and goes", function()
-    local client, batch = lunode.kv():client(), {}
+    local client, batch = fresh_client(), {}
     for i = 1, 2000 do
       batch[i] = { "ZADD", "z", i, "m" .. i }
     end

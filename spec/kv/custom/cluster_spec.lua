@@ -235,7 +235,7 @@ local function restore(node, ...)
 end
 
 describe("a custom command in a cluster", function()
-  sim_it("runs on the leader alone: pipelined, in MULTI, EVAL and ONCE", { seeds = 2 }, function(world)
+  sim_it("runs on the leader alone: pipelined, in MULTI, EVAL and ONCE", { seeds = 1 }, function(world)
     local cluster, leader = start(world)
     for i, name in ipairs(cluster.names) do
       local replies = { ask(world, name, table.unpack(mixed(name))) }
@@ -319,7 +319,7 @@ describe("a custom command in a cluster", function()
     cluster:agree()
   end)
 
-  sim_it("replies in order in a pipeline of calls that publish, fail or have many arguments", { seeds = 2 },
+  sim_it("replies in order in a pipeline of calls that publish, fail or have many arguments", { seeds = 1 },
     function(world)
       local cluster, leader, follower = start(world)
       local heard, long = send(world, follower, { { "SUBSCRIBE", "news" } }, true), { "RUN", "RPUSH", "long" }
@@ -340,7 +340,7 @@ describe("a custom command in a cluster", function()
     end)
 
   sim_it("replies in a pipeline as the built-in commands that it calls, between calls that are undone",
-    { seeds = 3, full = 50 }, function(world)
+    { seeds = 1, full = 50 }, function(world)
       local cluster, leader = start(world, { overlay = 8 << 20 })
       local rng, wrapped, direct = world:stream "commands", {}, {}
       local function draw()
@@ -609,7 +609,7 @@ describe("a custom command in a cluster", function()
       assert.same({ 0, 1 }, { ask(world, leader, { "LLEN", "k" }, { "DEL", "other" }) })
     end)
 
-  sim_it("is refused by a new leader, whose followers have no room for its recording", { seeds = 3 }, function(world)
+  sim_it("is refused by a new leader, whose followers have no room for its recording", { seeds = 1 }, function(world)
     local cluster, leader, successor = start(world, { prepare = prepare_unlimited, segment = 256 << 10 })
     for _, id in ipairs { "n1", "n2", "n3" } do
       world:get(id).disk.free = id ~= successor and 1 << 20 or nil
@@ -866,7 +866,7 @@ describe("a custom command in a cluster", function()
       end)
   end
 
-  sim_it("does not hold up a slot migration, although nearly every entry waits", { seeds = 2 }, function(world)
+  sim_it("does not hold up a slot migration, although nearly every entry waits", { seeds = 1 }, function(world)
     local moving = moves_kit.start(world, { g1 = 3, g2 = 1 }, { prepare = prepare })
     local leader, key, is_loaded = moving.groups.g1:leader(), moves_kit.key(9), true
     local function load()

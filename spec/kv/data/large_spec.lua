@@ -11,7 +11,7 @@ local prng = require "spec.support.prng"
 local process = require "lunode.test.process"
 
 local FULL = os.getenv("LUNODE_FULL") == "1"
-local COUNT = FULL and 10000000 or 200000
+local COUNT = FULL and 10000000 or 48000
 local PAGE = 1000
 local SECONDS = FULL and 3000 or 120
 

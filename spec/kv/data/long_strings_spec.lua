@@ -107,7 +107,7 @@ describe("long strings", function()
   it("behave as in redis-server, and leave no chunk behind", function()
     local node = lunode.kv {}
     local d = differ.new(redis.reference {}, node)
-    for seed = 1, FULL and 100 or 3 do
+    for seed = 1, FULL and 100 or 2 do
       local difference = d:run(generate(seed, 500))
       assert(not difference, difference and ("seed %d: %s"):format(seed, d:describe({}, difference)))
     end

@@ -4,6 +4,8 @@ local lunode = require "spec.support.lunode"
 local prng = require "spec.support.prng"
 local redis = require "spec.support.redis"
 
+local FULL = os.getenv "LUNODE_FULL" == "1"
+
 describe("small collections", function()
   it("are in the order in which redis-server has them", function()
     local chance = prng.new(11)
@@ -22,7 +24,7 @@ describe("small collections", function()
     both("ZADD", "zset", 1, "a1", 2, "a2")
     both("ZRANGEBYLEX", "zset", "-", "+")
     both("ZLEXCOUNT", "zset", "-", "+")
-    for _ = 1, 2000 do
+    for _ = 1, FULL and 2000 or 700 do
       local number = chance:int(-60, 60)
       local change = chance:int(1, 8)
       if change <= 3 then

@@ -83,7 +83,7 @@ return {
     name = "the source takes slots back where the target does not answer", -- apache/kvrocks#3147
     module = "lunode.groups.moves",
     from = "    elseif reply then\n      self:log_and_wait(\"stay\"", to = "    else\n      self:log_and_wait(\"stay\"",
-    scenario = unheard, violation = TWO_OWNERS,
+    scenario = unheard, violation = TWO_OWNERS, is_covered = true,
   },
   {
     name = "WATCH does not hear that a slot moves", -- redis/redis#151

@@ -63,16 +63,19 @@ function M.start(world, sizes, options)
   return self
 end
 
+local tags, next_tag = {}, 0 -- the lowest number that hashes to each slot, as far as they have been needed
+
 ---A key of a slot.
 ---@param at integer
 ---@param name? string
 ---@return string
 function M.key(at, name)
-  local n = 0
-  while slot.of("{" .. n .. "}") ~= at do
-    n = n + 1
+  while not tags[at] do
+    local found = slot.of("{" .. next_tag .. "}")
+    tags[found] = tags[found] or next_tag
+    next_tag = next_tag + 1
   end
-  return ("{%d}%s"):format(n, name or "")
+  return ("{%d}%s"):format(tags[at], name or "")
 end
 
 -- As the last entry left it that any member has applied: what every slot's group says.
@@ -103,7 +106,9 @@ function methods:count_orphans()
   for _, name in ipairs(self.names) do
     for _, range in ipairs(slots_of(self.groups[name])) do
       for at = range[1], range[2] do
-        assert(not owners[at], ("slot %d is served by %s and %s"):format(at, tostring(owners[at]), name))
+        if owners[at] then
+          error(("slot %d is served by %s and %s"):format(at, owners[at], name), 0)
+        end
         owners[at], count = name, count + 1
       end
     end

@@ -10,6 +10,10 @@ local M = {}
 
 M.PROCESSES, M.NETWORK, M.DISKS, M.ALL = worlds.PROCESSES, worlds.NETWORK, worlds.DISKS, worlds.ALL
 
+local FULL = os.getenv "LUNODE_FULL" == "1"
+M.SECONDS = FULL and 18 or 9 -- for which slots move; faults end three seconds earlier
+M.INTENSITY = FULL and 3 or 7 -- about the same number of faults in either time
+
 local CLIENTS = { "ann", "bob", "cleo" }
 local KEYS = { "r1", "r2", "r3", "c1", "c2", "c3", "l1", "l2", "l3" } -- those of the clients, …
 local HOT = { "r1", "r1", "c1", "c1", "r2" } -- … and those that others look at, too
@@ -229,7 +233,7 @@ function M.linearizable(world, sizes, kinds, options)
   local slow = kinds and world:stream "spec":chance(0.5) -- so that much is under way when something fails
     and world:fault { kind = "disk_latency", nodes = moving.nodes, seconds = 0.05 }
   if kinds then
-    world:swarm { duration = 15, quiet = 3, intensity = 3, kinds = kinds, nodes = moving.nodes }
+    world:swarm { duration = M.SECONDS - 3, quiet = 3, intensity = M.INTENSITY, kinds = kinds, nodes = moving.nodes }
   end
   moving.map.rate = world:stream "spec":pick { false, 5000, 50000 } or nil -- bytes a second
   local watched = { count = 0, copies = 0, stale = nil, asks_for = nil, ends = false, fields = nil }
@@ -237,8 +241,8 @@ function M.linearizable(world, sizes, kinds, options)
   world:node("counter", count, { moving.places, watched })
   world:node("copier", copy, { moving.places, watched })
   world:node("session", use_session, { moving.places, watched })
-  moving.meanwhile = kinds and os.getenv "LUNODE_FULL" == "1" and strike(moving, { "kill", "pause" })
-  M.keep_moving(moving, 18)
+  moving.meanwhile = kinds and FULL and strike(moving, { "kill", "pause" })
+  M.keep_moving(moving, M.SECONDS)
   local latest = world.now + 120
   while not kinds and (moving.moves < 4 or watched.copies == 0) do -- slow ones are few
     assert(world.now < latest, "slots hardly move, or no transaction that watches is done")

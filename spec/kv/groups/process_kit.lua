@@ -11,13 +11,14 @@
 local etcd = require "spec.support.etcd"
 local json = require "lunode.json"
 local kit = require "spec.kv.cluster.process_kit"
-local loop = require "lunode.loop"
 local lunode = require "spec.support.lunode"
 local networks = require "spec.support.networks"
+local poll = require "spec.support.poll"
 local ports = require "lunode.test.ports"
-local wait = require "lunode.test.wait"
 
 local M = {}
+
+local POLL_INTERVAL = 0.5 -- seconds; each question starts a process
 
 ---@class spec.kv.groups.process_kit
 ---@field groups spec.cluster[]
@@ -68,21 +69,23 @@ end
 ---@param ... string
 function methods:order(...)
   local words = { "--yes", "--no-wait", ... }
-  local ends = loop.now() + 60
-  repeat
+  local last_err
+  local is_accepted = pcall(poll, function()
     local code, _, err = ask(self, table.unpack(words))
-    assert(code == 0 or loop.now() < ends, err)
-  until code == 0
+    last_err = err
+    return code == 0
+  end, 60, "the command to be accepted", POLL_INTERVAL)
+  assert(is_accepted, last_err)
 end
 
 ---Waits until no slots are under way any more.
 ---@param seconds? number
 function methods:await_moves(seconds)
-  wait.till(function()
+  poll(function()
     local _, out = ask(self, "groups", "--format", "json")
     self.told = json.decode(out) or self.told
     return self.told and #self.told.map.moves == 0 and #self.told.map.slots > 0
-  end, seconds or 60, "the last slots to arrive")
+  end, seconds or 60, "the last slots to arrive", POLL_INTERVAL)
 end
 
 ---A member that leads, of the first group that has one.

@@ -130,12 +130,12 @@ mutation.describe("a sequence's spec detects the injected bug:", {
     name = "a write runs in a slot that has left",
     module = "lunode.kv.path.executor", from = "self.groups:check(entry, a, b, c)",
     to = "if handler or not entry.write then self.groups:check(entry, a, b, c) end",
-    scenario = is_retried(release, 2), violation = "wrong replies", seeds = 1,
+    scenario = is_retried(release, 2), violation = "wrong replies", seeds = 1, is_covered = true,
   },
   {
     name = "a refusal undoes the previous command",
     module = "lunode.kv.path.executor", from = "if self.db.writing then", to = "if self.db.changed then",
-    scenario = is_retried(lock, 2), violation = "wrong replies", seeds = 1,
+    scenario = is_retried(lock, 2), violation = "wrong replies", seeds = 1, is_covered = true,
   },
   {
     name = "reads run in a slot that was locked after their arrival",

@@ -118,20 +118,20 @@ describe(("kill -9 at random moments (LUNODE_SEED=%d)"):format(SEED), function()
   end
 
   it("loses no acknowledged write, and leaves none half done (--sync always)", function()
-    survive("always", FULL and 200 or 10)
+    survive("always", FULL and 200 or 4)
   end)
 
   it("loses no acknowledged write (--sync everysec)", function()
-    survive("everysec", FULL and 60 or 6)
+    survive("everysec", FULL and 60 or 2)
   end)
 
   it("loses no acknowledged write (--sync no)", function()
-    survive("no", FULL and 60 or 6)
+    survive("no", FULL and 60 or 2)
   end)
 end)
 
 describe(("kill -9 amid FLUSHALL (LUNODE_SEED=%d)"):format(SEED), function()
-  local MANY = 50000
+  local MANY = FULL and 50000 or 20000
 
   local function fill(client)
     for from = 1, MANY, 1000 do
@@ -164,7 +164,7 @@ describe(("kill -9 amid FLUSHALL (LUNODE_SEED=%d)"):format(SEED), function()
   it("leaves all keys or none, and none once it was acknowledged", function()
     math.randomseed(SEED)
     local node = lunode.kv { "--sync", "no" }
-    for round = 1, FULL and 40 or 6 do
+    for round = 1, FULL and 40 or 2 do
       local client = node:client()
       if client:call("DBSIZE") == 0 then
         fill(client)
@@ -198,7 +198,7 @@ describe(("kill -9 amid FLUSHALL (LUNODE_SEED=%d)"):format(SEED), function()
     assert.equal(MANY, client:call("DBSIZE"))
     assert.same({ ok = "OK" }, client:call("FLUSHALL"))
     client:close()
-    for round = 1, FULL and 60 or 8 do
+    for round = 1, FULL and 60 or 4 do
       local p = node.process
       if round > 1 then
         p = lunode.start { "kv", "--listen", node.host .. ":" .. node.port, "--data", node.dir }

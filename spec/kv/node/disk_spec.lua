@@ -362,9 +362,11 @@ describe("a data directory that cannot be used is left as it is:", function()
     dir = tmp.dir() .. "/data"
   end)
 
-  -- A directory with tables and a log.
-  local function make_data()
-    local node = lunode.kv { dir = dir }
+  local template -- a directory with tables and a log
+
+  setup(function()
+    local node = lunode.kv()
+    template = node.dir
     for _, prefix in ipairs { "old", "new" } do
       local client, commands = node:client(), {}
       for i = 1, 1000 do
@@ -377,6 +379,10 @@ describe("a data directory that cannot be used is left as it is:", function()
         node:start() -- which makes a table of the log
       end
     end
+  end)
+
+  local function make_data()
+    assert(sh("cp -a %s %s", template, dir))
   end
 
   local function assert_whole()

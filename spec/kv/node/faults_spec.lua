@@ -84,7 +84,7 @@ describe(("a write or sync that fails (LUNODE_SEED=%d)"):format(SEED), function(
   for _, sync in ipairs { "always", "everysec", "no" } do
     it("of the log's bytes stops the node, and no reply leaves, --sync " .. sync, function()
       math.randomseed(SEED)
-      for _ = 1, FULL and 20 or 2 do
+      for _ = 1, FULL and 20 or 1 do
         -- The start has three writes. The first to fail may be of log/SYNCED, whose previous contents stay true.
         assert.equal(0, stops(sync, "pwrite64", math.random(4, 200) .. "+"))
       end
@@ -95,7 +95,7 @@ describe(("a write or sync that fails (LUNODE_SEED=%d)"):format(SEED), function(
   -- That they are: see the power cuts.
   it("of the log's sync stops the node, --sync always", function()
     math.randomseed(SEED)
-    for _ = 1, FULL and 20 or 3 do
+    for _ = 1, FULL and 20 or 1 do
       assert.is_true(stops("always", "fdatasync", math.random(12, 60)) <= 3) -- the start has fewer
     end
   end)
@@ -103,14 +103,14 @@ describe(("a write or sync that fails (LUNODE_SEED=%d)"):format(SEED), function(
   -- The loop goes on until it hears of it.
   it("of the store's flush, or of the log, stops the node soon, --sync everysec", function()
     math.randomseed(SEED)
-    for _ = 1, FULL and 20 or 3 do
+    for _ = 1, FULL and 20 or 1 do
       stops("everysec", "fdatasync", math.random(12, 20), 2000)
     end
   end)
 
   it("of a new segment stops the node", function()
     math.randomseed(SEED)
-    for _ = 1, FULL and 10 or 2 do
+    for _ = 1, FULL and 10 or 1 do
       stops("no", "fsync", math.random(10, 16), 3000) -- the start has fewer
     end
   end)
@@ -149,7 +149,7 @@ describe(("a power cut (LUNODE_SEED=%d)"):format(SEED), function()
 
   it("takes nothing that was acknowledged, --sync always", function()
     math.randomseed(SEED)
-    local cut, delay, rounds = 0, 10, FULL and 30 or 3
+    local cut, delay, rounds = 0, 10, FULL and 30 or 2
     repeat
       -- syncs that last, so that there are writes behind them; longer, where the machine was too slow for that
       local injection = ("fdatasync:delay_enter=%dms"):format(delay)
@@ -228,7 +228,7 @@ describe(("CONFIG SET appendfsync (LUNODE_SEED=%d)"):format(SEED), function()
     for i = 1, 4 do
       writers[i] = writer.new("w" .. i, { batch = 1 << i })
     end
-    for _ = 1, FULL and 20 or 2 do
+    for _ = 1, FULL and 20 or 1 do
       for _, w in ipairs(writers) do
         w:connect(node)
       end

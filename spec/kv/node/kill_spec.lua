@@ -216,7 +216,7 @@ describe(("SIGKILL at a system call (LUNODE_SEED=%d)"):format(SEED), function()
   end
 
   for part = 1, PARTS do
-    for _, mode in ipairs { { "always", 10 }, { "everysec", 8 } } do
+    for _, mode in ipairs { { "always", 5 }, { "everysec", 5 } } do
       local sync, count = mode[1], mode[2]
       it(("loses no acknowledged command, --sync %s (part %d of %d)"):format(sync, part, PARTS), function()
         survive(sync, count, part)

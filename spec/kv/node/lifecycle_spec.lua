@@ -10,6 +10,8 @@ local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 local writer = require "spec.support.writer"
 
+local FULL = os.getenv "LUNODE_FULL" == "1"
+
 -- Connections opened all at once, each of which calls `on_reply` with what it receives.
 local function connect_many(node, count, on_connect, on_reply)
   local conns, closed = {}, { count = 0, unclean = 0 }
@@ -63,7 +65,7 @@ describe("a signal to end", function()
       for i = 1, 4 do
         writers[i] = writer.new("w" .. i, { batch = 1 << i })
       end
-      for round = 1, 3 do
+      for round = 1, FULL and 3 or 2 do
         for _, w in ipairs(writers) do
           w:connect(node)
         end

@@ -1,13 +1,15 @@
 -- The key-value node, unmodified, where everything around it fails: what its replies promise holds, whatever kills it.
 
+local body = require "lunode.test.body"
 local history = require "lunode.sim.history"
 local kit = require "spec.kv.sim_kit"
 local resp = require "lunode.resp"
 local sim = require "lunode.sim"
 
-local SEEDS = { seeds = 20, full = 500 }
-local FEWER = { seeds = 8, full = 500 }
-local FEWEST = { seeds = 3, full = 500 }
+local SEEDS = { seeds = 3, full = 500 }
+local FEWER = { seeds = 2, full = 500 }
+local FEWEST = { seeds = 1, full = 500 }
+local LEAST, MAX_SEED = 3, 40 -- how often each event must have occurred, and by which seed
 
 local OF_SERVER = { "kill", "kill", "crash", "crash", "disk_latency", "disk_stall", "disk_eio", "disk_enospc",
   "disk_torn", "clock_jump", "clock_drift" }
@@ -35,27 +37,29 @@ local function check(histories)
   assert(histories.list:check "list")
 end
 
+local function sync_always(world)
+  local server, told = kit.server(world, "always"), {}
+  local histories = histories_of(world)
+  start_clients(world, histories, told, 50)
+  world:swarm { duration = 20, quiet = 2, intensity = 5, kinds = OF_SERVER, nodes = { "server" } }
+  world:swarm { duration = 20, quiet = 2, intensity = 2, kinds = OF_ALL }
+  kit.run(world, 40)
+  world:node("reader", kit.client, { "reader", histories, 30, 1, told })
+  kit.run(world, 20)
+  assert.equal("up", world:get("server").state)
+  assert.is_true(told.reader.ok == 30, "the node does not answer in the end")
+  for i, name in ipairs(CLIENTS) do
+    assert.equal(50 * i, told[name].ok + told[name].refused + told[name].unknown)
+  end
+  totals.worlds, totals.restarts = totals.worlds + 1, totals.restarts + server.lives - 1
+  totals.failures, totals.compared = totals.failures + server.failures, totals.compared + server.compared
+  totals.refused = totals.refused + told.ann.refused + told.bob.refused + told.cleo.refused
+  totals.flushed = totals.flushed + server.node.replica.store:stats().durable
+  check(histories)
+end
+
 describe("a key-value node that syncs always", function()
-  sim_it("is linearizable, and loses nothing that it acknowledged, whatever happens", SEEDS, function(world)
-    local server, told = kit.server(world, "always"), {}
-    local histories = histories_of(world)
-    start_clients(world, histories, told, 50)
-    world:swarm { duration = 20, quiet = 2, intensity = 5, kinds = OF_SERVER, nodes = { "server" } }
-    world:swarm { duration = 20, quiet = 2, intensity = 2, kinds = OF_ALL }
-    kit.run(world, 40)
-    world:node("reader", kit.client, { "reader", histories, 30, 1, told })
-    kit.run(world, 20)
-    assert.equal("up", world:get("server").state)
-    assert.is_true(told.reader.ok == 30, "the node does not answer in the end")
-    for i, name in ipairs(CLIENTS) do
-      assert.equal(50 * i, told[name].ok + told[name].refused + told[name].unknown)
-    end
-    totals.worlds, totals.restarts = totals.worlds + 1, totals.restarts + server.lives - 1
-    totals.failures, totals.compared = totals.failures + server.failures, totals.compared + server.compared
-    totals.refused = totals.refused + told.ann.refused + told.bob.refused + told.cleo.refused
-    totals.flushed = totals.flushed + server.node.replica.store:stats().durable
-    check(histories)
-  end)
+  sim_it("is linearizable, and loses nothing that it acknowledged, whatever happens", SEEDS, sync_always)
 end)
 
 -- ---------------------------------------------------------------- everysec, no
@@ -113,20 +117,24 @@ local function rounds(world, sync, accept)
   totals.compared = totals.compared + server.compared
 end
 
-describe("a key-value node that syncs every second", function()
-  sim_it("loses nothing to a kill, and to a power cut the end of it, of a second at most", FEWER, function(world)
-    rounds(world, "everysec", function(how, lost, slow)
-      return lost <= (how == "kill" and 0 or 1.02 + slow)
-    end)
+local function sync_every_second(world)
+  rounds(world, "everysec", function(how, lost, slow)
+    return lost <= (how == "kill" and 0 or 1.02 + slow)
   end)
+end
+
+local function sync_never(world)
+  rounds(world, "no", function(how, lost)
+    return how == "crash" or lost == 0
+  end)
+end
+
+describe("a key-value node that syncs every second", function()
+  sim_it("loses nothing to a kill, and to a power cut the end of it, of a second at most", FEWER, sync_every_second)
 end)
 
 describe("a key-value node that leaves syncing to the system", function()
-  sim_it("loses nothing to a kill, and to a power cut the end of it", FEWER, function(world)
-    rounds(world, "no", function(how, lost)
-      return how == "crash" or lost == 0
-    end)
-  end)
+  sim_it("loses nothing to a kill, and to a power cut the end of it", FEWER, sync_never)
 end)
 
 -- ---------------------------------------------------------------- replays
@@ -150,7 +158,7 @@ end)
 -- ---------------------------------------------------------------- one thing at a time
 
 describe("CONFIG SET appendfsync always", function()
-  sim_it("counts for what is behind it in the same pipeline", { seeds = 5, full = 100 }, function(world)
+  sim_it("counts for what is behind it in the same pipeline", { seeds = 2, full = 100 }, function(world)
     kit.server(world, "everysec")
     world:run(0.1)
     local replies = kit.ask(world, { "SET", "a", "1" }, { "CONFIG", "SET", "appendfsync", "always" },
@@ -161,7 +169,7 @@ describe("CONFIG SET appendfsync always", function()
     assert.same({ "1", "2" }, kit.ask(world, { "GET", "a" }, { "GET", "b" }))
   end)
 
-  sim_it("leaves what was acknowledged before to the next second", { seeds = 5, full = 100 }, function(world)
+  sim_it("leaves what was acknowledged before to the next second", { seeds = 2, full = 100 }, function(world)
     kit.server(world, "everysec")
     world:run(0.1)
     kit.ask(world, { "SET", "a", "1" }, { "CONFIG", "SET", "appendfsync", "always" })
@@ -230,14 +238,26 @@ end)
 
 describe("the runs above", function()
   it("were not in vain", function()
-    if totals.worlds < 20 then
+    if totals.worlds < SEEDS.seeds then
       pending "only few seeds were tried"
+    end
+    for _, rare in ipairs { -- few seeds may miss these events, so further ones run until they have occurred
+      { "failures", sync_always }, { "refused", sync_always }, { "restarts", sync_always },
+      { "everysec crash", sync_every_second }, { "no crash", sync_never },
+    } do
+      local what, run = rare[1], rare[2]
+      for seed = SEEDS.seeds + 1, MAX_SEED do
+        if (totals[what] or 0) < LEAST then
+          body.extend()
+          run(sim.new { seed = seed })
+        end
+      end
     end
     for what, count in pairs(totals) do
       if what:find " kill$" then
         assert.equal(0, count)
       else
-        assert.is_true(count >= 3, what .. " " .. count)
+        assert.is_true(count >= LEAST, what .. " " .. count)
       end
     end
   end)

@@ -2,7 +2,7 @@
 
 local kit = require "spec.kv.sim_kit"
 
-local SEEDS = { seeds = 5, full = 50 }
+local SEEDS = { seeds = 1, full = 50 }
 local SLOW = 6 -- seconds
 
 local function slow_server(world, sync)

@@ -1,5 +1,6 @@
 -- What --sync promises, seen in the node's system calls: with `always` no reply leaves before its write is on disk.
 local lunode = require "spec.support.lunode"
+local poll = require "spec.support.poll"
 local strace = require "spec.support.strace"
 local wait = require "lunode.test.wait"
 local writer = require "spec.support.writer"
@@ -165,9 +166,10 @@ describe("--sync", function()
     local w = writer.new("w", { batch = 4 })
     w:connect(node)
     local wanted = FULL and 10 or 3 -- one a second, and 20 s are waited for them
-    local ages = ages_at_syncs(trace:wait_for(function(all)
-      return #ages_at_syncs(all) >= wanted
-    end, wanted .. " syncs"))
+    local ages = poll(function()
+      local found = ages_at_syncs(trace:calls())
+      return #found >= wanted and found
+    end, 20, wanted .. " syncs", 1)
     w:finish()
     -- a machine that is busy with others may hold a thread back now and then
     local usual = ages[(#ages + 1) // 2]

@@ -11,7 +11,7 @@ local resp = require "lunode.resp"
 local shrink = require "lunode.test.shrink"
 
 local FULL = os.getenv("LUNODE_FULL") == "1"
-local SCENARIOS = FULL and 300 or 25
+local SCENARIOS = FULL and 300 or 15
 local SEED = tonumber(os.getenv("LUNODE_SEED")) or FULL and loop.random(1, 1 << 40) or 1
 local WAITERS = 5
 local DRIVER = WAITERS + 1

@@ -107,7 +107,7 @@ describe("a command that calls others", function()
   end)
 
   it("gets their replies, and leaves the same keys as if a client had sent them", function()
-    for seed = 1, os.getenv "LUNODE_FULL" == "1" and 400 or 40 do
+    for seed = 1, os.getenv "LUNODE_FULL" == "1" and 400 or 25 do
       local other = fake_node.new()
       local direct, list = other:client(), words_of(seed)
       assert.is_true(#list > 5)

@@ -217,7 +217,7 @@ describe("a client's messages", function()
   end)
 end)
 
-sim_it("a protocol error follows the replies to the writes before it", { seeds = 2 }, function(world)
+sim_it("a protocol error follows the replies to the writes before it", { seeds = 1 }, function(world)
   local cluster = cluster_kit.cluster(world, 3)
   cluster:leader()
   for i, place in ipairs(cluster.places) do

@@ -31,7 +31,7 @@ return {
     name = "the decision is forgotten",
     module = "lunode.kv.groups.transactions.parts",
     from = "    ctx.db:put_own(DECIDED .. id, others)\n", to = "",
-    scenario = unheard, violation = PARTIAL,
+    scenario = unheard, violation = PARTIAL, is_covered = true,
   },
   {
     name = "a locked slot moves", module = "lunode.groups.transitions",

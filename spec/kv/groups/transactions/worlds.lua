@@ -276,10 +276,13 @@ function M.run(world, sizes, faults, options)
   local seconds = world:stream("spec"):pick { 0.005, 0.05 }
   local slow = world:fault { kind = "disk_latency", nodes = moving.nodes, seconds = seconds }
   if faults then
-    world:swarm { duration = 15, quiet = 3, intensity = 3, kinds = faults, nodes = moving.nodes }
+    world:swarm {
+      duration = moves_worlds.SECONDS - 3, quiet = 3, intensity = moves_worlds.INTENSITY, kinds = faults,
+      nodes = moving.nodes,
+    }
   end
   moving.told = {}
-  moves_worlds.keep_moving(moving, 18)
+  moves_worlds.keep_moving(moving, moves_worlds.SECONDS)
   slow:stop()
   world:heal()
   for _, name in ipairs(moving.nodes) do
