@@ -6,6 +6,8 @@ local scheduler = require "lunode.task.scheduler"
 
 local M = {}
 
+local MAX_OLD = 2 -- replaced versions whose collectors wait for a scrape
+
 ---@type { set: any, fn: function, names: table<string, true>, is_replaced: boolean? }[]  newest first
 local collectors = {}
 local is_registered = false
@@ -61,6 +63,22 @@ local function run_all(writer)
   end
 end
 
+local function count_old_versions()
+  local seen, count = {}, 0
+  for _, collector in ipairs(collectors) do
+    if has_ended(collector.set) and collector.set.has_run and not seen[collector.set] then
+      seen[collector.set], count = true, count + 1
+    end
+  end
+  return count
+end
+
+-- Only a scrape shows which collectors are replaced, so a node that nobody scrapes would keep every version.
+local function scrape_in_silence()
+  local function nothing() end
+  pcall(run_all, { put = nothing, put_histogram = nothing }) -- a real scrape reports the errors
+end
+
 ---@param set lunode.node.resources
 ---@param collect function  metrics.collect
 ---@param fn fun(writer: lunode.metrics.writer)
@@ -69,6 +87,9 @@ function M.add(set, collect, fn)
   if not is_registered then
     is_registered = true
     collect(run_all)
+  end
+  if collectors[1] and collectors[1].set ~= set and count_old_versions() >= MAX_OLD then
+    scheduler.spawn(scrape_in_silence)
   end
   table.insert(collectors, 1, { set = set, fn = fn, names = {} })
 end

@@ -110,3 +110,23 @@ it("a replaced version of a custom node is collected", function()
   assert.is_true(is_current_seen)
   assert.equal("", table.concat(sorted.keys(kept), ", "))
 end)
+
+it("a node that nobody scrapes keeps the collectors of only a few versions", function()
+  local COLLECTING = [[return require("lunode.node").define { name = "app", start = function()
+    local function collect(writer) writer:put("app_up", "gauge", "Up", 1) end
+    require("lunode.loop").marks[collect] = true
+    require("lunode.metrics").collect(collect)
+  end }]]
+  local world, path, marks = sim.new { trace = 0 }, tmp.dir() .. "/app.lua", setmetatable({}, { __mode = "k" })
+  local cluster = world:cluster(tmp.write(path, COLLECTING), 1)
+  world:get("n1").loop.module.marks = marks
+  for version = 2, 12 do
+    world:run(1)
+    assert(cluster:reload(tmp.write(path, COLLECTING .. " -- " .. version)))
+  end
+  world:run(5)
+  collectgarbage()
+  local count = 0
+  for _ in pairs(marks) do count = count + 1 end
+  assert.is_true(count >= 1 and count <= 4, count .. " versions")
+end)
