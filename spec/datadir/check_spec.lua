@@ -20,7 +20,7 @@ local function has(text, report)
 end
 
 -- A directory of a node that has ended, in order or not.
-local function made(kill, fill)
+local function make(kill, fill)
   local node = lunode.kv {}
   local client = node:client()
   for i = 1, 200 do
@@ -37,6 +37,20 @@ local function made(kill, fill)
     assert.equal(0, node:stop())
   end
   return node.dir
+end
+
+local ORIGINAL = tmp.dir() .. "/data"
+
+-- As `make`. Most tests need the same directory, so they get a copy.
+local function made(kill, fill)
+  if kill or fill then
+    return make(kill, fill)
+  elseif not data.exists(ORIGINAL) then
+    assert(os.rename(make(false), ORIGINAL))
+  end
+  local dir = tmp.dir() .. "/data"
+  data.sh("cp -a --sparse=always %s %s", ORIGINAL, dir)
+  return dir
 end
 
 -- Changes rows behind the node's back.

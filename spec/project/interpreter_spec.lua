@@ -75,10 +75,10 @@ describe("the Lua heap", function()
       return pending "the sanitizer has its own allocator"
     end
     local peak = run [[
-      local survivors = {}
+      local survivors, filler = {}, ("s"):rep(480)
       for size = 100, 480, 32 do
         local texts = {}
-        for i = 1, (10 << 20) // size do texts[i] = ("s"):rep(size) end
+        for i = 1, (10 << 20) // size do texts[i] = filler:sub(1, size) end
         for i = 1, #texts, 64 do table.insert(survivors, texts[i]) end
         texts = nil
         collectgarbage()
@@ -142,7 +142,7 @@ describe("the Lua heap", function()
   it("keeps the contents of blocks of every size, also under a limit on the address space", function()
     local script = [[
       local kept = {}
-      for i = 1, 100000 do
+      for i = 1, os.getenv "LUNODE_FULL" and 100000 or 20000 do
         local slot, size = i * 7919 % 5000 + 1, i * 31 % 600
         local old, list = kept[slot], {}
         assert(not old or old.text == old.byte:rep(old.size) and #old.list == old.size // 16)
@@ -259,7 +259,7 @@ describe("an idle process", function()
   local function after_burst(code, result)
     return run(([[
       local loop, list, weak = require "lunode.loop", {}, setmetatable({}, { __mode = "v" })
-      for i = 1, 1200 do list[i] = ("x"):rep(100000) end
+      for i = 1, 1200 do list[i] = ("x"):rep(500):rep(200) end
       SURVIVOR = ("s"):rep(1 << 20) -- malloc itself returns only the top of its heap
       %s
       assert(loop.process().rss > 100 << 20)

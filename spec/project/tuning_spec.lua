@@ -9,6 +9,7 @@ local SOURCE = os.getenv "LUNODE_LUA_SOURCE" or "build/lua-source"
 -- numbers. Phases of growth and of deletion resize the string table in both directions.
 local STRESS = [[
   math.randomseed(...)
+  local KEYS = os.getenv "LUNODE_FULL" and 8000 or 2400
   local tables, model, weak, finalized = {}, {}, setmetatable({}, { __mode = "k" }), 0
   for i = 1, 32 do tables[i] = {} end
   local counted = { __gc = function() finalized = finalized + 1 end }
@@ -25,8 +26,8 @@ local STRESS = [[
   for phase = 1, 6 do
     if phase % 3 == 0 then collectgarbage "generational" else collectgarbage("incremental", 150, 100, 6) end
     debug.sethook(phase % 4 == 0 and function() end or nil, "", 7)
-    for i = 1, 10000 do
-      local n = math.random(8000)
+    for i = 1, KEYS * 5 // 4 do
+      local n = math.random(KEYS)
       local row = phase % 2 == 1 and setmetatable({}, i % 50 == 0 and counted or nil) or nil
       WRITES[math.random(#WRITES)](tables[n % 32 + 1], "key" .. n, row)
       model[n] = row and i
@@ -35,10 +36,10 @@ local STRESS = [[
         table.insert(row, "value" .. i)
         weak[row] = { row[1] }
       end
-      check(math.random(8000))
+      check(math.random(KEYS))
     end
     for _ = 1, 3 do collectgarbage() end
-    for n = 1, 8000 do check(n) end
+    for n = 1, KEYS do check(n) end
   end
   print(finalized > 0)
 ]]

@@ -1,5 +1,6 @@
 -- The tools for a live process, through `lunode attach`: one scenario on every kind of node.
 
+local data = require "spec.support.data"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
 local lunode = require "spec.support.lunode"
@@ -68,7 +69,7 @@ local function start(kind, env)
   end
   till_seldom(function()
     assert(not node.process:stderr():find "^lunode: ", node.process:stderr())
-    return node.eval "1" == "1\n"
+    return data.exists(node.dir .. "/data/console.sock") and node.eval "1" == "1\n"
   end, 30, "the console")
   return node
 end
