@@ -2,6 +2,8 @@
 
 local kit = require "spec.contract.kit"
 
+local FULL = os.getenv "LUNODE_FULL"
+
 local function contract(world)
   local function till(...)
     return kit.till(world, ...)
@@ -117,8 +119,8 @@ local function contract(world)
     end)
   end)
 
-  it("a million small writes arrive in order", function()
-    local count = math.ceil(1000000 * world.volume)
+  it("many small writes arrive in order", function()
+    local count = math.ceil((FULL and 1000000 or 200000) * world.volume)
     local sent, pieces, received = {}, {}, 0
     local client = kit.pair(world, nil, {
       on_read = function(_, data)
@@ -203,8 +205,8 @@ local function contract(world)
     assert.is_true(largest <= high + 65536, "a queue of " .. largest)
   end)
 
-  it("200 clients that never read cost their caps at most, and no other client its time", function()
-    local cap, count = 100000, math.ceil(200 * math.max(world.volume, 0.2))
+  it("clients that never read cost their caps at most, and no other client its time", function()
+    local cap, count = 100000, math.ceil((FULL and 200 or 25) * math.max(world.volume, 0.2))
     local silent, codes, largest = {}, {}, 0
     local server = kit.listen(world, {
       cap = cap,
