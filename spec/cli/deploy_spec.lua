@@ -4,6 +4,7 @@
 local data = require "spec.support.data"
 local lunode = require "spec.support.lunode"
 local packs = require "lunode.cli.deploy_pack"
+local ports = require "lunode.test.ports"
 local shell_page = require "spec.support.shell_page"
 local sorted = require "lunode.sorted"
 local stores = require "lunode.node.release.store"
@@ -130,8 +131,35 @@ describe("a member's releases", function()
     assert.same({ "node", "s.lua", 7, "55ca454692a0" },
       { store.kind, store.script, store.generation, store.current.name })
     assert.same({ { m = "return 2" }, { ["a.txt"] = "\0" }, "return 1" },
-      { store.current.modules, store.current.files, store.kept[2].text })
+      { store.current.modules, store.current.files, stores.find(store, store.previous).text })
     assert.matches("damaged", select(2, stores.decode(bytes:sub(1, -2) .. "x")))
+  end)
+
+  it("name the previous one, which need not be the next in the list", function()
+    local store = assert(stores.decode(tmp.read "spec/formats/releases-1-previous"))
+    assert.same({ "55ca454692a0", "files", 2 }, { store.name, store.previous, #store.kept })
+  end)
+
+  it("have an unfinished deploy, which 0.7.0 stores as the bare release", function()
+    local dir = tmp.dir()
+    for sample, generation in pairs { ["release-2"] = 0, ["releases-1-previous"] = 7 } do
+      tmp.write(dir .. stores.NEXT, tmp.read("spec/formats/" .. sample))
+      local tried = stores.read_next(dir)
+      assert.same({ "s.lua", generation }, { tried.current.file, tried.generation })
+    end
+  end)
+
+  it("are read from the file when they are needed, except for the current one", function()
+    local dir, bytes = tmp.dir(), tmp.read "spec/formats/releases-1-previous"
+    tmp.write(dir .. stores.FILE, bytes)
+    local store = stores.read(dir)
+    stores.shrink(store, dir)
+    local earlier = store.kept[2]
+    assert.is_nil(earlier.bytes or earlier.text or earlier.files or earlier.modules)
+    assert.equal("return 1", stores.find(store, earlier.name).text)
+    assert.equal(bytes, stores.encode(store))
+    os.remove(dir .. stores.FILE)
+    assert.same({ store.name }, stores.names(stores.decode(stores.encode(store))))
   end)
 
   it("are named by a configuration, through changes of its members, and never by an earlier deploy", function()
@@ -219,7 +247,7 @@ describe("lunode deploy on a cluster of lunode up", function()
     assert.matches(("out of date: n1; run `lunode deploy --rollback --to %s cluster`"):format(name),
       run("cluster", "status", "--data", "cluster"), 1, true)
     assert.matches("^0 .*n2: no change", run("deploy", "--rollback", "--to", name, "cluster"))
-    assert.matches("^0 .*code on n1, n2: release " .. name .. "[^\n]*\n$",
+    assert.matches("^0 .*code on n1, n2: release " .. name .. "[^\n]*\n%-%-rollback deploys release %x+\n$",
       run("cluster", "status", "--data", "cluster"))
     assert.equal("0 1\n", run("repl", "-e", ('peer("%s:7000"):get()'):format(host)))
   end)
@@ -274,6 +302,14 @@ describe("lunode deploy on a cluster of lunode up", function()
     assert.not_matches("other code", run("cluster", "groups", "--node", host .. ":7000"))
   end)
 
+  it("leaves a finished backup in place if the member then fails to send its releases", function()
+    local dir = project { ["c.lua"] = NODE }
+    local run = up(dir, "c.lua", "--members", "1")
+    assert.matches("^0 ", run("attach", "cluster/n1", "-e", 'require("lunode.node.release.store").encode = error'))
+    assert.matches("^0 .*the copy has all data, but no releases", run("backup", "cluster/n1", "copy"))
+    assert.matches("^0 ", run("check", "copy"))
+  end)
+
   it("has backups that open, although an earlier version gave them the rows of a bare driver", function()
     local dir = project { ["s.lua"] = "a syntax error" }
     data.sh("tar -xzf spec/formats/service-as-driver.tar.gz -C %s", dir)
@@ -295,9 +331,40 @@ describe("lunode deploy on a cluster of lunode up", function()
     wait.till(function() return has_value(2) end, 120)
     command:kill "INT"
     assert.equal(130, command:wait(60))
-    assert.matches("the old code stays", command:stderr())
+    assert.matches("nothing was committed", command:stderr())
     wait.till(function() return has_value(1) end, 120)
     data.sh("exec 3<>%s/pipe", dir) -- releases n2
+  end)
+
+  it("checks workers before the trial but not for a rollback, and reports code that stays uncommitted", function()
+    local SCRIPT = [[return require("lunode.node").define { name = "c", start = function(self)
+      assert(not self.state.is_converted, "another format")
+      require("lunode.logger").info "start %d"
+      %s
+    end }]]
+    local WORKER, CONVERT = 'require("lunode.workers").start "job"', "self.state.is_converted = true "
+    local dir = project {
+      ["c.lua"] = SCRIPT:format(0, ""), database = "", ["job.lua"] = 'assert(io.open "database") return {}',
+    }
+    local run, _, cluster = up(dir, "c.lua", "--members", "1")
+    local function deploy(number, body, ...)
+      tmp.write(dir .. "/c.lua", SCRIPT:format(number, body))
+      return run("deploy", "c.lua", "cluster", ...)
+    end
+    assert.matches("^0 ", deploy(1, WORKER))
+    assert.matches("^0 ", deploy(2, WORKER))
+    os.remove(dir .. "/database")
+    assert.matches("^1 .*worker job cannot start", deploy(3, WORKER, "--dry-run"))
+    assert.matches("^1 .*worker job cannot start", deploy(3, WORKER))
+    assert.matches("^0 ", run("deploy", "--rollback", "cluster"))
+    assert.matches("^0 ", deploy(4, 'if self.store:get "jobs" then ' .. WORKER .. " end"))
+    wait.till(function() return cluster:stderr():find "start 4" end, 120)
+    assert.not_matches("start 3", cluster:stderr())
+    assert.matches("^0 ", deploy(4, 'io.open("database", "w"):close() ' .. WORKER))
+    os.remove(dir .. "/database")
+    local hidden = 'if not self.store:get "x" then ' .. WORKER .. " end"
+    assert.matches("^3 .*could not be undone", deploy(5, CONVERT .. hidden))
+    wait.till(function() return run("cluster", "status", "--data", "cluster"):find "which is not committed" end, 120)
   end)
 
   it("reaches all groups of a sharded service, or none", function()
@@ -334,16 +401,20 @@ describe("lunode deploy on a cluster of lunode up", function()
     assert.matches("^0 .*the migration has finished", run("deploy", "back.lua", "cluster"))
   end)
 
-  it("is what the status advises for a member that lacks the release", function()
-    local dir = project { ["k.lua"] = "" }
+  it("is what the status advises for a member that lacks the release, until its own files are the release", function()
+    local dir = project {
+      ["k.lua"] = 'require "m" require("lunode.file").read "a.txt"', ["m.lua"] = "", ["a.txt"] = "",
+    }
     local run, _, cluster = up(dir, "--members", "2")
     assert.matches("^0 ", run("deploy", "k.lua", "cluster"))
     cluster:kill "TERM"
     cluster:wait()
-    data.sh("rm %s/cluster/n2/releases", dir)
+    data.sh("cd %s && rm cluster/n2/releases && echo edited >a.txt", dir)
     cluster = lunode.start { cwd = dir, "up", "--", "--load", dir .. "/k.lua" }
     wait.till(function() return cluster:stdout():find "ready" end, 120)
     wait.till(function() return run("cluster", "status", "--data", "cluster"):find "run `lunode deploy` again" end, 120)
+    tmp.write(dir .. "/a.txt", "")
+    wait.till(function() return run("cluster", "status", "--data", "cluster"):find "code on n1, n2: release" end, 120)
   end)
 
   it("is like a reload, which returns a custom node to its old modules and settings if one member refuses", function()
@@ -378,6 +449,63 @@ describe("lunode deploy on a cluster of lunode up", function()
       tmp.write(dir .. "/k.lua", SCRIPT:format(case[1], case[1]))
       assert.matches(case[2], run("reload", "cluster"))
       assert.equal(("0 %d\n"):format(case[3]), run("attach", "cluster/n1", "-e", 'command "VALUE"'))
+    end
+  end)
+end)
+
+describe("the status", function()
+  it("does not show a member as ok if its state differs, or may", function()
+    local members = {
+      { state = "ok", differs = "no" }, { state = "ok", differs = "yes" }, { state = "ok", deploy = "mixed" },
+    }
+    require("lunode.cli.cluster_table").mark_differences(members)
+    assert.same({ "ok", "differs", "mixed" }, { members[1].state, members[2].state, members[3].state })
+  end)
+end)
+
+describe("a member without a script", function()
+  it("says at once why it has no release", function()
+    local dir, closed = tmp.dir(), "127.0.0.1:" .. ports.free()
+    local secret = "--cluster-secret=" .. ("s"):rep(32)
+    local function group(url)
+      return { "--cluster-init=n1=" .. closed, "--group=g2", "--topology=" .. url, secret }
+    end
+    for expected, words in pairs {
+      ["only with a cluster secret"] = { "--join", closed },
+      [closed .. " does not answer"] = { "--join", closed, secret },
+      ["give the name of the deployment"] = group("http://" .. closed),
+      ["etcd cannot be read"] = group("http://" .. closed .. "/bank"),
+    } do
+      local member = lunode.start {
+        cwd = dir, "run", "app.lua", "--id=n1", "--cluster-listen", closed, table.unpack(words),
+      }
+      wait.till(function() return member:stderr():find "\n" end, 120)
+      assert.matches(expected, member:stderr(), 1, true)
+      member:kill "KILL"
+    end
+  end)
+end)
+
+describe("lunode reload", function()
+  it("refuses users and settings with which a service would not start again", function()
+    local dir = project {
+      ["s.lua"] = 'return require("lunode.service").define { name = "s" }', conf = "", password = "first",
+      users = "user default on >first ~* +@all\n",
+    }
+    local node = lunode.start {
+      cwd = dir, "run", "s.lua", "--listen=127.0.0.1:0", "--config=conf", "--requirepass-file=password",
+      "--aclfile=users",
+    }
+    wait.till(function() return assert(node:is_alive(), node:stderr()) and node:stdout():find "listens" end, 120)
+    wait.till(function() return lunode.run { cwd = dir, seconds = 120, "reload", "data" } == 0 end, 120)
+    for _, case in ipairs {
+      { "password", "second", "differs from requirepass" },
+      { "conf", 'http_origins = "*"', "needs --http-listen" },
+    } do
+      tmp.write(dir .. "/" .. case[1], case[2])
+      local code, _, err = lunode.run { cwd = dir, seconds = 120, "reload", "data" }
+      assert.matches(case[3], err, 1, true)
+      assert.equal(1, code)
     end
   end)
 end)

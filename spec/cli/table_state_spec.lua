@@ -47,5 +47,5 @@ it("a dry run, a reload and a deploy name a new field of `state`; a dry run has 
   assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
   assert.matches("^0 ", run("attach", "cluster/n1", "-e", "self.state.raft:propose(1)"))
   tmp.write(dir .. "/c.lua", SCRIPT:format "")
-  assert.matches("a version cannot be lowered", run("deploy", "--dry-run", "c.lua", "cluster"))
+  assert.matches("^1 .*a version cannot be lowered", run("deploy", "--dry-run", "c.lua", "cluster"))
 end)

@@ -277,7 +277,7 @@ describe("the workers of a new version of a machine", function()
 
   it("are tried by a dry run", function()
     write(2, 'return function(settings) error("not on " .. settings.id) end')
-    assert.matches("warning: .*worker jobs cannot start: .*not on n1", run("deploy", "--dry-run", "app.lua", "data"))
+    assert.matches("^1 .*worker jobs cannot start: .*not on n1", run("deploy", "--dry-run", "app.lua", "data"))
     write(2, GOOD)
     assert.is_nil(run("deploy", "--dry-run", "app.lua", "data"):find "warning")
   end)

@@ -1,5 +1,6 @@
 -- `lunode deploy` under faults (releases/).
 
+local apps = require "spec.workloads.releases.apps"
 local common = require "spec.workloads.common"
 local releases = require "spec.workloads.releases.init"
 
@@ -7,7 +8,7 @@ local OPTIONS = common.options(1, 30, "node operator%d+ had exited")
 local GROWING = common.options(1, 4, "node operator%d+ had exited")
 
 describe("lunode deploy under faults", function()
-  for _, kind in ipairs(releases.KINDS) do
+  for _, kind in ipairs(apps.KINDS) do
     for _, is_sharded in ipairs(kind.family == "driver" and {} or { false, kind.name:find "cluster" and true }) do
       sim_it(("keeps its promises: %s%s"):format(is_sharded and "sharded " or "", kind.name), OPTIONS, function(world)
         releases.run(world, kind, is_sharded)

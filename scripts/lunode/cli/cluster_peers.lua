@@ -43,6 +43,7 @@ function M.get(nodes, ask, data)
       state = answer and "unhealthy" or "unreachable"
     end
     members[i] = { id = id, state = state, problem = problem, code = answer and answer.code }
+    members[i].rollback = answer and not is_behind and answer.previous or nil
     if is_behind then
       behind[#behind + 1] = id
     end

@@ -2,6 +2,7 @@
 
 local listing = require "lunode.repl.listing"
 local logger = require "lunode.logger"
+local releases = require "lunode.node.release"
 
 local M = {}
 
@@ -96,6 +97,33 @@ function M.mark_other_releases(all)
   end
 end
 
+---Corrects the states of members that serve as usual, although their machines differ from the others', or may.
+---@param all table[]
+function M.mark_differences(all)
+  for _, member in ipairs(all) do
+    if member.state == "ok" and member.differs == "yes" then
+      member.state = "differs"
+    elseif member.state == "ok" and member.deploy == "mixed" then
+      member.state = "mixed"
+    end
+  end
+end
+
+-- As `lunode deploy --rollback` chooses.
+local function rollback_line(all)
+  local target
+  for _, member in ipairs(all) do
+    if (member.rollback or "") ~= "" then
+      target = (target or member.rollback) == member.rollback and member.rollback or "unfinished"
+    end
+  end
+  if target == "unfinished" then
+    return "--rollback needs --to, because the last deploy has not finished on all members"
+  elseif target and target ~= releases.FILES then
+    return "--rollback deploys release " .. target
+  end
+end
+
 local function code_advice(members, all)
   local common, others = common_code(all), {}
   local remedy = "copy the current files to the members that are out of date, and run `lunode reload` there"
@@ -132,6 +160,7 @@ function M.render(status, all)
   add_grouped(lines, status.members, function(member)
     return (member.code or "") ~= "" and "code: " .. member.code
   end)
+  lines[#lines + 1] = rollback_line(all or status.members)
   add_grouped(lines, status.members, function(member)
     return (member.deploy or "") ~= "" and ("%s deploy: %s"):format(member.deploy, member["deploy-reason"])
   end)

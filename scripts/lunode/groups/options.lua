@@ -118,14 +118,27 @@ end
 ---@param settings table
 ---@param kind string?  of the node. A service's default name is in its script, which is not loaded yet
 ---@return string[] addresses
+---@return string? reason  why there is none
+---@return boolean? may_change
 function M.release_addresses(settings, kind)
   local topology = settings.topology
-  if not (topology and topology.endpoints) or M.read(settings) then -- the node reports a fault when it starts
-    return {}
-  elseif kind ~= "kv" and not (topology.name or settings.store_name) then
+  if not (topology and topology.endpoints) then
     return {}
   end
-  return require("lunode.groups.topology").release_addresses(settings.cluster.groups.topology)
+  local fault = M.read(settings)
+  if fault then
+    return {}, fault
+  elseif kind ~= "kv" and not (topology.name or settings.store_name) then
+    return {}, "give the name of the deployment, as in --topology URL/NAME"
+  end
+  local given = settings.cluster.groups.topology
+  local addresses, err = require("lunode.groups.topology").release_addresses(given)
+  if err then
+    return {}, "etcd cannot be read: " .. err, true
+  elseif not addresses[1] then
+    return {}, ("etcd knows no group of %s that has a release; check that name"):format(given.name), true
+  end
+  return addresses
 end
 
 return M

@@ -451,10 +451,11 @@ end
 ---Where the groups' leaders hand out their release. Runs the loop. REQUIRES: the loop is not running.
 ---@param given lunode.groups.topology_options
 ---@return string[] addresses  none if etcd does not answer
+---@return string? err
 function M.release_addresses(given)
-  local client, addresses = connect(given, STARTUP_TIMEOUT), nil
-  client:list(("/lunode/%s/releases/"):format(given.name), function(_, rows)
-    addresses = {}
+  local client, addresses, failure = connect(given, STARTUP_TIMEOUT), nil, nil
+  client:list(("/lunode/%s/releases/"):format(given.name), function(err, rows)
+    addresses, failure = {}, err and err.message
     for i, row in ipairs(rows or {}) do
       addresses[i] = row.value
     end
@@ -463,7 +464,7 @@ function M.release_addresses(given)
     loop.step(STARTUP_TIMEOUT)
   end
   client:close()
-  return addresses
+  return addresses, failure
 end
 
 ---@param host lunode.groups.host

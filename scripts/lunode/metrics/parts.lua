@@ -74,6 +74,7 @@ end
 ---What any kind of node reports of its script.
 ---@class lunode.code_report
 ---@field running string?  names the code that runs; members with the same code have the same name for it
+---@field rollback string?  the name of what the release has replaced, or "unfinished" during another deploy
 ---@field deploy "pending"|"rejected"|"stuck"|"mixed"|nil  the state of other code, or of the running code's data
 ---@field reason string?  for that state
 

@@ -30,6 +30,8 @@ local CHANGE_PATIENCE = 10
 ---@field code? fun(): lunode.code_report
 ---@field listeners? fun(): string?, string?  why the script's listeners are not open yet; why they have failed
 ---@field running? fun(): lunode.raft.machine, string  for the simulator: a script's current machine, and its code's id
+---@field on_apply_failure? fun(save_earlier: fun(machine: lunode.raft.machine))  called before the member stops. The
+---  argument saves the state before that entry, or raises an error
 ---@field before_role? fun()  called when the role changes, before any pending request ends
 
 ---@class lunode.raft.admin_parts
@@ -79,7 +81,7 @@ local function own_status(admin)
     listener_problem = listener_problem,
     state = health.state, problem = problem, warning = health:warnings() or listener_failure,
     full = health.causes.full ~= nil,
-    compared = admin.repair.integrity:last_comparison(),
+    compared = admin.repair.integrity:last_comparison(), differs = health.warning ~= nil,
     outdated = health.causes.outdated ~= nil, -- `state` shows only the most serious cause
     diverged = health:is_diverged() or health.needs_repair, -- older releases have no other word for data that are bad
   }
@@ -293,6 +295,7 @@ local function member_row(admin, id, answers, leader, commit, map)
     "problem", unlinked or tostring(problem or ""), "warning", own and tostring(own.warning or "") or "",
     "code", tostring(code.running or ""), "deploy", tostring(code.deploy or ""),
     "deploy-reason", tostring(code.reason or ""), "compared", own and tostring(own.compared or "") or "",
+    "differs", own and own.differs and "yes" or "no", "rollback", tostring(code.rollback or ""),
   }
 end
 

@@ -178,6 +178,12 @@ describe("the members", function()
     restart "n3"
     assert.matches("the data of n3 have diverged", status("n3").warning)
     assert.same({}, { status("n1").warning, status("n2").warning })
+    local rows
+    within("n1", function(raft)
+      getmetatable(raft).driver:get_admin():status(function(whole) rows = whole.members end,
+        require("lunode.collections").map_of)
+    end)
+    assert.same({ "no", "no", "yes" }, { rows[1].differs, rows[2].differs, rows[3].differs })
     propose "state.odd = nil"
     world:run(12)
     assert.is_nil(status("n3").warning)

@@ -1,12 +1,35 @@
 -- The files of a release, for each kind of node. All are the map of spec/guarantees/kinds with the operation `label`.
 -- It returns the release's number from the script, and from a module that it requires when it is called.
 
+local kinds = require "spec.guarantees.kinds"
+
 local M = {}
 
+-- The kinds of node that have a console, and two more.
+M.KINDS = {}
+for _, kind in ipairs(kinds) do
+  M.KINDS[#M.KINDS + 1] = kind.family ~= "driver" and kind or nil
+end
+for _, kind in ipairs(kinds) do
+  M.KINDS[#M.KINDS + 1] = kind.name == "own store" and {
+    name = "own stores with peers", family = "custom", size = 3, has_own_data = true,
+    script = kind.script:gsub("self:serve", "self.peers:serve {} %0"),
+  } or kind.name == "store machine" and {
+    name = "table machine", family = "custom", size = 3,
+    script = kind.script:gsub("local machine = [^\n]*", [[
+local machine = { state = {} }
+rows = { get = function(_, key) return machine.state[key] end }
+function rows.put(_, key, value) machine.state[key] = value end
+function machine.apply(_, payload, entry) return apply { payload = payload, version = entry.version } end]]),
+  } or nil
+end
+
 M.SCRIPT = "./map.lua"
+M.PATHS = { M.SCRIPT, "./part.lua", "./job.lua" }
 
 local HEAD = [[
-local number = %d
+local number, weight, version = %d, %d, 1
+local function mark() return ("+"):rep(weight + version - 1) end
 local function label() return number .. " " .. require "part" end
 local function guard() assert(os.getenv "OBJECTS_TO" ~= tostring(number), "an objection") end
 ]]
@@ -14,7 +37,7 @@ local KV = [[
 local kv = require "lunode.kv"
 kv.command("LABEL", { arity = 2, flags = { "readonly" }, keys = { 1, 1, 1 }, run = label })
 kv.command("MARK", { arity = 3, flags = { "write" }, keys = { 1, 1, 1 },
-  run = function(ctx, key, token) return ctx:call("APPEND", key, token) end })
+  run = function(ctx, key, token) return ctx:call("APPEND", key, token .. mark()) end })
 guard()
 ]]
 local SHARDED = "sharded = true, keys = { put = 1, delete = 1, append = 1, touch = 1, get = 1, label = 1 },"
@@ -27,23 +50,42 @@ local STEPS = {
   corrected = "migrate_row = { [%d] = function() end },",
 }
 
+local WORKER = 'require("lunode.workers").start "job" '
+
+-- It objects in `start`, after the members before it have switched.
+local function custom_script(script, app)
+  local worker = app.flaw == "worker" and WORKER or ""
+  script = script:gsub("self:serve", "methods.label = label guard() " .. worker .. "%0")
+  script = script:gsub("machine.forward =", ("machine.version = %d %%0"):format(app.version))
+  script = script:gsub("local function apply%(entry%)", "%0 version = entry.version")
+  return app.flaw == "entry" and script:gsub("touch = function%(%)", '%0 error "a failing entry"') or script
+end
+
 local function script_of(kind, app)
-  if kind.family == "kv" then
-    return KV
-  elseif kind.family == "custom" then -- it objects in `start`, after the members before it have switched
-    return (kind.script:gsub("self:serve", "methods.label = label guard() %0"))
+  if app.flaw == "top level" then
+    return 'error "a failing top level"'
   end
-  return (kind.script:gsub("read = {", ("version = %d, serve = guard, %s %s read = { label = label,"):format(
+  local head = app.flaw == "worker" and WORKER or ""
+  local script = kind.script and kind.script:gsub("%.%. text", "%0 .. mark()")
+  if kind.family == "kv" then
+    return head .. KV
+  elseif kind.family == "custom" then
+    return custom_script(script, app)
+  end
+  return head .. (script:gsub("read = {", ("version = %d, serve = guard, %s %s read = { label = label,"):format(
     app.version, app.step and STEPS[app.step]:format(app.version) or "", app.is_sharded and SHARDED or "")))
 end
 
 ---@param kind table  of spec/guarantees/kinds
----@param app { number: integer, version: integer, is_sharded: boolean?, step: string?, flaw: string? }
+---@param app { number: integer, version: integer, is_sharded: boolean?, step: string?, flaw: string?,
+---  weight: integer? }  `append` adds as many "+" to its text, and a machine one more for each version after the first
 ---@return table<string, string> files  by path
 function M.files(kind, app)
   return {
-    [M.SCRIPT] = HEAD:format(app.number) .. script_of(kind, app) .. (app.flaw == "syntax" and " end" or ""),
+    [M.SCRIPT] = HEAD:format(app.number, app.weight or 0) .. script_of(kind, app)
+      .. (app.flaw == "syntax" and " end" or ""),
     ["./part.lua"] = app.flaw ~= "module" and "return " .. app.number or nil,
+    ["./job.lua"] = app.flaw == "worker" and 'error "a failing worker"' or nil,
   }
 end
 

@@ -2,6 +2,7 @@
 
 local apps = require "spec.workloads.releases.apps"
 local cli = require "spec.support.simulated_cli"
+local collections = require "lunode.collections"
 local connections = require "spec.kv.groups.transactions.worlds"
 local json = require "lunode.json"
 
@@ -30,7 +31,8 @@ local function launch(self, member, option, value, is_bare)
     or { "run", apps.SCRIPT }
   local files = is_bare and {} or apps.files(self.kind, self.first)
   files["/shards.json"], member.env = member.group and shard_map(self), {}
-  member.node = cli.start(self.world, member.id, words, { files = files, env = member.env })
+  member.words, member.host = words, member.host or member.id
+  member.node = cli.start(self.world, member.host, words, { files = files, env = member.env })
   local function add(name, text)
     return text and table.move({ name, text }, 1, 2, #words + 1, words)
   end
@@ -39,7 +41,7 @@ local function launch(self, member, option, value, is_bare)
   if self.is_cluster then
     add("--id", member.id)
     add("--cluster-listen", member.node.address .. ":" .. BUS)
-    add("--cluster-address", not self.kind.has_own_data and ("%s:%d"):format(member.id, BUS))
+    add("--cluster-address", not self.kind.has_own_data and ("%s:%d"):format(member.host, BUS))
     add("--cluster-secret", self.has_secret and ("s"):rep(32))
     add(option, value)
   end
@@ -47,13 +49,14 @@ local function launch(self, member, option, value, is_bare)
   add("--topology", member.group and (self.topology or "/shards.json"))
 end
 
-local function supervise(self)
+---Restarts the members that exit, from now on.
+function methods:supervise()
   for _, member in ipairs(self.members) do
     if member.node.exit_code then
       self.world:restart(member.node)
     end
   end
-  self.world:at(self.world.now + SUPERVISOR, supervise, self)
+  self.world:at(self.world.now + SUPERVISOR, self.supervise, self)
 end
 
 ---Starts the members of the next group, or those of an unsharded cluster.
@@ -81,7 +84,6 @@ function M.start(world, kind, first, size, has_secret, grows)
   if first.is_sharded and not grows then
     self:start_group()
   end
-  supervise(self)
   return self
 end
 
@@ -93,6 +95,39 @@ function methods:command(words, files)
     table.insert(words, "--directory")
   end
   return cli.start(self.world, "operator" .. self.commands, words, { files = files or {} })
+end
+
+---Runs a command to its end on the machine of a stopped member, in a directory with these files.
+---@return integer? code, string output
+function methods:command_on(member, words, files)
+  local node, own_words, own_files = member.node, { table.unpack(member.words) }, {}
+  local function use(new_words, new_files)
+    table.move(new_words, 1, math.max(#own_words, #new_words), 1, member.words)
+    for _, path in ipairs(apps.PATHS) do
+      own_files[path], node.disk.files[path] = node.disk.files[path], new_files[path]
+    end
+  end
+  use(words, files)
+  node.lines = { print = {}, stderr = {} }
+  self.world:restart(node)
+  assert(self.world:run_until(function() return node.exit_code end), "a command hangs")
+  use(own_words, collections.merge({}, own_files))
+  return node.exit_code, node:output() .. node:output "stderr"
+end
+
+---Starts a cluster of one on a new machine, from the directory /backup of a member.
+---@return table member
+function methods:restore(from)
+  local member = { id = from.id, host = "restored", shard = 1 }
+  launch(self, member, "--cluster-init", ("%s=restored:%d"):format(from.id, BUS))
+  local journal, dir = from.node.disk:find "/backup", "/" .. from.id
+  member.node.disk.files[dir .. "/releases"] = from.node.disk.files["/backup/releases"]
+  member.node.disk:restore {
+    { name = self.kind.family == "custom" and dir .. "/store" or dir, journal = journal, records = journal.records,
+      corrupt = {} },
+    files = member.node.disk.files,
+  }
+  return member
 end
 
 ---The machine of a member is lost for ever, and a new one joins with the first application in its files.
@@ -113,10 +148,10 @@ local KV_NAMES = { append = "MARK" }
 ---Calls an operation on a new connection, in a task of a client. Returns nil after any error.
 function methods:call(member, name, ...)
   if self.kind.family ~= "kv" then
-    local peer <close> = require("lunode.rpc").peer(("%s:%d"):format(member.id, PORT), { timeout = 1 })
+    local peer <close> = require("lunode.rpc").peer(("%s:%d"):format(member.host, PORT), { timeout = 1 })
     return peer:call(name, { ... })
   end
-  local connection = connections.connect { host = member.id, port = PORT, patience = 1 }
+  local connection = connections.connect { host = member.host, port = PORT, patience = 1 }
   local reply = connection.ask { KV_NAMES[name] or name, ... }
   connection.close()
   return type(reply) ~= "table" and reply or nil, reply

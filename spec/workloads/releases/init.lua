@@ -11,7 +11,7 @@ local tablex = require "pl.tablex"
 
 local M = {}
 
-local ROUNDS, ATTEMPTS = 5, 5
+local ROUNDS, ATTEMPTS = os.getenv "LUNODE_FULL" == "1" and 5 or 2, 5
 local COMMAND_SECONDS = 900 -- it waits two minutes for each member that does not answer
 local FAULTS = { "crash", "crash", "kill", "kill", "pause", "split", "isolate", "one_way", "reset", "half_open",
   "disk_eio", "disk_enospc", "disk_stall", "disk_torn" }
@@ -19,14 +19,6 @@ local REFUSALS = {
   syntax = "expected", module = "the module part", objection = "an objection", botched = "botched", stuck = "get stuck",
 }
 local NOTICE_SECONDS = 40 -- until a member notices that the command's machine is gone
-
-M.KINDS = { table.unpack((require "spec.guarantees.kinds")) }
-for _, kind in ipairs { table.unpack(M.KINDS) } do
-  M.KINDS[#M.KINDS + 1] = kind.name == "own store" and {
-    name = "own stores with peers", family = "custom", size = 3, has_own_data = true,
-    script = kind.script:gsub("self:serve", "self.peers:serve {} %0"),
-  } or nil
-end
 
 -- ---------------------------------------------------------------- clients
 
@@ -196,7 +188,8 @@ end
 
 -- Returns the application that must run after this outcome.
 local function conclude(run, app, code, output, objector)
-  local is_refused = code == 1 or code == 130 and output:find "the old code stays" and not output:find "switched"
+  local is_refused = code == 1 or code == 130 and not output:find "switched"
+    and (output:find "the old code stays" or output:find "nothing was committed")
   if is_refused then
     return run.app, "a refused deploy took effect"
   elseif code == 0 or code == 5 then
@@ -363,6 +356,7 @@ function M.run(world, kind, is_sharded, grows)
     cluster = clusters.start(world, kind, first, is_sharded and random:pick { 1, 3 } or kind.size, has_secret, grows),
     is_self_healing = not is_sharded and (has_secret or kind.family == "service" or kind.size == 1),
   }
+  run.cluster:supervise()
   local grows_at = grows and random:integer(1, ROUNDS)
   if grows then
     give_slots(run, "g1")

@@ -37,10 +37,32 @@ local QUIET, AGAIN = 10, 300 -- seconds before the states are compared, and afte
 ---@field private unconfirmed lunode.node.custom.span?  code on trial with a higher version, which is not announced yet
 ---@field private probe lunode.node.custom.probe?
 ---@field private compares_at number?  on the leader
+---@field private last_before integer?  the entry before the one that `will_apply` has announced
 ---@field private is_mixed boolean
 ---@field private logged string?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.custom.machine_code" }
+
+---@param version integer  of a script's machine
+---@param needed integer
+---@return string? refusal
+function M.version_error(version, needed)
+  if version < needed then
+    return ("the cluster uses version %d of the state machine, but this script has version %d; a version cannot be "
+      .. "lowered, so run the newer script"):format(needed, version)
+  end
+end
+
+---The last entry that a stopped member has applied.
+---@param storage lunode.raft.storage
+---@return integer?  nil after a crash, when it may be any in its log
+function M.last_applied(storage)
+  local note = storage:note(NOTE)
+  local kept = note and msgpack.decode(note) or {}
+  if kept.has_stopped then
+    return math.max(kept.current.last or 0, kept.previous and kept.previous.last or 0)
+  end
+end
 
 ---REQUIRES: the driver has applied no entry yet, and `switch` is called before it does.
 ---@param driver lunode.raft.driver
@@ -127,7 +149,7 @@ function methods:switch(id, version, is_trial)
   self.facts:tell_all()
 end
 
----The code has passed its trial, so the log may use its version.
+---The code is committed, so the log may use its version.
 function methods:confirm()
   local code = self.unconfirmed
   if code then
@@ -139,11 +161,24 @@ end
 function methods:will_apply(index)
   local span = self.current
   hash_if_due(self, index - 1)
-  span.last = index
+  if span.last ~= index then -- `apply` may ask for an entry again
+    self.last_before, span.last = span.last, index
+  end
   if not span.first or index < span.first then
     span.first = index
     self:keep()
   end
+end
+
+---`apply` has raised an error, and the member stops.
+---@param index integer  of that entry
+function methods:stop_before(index)
+  local span = self.current
+  span.last = math.min(self.last_before or 0, index - 1)
+  if span.first == index then
+    span.first = nil
+  end
+  self:keep(true)
 end
 
 ---Another member's snapshot has replaced the state, so nothing remains of the entries that were applied here.

@@ -72,37 +72,48 @@ local function blocking_file(paths)
   return path and path .. " is not a regular file, and reading it could block the node"
 end
 
--- Why the node would not start with the files that `given` names, other than those in the set `absent`.
-local function file_error(given, absent, check_acl)
+-- Why the node would not start with the files that `given` names, other than those in the set `absent`. The password
+-- in effect stands for that of an absent file.
+local function file_error(given, absent, check, password)
   for _, key in ipairs(FILE_KEYS) do
     local err = given[key] and not absent[given[key]] and select(2, file_io.read_now(given[key], MAX_FILE))
     if err then
       return ("%s: %s"):format(key, err)
     end
   end
-  return check_acl and given.aclfile and not absent[given.aclfile]
-    and check_acl(node_options.aclfile(given.aclfile), given.requirepass)
-    or not (absent[given.tls_cert_file] or absent[given.tls_key_file] or absent[given.tls_ca_cert_file])
-    and certificates.load_error(given) or nil
+  local err
+  if not given.requirepass_file then
+    password = given.requirepass
+  elseif not absent[given.requirepass_file] then
+    password, err = node_options.read_password(given.requirepass_file)
+  end
+  if check and not err then
+    err = check(given, not absent[given.aclfile] and node_options.aclfile(given.aclfile) or nil, password)
+  end
+  if not (err or absent[given.tls_cert_file] or absent[given.tls_key_file] or absent[given.tls_ca_cert_file]) then
+    err = certificates.load_error(given)
+  end
+  return err or nil
 end
 
 ---Returns a function that tells why the node would not start with its files as they are now. It skips a file that the
 ---node has started with and that is unreadable: that may be a pipe, or one that is provided for each start.
 ---@param words string[]
 ---@param settings table  in effect
----@param check_acl? fun(file: lunode.acl.file?, password: string?): string?
+---@param check? fun(given: table, users: lunode.acl.file?, password: string?): string?  the kind's own
 ---@return fun(list: lunode.options.option[]): string?
-function M.verifier(words, settings, check_acl)
+function M.verifier(words, settings, check)
   return function(list)
     local absent = {}
     for _, path in ipairs(paths_of(settings)) do
       absent[path] = not file_io.read_now(path, MAX_FILE) or nil
     end
     if not settings.config or absent[settings.config] then
-      return file_error(settings, absent, check_acl)
+      return file_error(settings, absent, check, settings.requirepass)
     end
     local _, err = node_options.read(list, words, function(given)
-      return file_error(given, absent, check_acl) or next(absent) and "" -- "" stops before an absent file is opened
+      local fault = file_error(given, absent, check, settings.requirepass)
+      return fault or next(absent) and "" -- "" stops before an absent file is opened
     end)
     return err ~= "" and err or nil
   end

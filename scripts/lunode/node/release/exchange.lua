@@ -1,9 +1,11 @@
 -- Passes releases between the members of a cluster, because a log has only their names. A service needs this only for a
 -- process that starts: its log has the whole release.
 --
---   "release" generation name [bytes]
+--   "release" generation name [bytes previous]
+--   "release" generation name false previous outline      over a link that is not authenticated
 
 local loop = require "lunode.loop"
+local outlines = require "lunode.node.release.outline"
 local releases = require "lunode.node.release"
 local startup = require "lunode.node.release.startup"
 local stores = require "lunode.node.release.store"
@@ -11,7 +13,7 @@ local task = require "lunode.task"
 
 local M = {}
 
-local RESEND = 10 -- seconds before a member is sent the same release again
+local RESEND, RESEND_OUTLINE = 10, 2 -- seconds before a member is sent the same release again
 
 local is_newer = stores.is_newer
 
@@ -52,30 +54,52 @@ local function receive(member, record, bytes)
   if not err and log and is_newer(record, log:latest()) and member:running() ~= record.name then
     err = member:switch(release) -- first, because no deploy may have checked it here, and the old code can still serve
   end
-  return err or member:commit(release, record.generation)
+  return err or member:commit(release, record.generation, record.previous)
+end
+
+-- The sender is not trusted, so the log must name the release, and its contents come from this member's own files.
+local function receive_outline(member, record, outline)
+  local logged = member.log and member.log:committed()
+  if not (logged and logged.name == record.name and is_newer(logged, member.store)) then
+    return nil
+  end
+  local scripts = member.settings.load or { member.deployer.script }
+  local bytes = #scripts == 1 and outlines.fill(outline, scripts[1], logged.name)
+  if bytes then
+    return receive(member, { generation = logged.generation, name = logged.name, previous = record.previous }, bytes)
+  end
 end
 
 local function send(self, to)
   local own, last = self.member.store, self.sent[to]
-  if not last or last.generation ~= own.generation or loop.now() > last.at + RESEND then
-    self.sent[to] = { generation = own.generation, at = loop.now() }
-    self.peers.tell(to, own.generation, own.name, own.current and own.current.bytes or "")
+  local pause = self:passes_bytes() and RESEND or RESEND_OUTLINE
+  if last and last.generation == own.generation and loop.now() <= last.at + pause then
+    return
+  end
+  self.sent[to] = { generation = own.generation, at = loop.now() }
+  if self:passes_bytes() then
+    self.peers.tell(to, own.generation, own.name, own.current and own.current.bytes or "", own.previous)
+  elseif own.current and self.member.log then
+    self.peers.tell(to, own.generation, own.name, false, own.previous or false, outlines.of(own.current))
   end
 end
 
-local function on_message(self, from, generation, name, bytes)
+local function on_message(self, from, generation, name, bytes, previous, outline)
   local member = self.member
   if member.deployer.logged or math.type(generation) ~= "integer" or type(name) ~= "string" then
     return
   end
   self.announced[from] = name
   local own, theirs = member.store, { generation = generation, name = name }
-  if not bytes and is_newer(theirs, own) then
-    self.peers.tell(from, own.generation, own.name) -- so that it sends its release
-  elseif not self:passes_bytes() then
-    return
+  theirs.previous = type(previous) == "string" and previous or nil
+  if type(outline) == "string" then
+    task.spawn(member.in_background, member, receive_outline, theirs, outline)
   elseif bytes then
-    task.spawn(member.in_background, member, receive, theirs, bytes)
+    if self:passes_bytes() then
+      task.spawn(member.in_background, member, receive, theirs, bytes)
+    end
+  elseif is_newer(theirs, own) then
+    self.peers.tell(from, own.generation, own.name) -- so that it sends its release
   elseif is_newer(own, theirs) then
     send(self, from)
   end

@@ -1,0 +1,183 @@
+-- What `lunode deploy` can check while the members are stopped: that the code loads in this process, and that a custom
+-- machine can continue from their data.
+
+local configs = require "lunode.raft.core.config"
+local core = require "lunode.raft.core"
+local files = require "lunode.command.files"
+local loop = require "lunode.loop"
+local machine_code = require "lunode.node.custom.machine_code"
+local messages = require "lunode.node.release.messages"
+local metadata = require "lunode.raft.storage.metadata"
+local msgpack = require "lunode.msgpack"
+local releases = require "lunode.node.release"
+local rollouts = require "lunode.cli.rollout"
+local stores = require "lunode.node.release.store"
+local task = require "lunode.task"
+
+local M = {}
+
+local LOAD_SECONDS = 60 -- of CPU time
+
+local refuse = rollouts.refuse
+
+-- ---------------------------------------------------------------- the code
+
+-- By kind. Each runs the top level of a release, closes what that has opened, and returns its error.
+local loaders = {}
+
+function loaders.kv(release)
+  require "lunode.kv"
+  local has_loaded
+  local err = require("lunode.kv.load_files").load({}, function()
+    has_loaded = true
+    return "discarded"
+  end, LOAD_SECONDS, release)
+  return not has_loaded and err or nil
+end
+
+function loaders.service(release)
+  local code, err = require("lunode.service.code").load(release.file, release.text, nil, "trial", release)
+  if code then
+    code.resources:discard()
+  end
+  return err
+end
+
+function loaders.node(release)
+  local function read(path)
+    return releases.script(release, path)
+  end
+  local code, err = require("lunode.node.custom.code").load(release.file, read, nil, LOAD_SECONDS)
+  if code then
+    code.resources:discard()
+  end
+  return err, code
+end
+
+-- Outside of the task, as on a member. An earlier release has loaded there, so its failure here proves less.
+local function load(rollout, kind, release)
+  local done = task.event()
+  loop.defer(function()
+    done:resolve(pcall(loaders[kind], release))
+  end)
+  local _, err, code = done:wait()
+  if err and not rollout.is_rollback then
+    refuse("%s does not load: %s; if it needs the members' environment or working directory, run the command in those",
+      release.file, err)
+  elseif err then
+    files.complain(("warning: %s does not load here: %s"):format(messages.label(release.name), err))
+  end
+  return code
+end
+
+-- ---------------------------------------------------------------- the data of a custom machine
+
+---@class lunode.cli.stopped_machine
+---@field label string
+---@field name string  of the script
+---@field version integer  the highest in its state and its log
+---@field saved integer  the last entry in its stored state
+---@field applied integer  the last command that it may have applied
+
+local function saved_index(dir, meta)
+  local path = ("%s/%s"):format(dir, meta.data or "data-0")
+  if meta.name ~= "" and not meta.data or not require("lunode.store").inspect(path) then
+    return meta.index
+  end
+  local store <close> = assert(require("lunode.store").open(path, { create = false }))
+  return store:applied()
+end
+
+-- Raises an error if the directory cannot be read.
+local function read_machine(label, dir, identity)
+  local storage = assert(require("lunode.raft.storage").open {
+    dir = dir, cluster = identity.cluster, id = identity.id, founders = assert(configs.new {}), is_inspection = true,
+  })
+  local _ <close> = setmetatable({}, { __close = function() storage:close() end })
+  local meta, last_command = storage.snapshot, 0
+  local version = meta.version or 1
+  for index, payload, kind in storage.log:entries(meta.index + 1, storage.log:last()) do
+    if kind == core.COMMAND then
+      local _, _, format = core.HEAD:unpack(payload)
+      last_command, version = index, math.max(version, format)
+    end
+  end
+  return {
+    label = label, name = identity.cluster, version = version, saved = saved_index(dir, meta),
+    applied = machine_code.last_applied(storage) or last_command,
+  }
+end
+
+-- Returns the machines, and why one could not be read.
+local function read_machines(members)
+  local machines, failure = {}, nil
+  for _, member in ipairs(members) do
+    local dir = member.dir .. "/raft"
+    local identity = metadata.copied_row(dir, "identity")
+    if identity then
+      local ok, result = pcall(read_machine, member.label, dir, (msgpack.decode(identity)))
+      if ok then
+        machines[#machines + 1] = result
+      else
+        failure = ("%s cannot be read (%s), so it may have unsaved entries"):format(member.label, result)
+      end
+    end
+  end
+  return machines, failure
+end
+
+local function check_script(code, machines)
+  local version = require("lunode.node.custom.preview").find_certain(code, {})
+  for _, machine in ipairs(machines) do
+    local err = version and machine_code.version_error(version, machine.version)
+    if code.name ~= machine.name then
+      refuse("%s defines %s, but %s is a member of %s", code.file, code.name, machine.label, machine.name)
+    elseif err then
+      refuse("%s: %s", machine.label, err)
+    end
+  end
+end
+
+local function find_unsaved(machines)
+  local applied = 0
+  for _, machine in ipairs(machines) do
+    applied = math.max(applied, machine.applied)
+  end
+  for _, machine in ipairs(machines) do
+    if machine.saved < applied then
+      return ("%s has not saved the entries %d to %d"):format(machine.label, machine.saved + 1, applied)
+    end
+  end
+end
+
+local function check_replay(rollout, name, cause)
+  local risk = ("%s, and would apply them with %s; if that has another `apply` than the code that ran, acknowledged "
+    .. "writes change"):format(cause, messages.label(name))
+  if rollout.needs_previous then
+    refuse("%s. Start the members and then roll back, or deploy a correction of the code that ran; to accept the risk, "
+      .. "run `%s`", risk, messages.catch_up(name))
+  end
+  files.complain("warning: " .. risk)
+end
+
+---Refuses a release with which the members would not start, and a rollback that may change their data. In a task.
+---@param rollout lunode.cli.rollout
+---@param members lunode.cli.stopped_member[]
+---@param release lunode.node.release?
+function M.run(rollout, members, release)
+  local kind, name = members[1].kind, stores.name_of(release)
+  local code = release and load(rollout, kind, release)
+  if kind ~= "node" then
+    return
+  end
+  local machines, failure = read_machines(members)
+  if code then
+    check_script(code, machines)
+  end
+  local cause = failure or find_unsaved(machines)
+  if cause and name ~= members[1].committed then
+    check_replay(rollout, name, cause)
+  end
+end
+
+return M

@@ -1,0 +1,339 @@
+-- Generates histories of `lunode deploy`: two deploys, a command that is interrupted at an exact point, and a sequel.
+-- operator.lua runs the commands, and compares the members with model.lua.
+
+local apps = require "spec.workloads.releases.apps"
+local collections = require "lunode.collections"
+local operators = require "spec.workloads.releases.operator"
+
+local M = {}
+
+-- The groups of a sharded deployment have one member each.
+M.KINDS = {}
+for _, kind in ipairs(apps.KINDS) do
+  table.insert(M.KINDS, collections.merge({ is_machine = kind.name:find "machine" ~= nil }, kind))
+  if kind.name:find "cluster" then
+    local sharded = collections.merge({}, kind)
+    sharded.name, sharded.is_sharded = "sharded " .. kind.family, true
+    table.insert(M.KINDS, sharded)
+  end
+end
+
+---@return table kind
+function M.kind(name)
+  for _, kind in ipairs(M.KINDS) do
+    if kind.name == name then
+      return kind
+    end
+  end
+  error("there is no kind " .. name)
+end
+
+local function always()
+  return true
+end
+
+local function is_machine(kind)
+  return kind.is_machine
+end
+
+local function has_versions(kind)
+  return kind.is_machine or kind.family == "service"
+end
+
+local function has_followers(kind)
+  return kind.size > 1 and not (kind.is_sharded or kind.has_own_data)
+end
+
+local function last_member(run)
+  return run.cluster.members[#run.cluster.members]
+end
+
+-- Each list below has a name, the kinds to which it applies, and a function.
+local function choices(list, kind)
+  local found = {}
+  for _, item in ipairs(list) do
+    found[#found + 1] = item[2](kind) and item[1] or nil
+  end
+  return found
+end
+
+local function find(list, name)
+  for _, item in ipairs(list) do
+    if item[1] == name then
+      return item[3]
+    end
+  end
+  error("there is no " .. name)
+end
+
+-- ---------------------------------------------------------------- commands
+
+-- Each returns the application to deploy, or nil for a rollback.
+local COMMANDS = {
+  { "an edit", always, function(run) return run:new_app() end },
+  { "a higher version", has_versions, function(run) return run:new_app { version = 2, step = "migrate" } end },
+  { "a rollback", always, function() end },
+  { "the plain files", always, function(run) return run.first end },
+  { "an objection", always, function(run)
+    local app = run:new_app { flaw = "objection" }
+    last_member(run).env.OBJECTS_TO = tostring(app.number)
+    return app
+  end },
+  { "a failing worker", always, function(run) return run:new_app { flaw = "worker", weight = 1 } end },
+}
+
+-- ---------------------------------------------------------------- interruptions
+
+-- By command: it waits after the reply to a step, from its first or its last member. The early steps hardly depend on
+-- the release. A service has no `try`, and its `reload` is the commit.
+local POINTS = {
+  ["an edit"] = { "stage first", "prepare last", "try first", "commit first" },
+  ["a higher version"] = { "try first", "try last", "commit first" },
+  ["a rollback"] = { "status last", "try last", "commit first" },
+  ["the plain files"] = { "commit first" },
+  ["an objection"] = { "try first" },
+  ["a failing worker"] = { "stage first" },
+}
+local OF_SERVICES = { ["try first"] = "reload first", ["try last"] = "prepare last" }
+
+local function crash(run, member)
+  run.world:crash(member.node)
+  run.world:restart(member.node)
+end
+
+-- Each acts while the command waits.
+local CUTS = {
+  { "Ctrl-C", always, function(_, command) command:signal "INT" end },
+  { "the command is killed", always, function(run, command) run.world:kill(command) end },
+  { "the first member crashes", always, function(run) crash(run, run.cluster.members[1]) end },
+  { "the last member crashes", function(kind) return kind.size > 1 end,
+    function(run) crash(run, last_member(run)) end },
+  { "the power fails", always, function(run, command)
+    run.world:kill(command)
+    run:cut_power()
+  end },
+  { "another deploy", always, function(run) run:deploy(run:new_app(), { is_disturbed = true }) end },
+  { "a backup is restored", function(kind) return kind.size == 1 or has_followers(kind) end,
+    function(run, _, states) run:check_backup(states) end },
+}
+
+-- Calls `fn(member)` whenever a member begins to sync a file. Returns a function that ends that.
+local function watch_syncs(run, fn)
+  for _, member in ipairs(run.cluster.members) do
+    local disk = member.node.disk
+    local delay = disk.delay
+    function disk.delay(_, what)
+      if what == "sync" then
+        fn(member)
+      end
+      return delay(disk, what)
+    end
+  end
+  return function()
+    for _, member in ipairs(run.cluster.members) do
+      member.node.disk.delay = nil
+    end
+  end
+end
+
+-- The power fails during the nth sync of the command, on that member or on all. Returns whether there was one.
+local function deploy_until_sync(run, app, n, is_total)
+  local count, command = 0, nil
+  local function cut(member)
+    if not is_total then
+      return crash(run, member)
+    end
+    run.world:kill(command)
+    run:cut_power()
+  end
+  local unwatch = watch_syncs(run, function(member)
+    count = count + 1
+    if count == n then
+      run.world:at(member.node.loop:time(), cut, member)
+    end
+  end)
+  run:deploy(app, { is_disturbed = true, is_quiet = true, on_start = function(node) command = node end })
+  unwatch()
+  return count >= n
+end
+
+local function deploy_until_step(run, app, point, cut)
+  local step, which = point:match "(%S+) (%S+)"
+  local member = which == "first" and run.cluster.members[1] or last_member(run)
+  local is_reached = false
+  run:deploy(app, { point = step .. " " .. member.id, act = function(command, states)
+    is_reached = true
+    run:write()
+    find(CUTS, cut)(run, command, states)
+    run.world:run(0.2)
+  end })
+  assert(is_reached or app and app.flaw, "the command does not reach " .. point)
+end
+
+-- ---------------------------------------------------------------- sequels
+
+local function roll_back(run)
+  run:check()
+  run:deploy(nil)
+end
+
+-- If only some machines refuse, the operator follows the advice to deploy a correction.
+local function roll_back_stopped(run)
+  local weight, refusals = run.model:newest().weight, run:deploy_stopped(nil)
+  if refusals > 0 and (refusals < #run.cluster.members or run.model:newest().flaw) then
+    run:deploy_stopped(run:new_app { weight = weight })
+  end
+  return refusals
+end
+
+-- The new `apply` has the same version, which is safe only because no write is in flight.
+local function change_apply(run, flaw)
+  for _, fields in ipairs { {}, { weight = 1, flaw = flaw } } do
+    run:check()
+    run:deploy(run:new_app(fields), { is_quiet = true })
+  end
+  run:check()
+  run:write()
+  run.world:run(0.5)
+end
+
+local SEQUELS = {
+  { "a rollback", always, roll_back },
+  { "an edit and a rollback", always, function(run)
+    run:check()
+    run:deploy(run:new_app())
+    roll_back(run)
+  end },
+  { "a stopped deploy and a rollback", always, function(run) -- without a look at the outcome, as in an outage
+    run:cut_power()
+    run:deploy_stopped(run:new_app())
+    run.is_unfinished = true
+    roll_back(run)
+  end },
+  { "a stopped rollback", function(kind) return not kind.is_sharded end, function(run)
+    run:check()
+    run:stop_all()
+    roll_back_stopped(run)
+  end },
+  { "a stopped deploy that does not load", always, function(run)
+    run:cut_power()
+    local app = run:new_app { flaw = "top level" }
+    assert(run:deploy_stopped(app) == #run.cluster.members, "a bad release was accepted")
+  end },
+  { "a new member and a rollback", has_followers, function(run)
+    run:check()
+    run:replace(run.random:integer(1, 3))
+    roll_back(run)
+  end },
+  { "another apply, a power failure and a stopped rollback", is_machine, function(run)
+    change_apply(run)
+    run:cut_power()
+    roll_back_stopped(run)
+  end },
+  { "a failing entry and a stopped rollback", is_machine, function(run)
+    change_apply(run, "entry")
+    local members = run.cluster.members
+    run:on_each(function(member) run.cluster:call(member, "touch", "") end, { members[1] })
+    assert(run.world:run_until(function() return members[1].node.exit_code or members[2].node.exit_code end))
+    run:stop_all()
+    assert(roll_back_stopped(run) == 0, "a rollback after a failing entry is refused")
+  end },
+}
+
+-- ---------------------------------------------------------------- histories
+
+---@class spec.deploy_history
+---@field command string
+---@field point string?
+---@field cut string?
+---@field sync integer?  in place of those two: the power fails during this sync. 0: one that the seed chooses
+---@field is_total boolean?  it fails on all members, and ends the command (default: the seed chooses)
+---@field sequel string?  (default: the seed chooses one)
+---@field is_absent boolean?  a member misses the second deploy and the command (default: the seed chooses)
+
+---All histories of a kind, but for their sequels and the number of the sync.
+---@return spec.deploy_history[]
+function M.list(kind)
+  local list = {}
+  for _, command in ipairs(choices(COMMANDS, kind)) do
+    for _, point in ipairs(POINTS[command]) do
+      point = kind.family == "service" and OF_SERVICES[point] or point
+      for _, cut in ipairs(choices(CUTS, kind)) do
+        list[#list + 1] = { command = command, point = point, cut = cut }
+      end
+    end
+  end
+  return list
+end
+
+---The command during which the power fails at each sync.
+function M.writing_command(kind)
+  return has_versions(kind) and "a higher version" or "an edit"
+end
+
+---@return spec.deploy_history
+function M.draw(world, kind)
+  local random = world:stream("history of " .. kind.name)
+  if random:chance(0.3) then
+    return { command = random:pick(choices(COMMANDS, kind)), sync = 0 }
+  end
+  return random:pick(M.list(kind))
+end
+
+---@param history spec.deploy_history
+---@return string
+function M.describe(history)
+  return ("%s, %s"):format(history.command,
+    history.sync and "a power cut at sync " .. history.sync or history.cut .. " after " .. history.point)
+end
+
+local function play(run, history)
+  local syncs = 0
+  run:deploy(run:new_app(), { is_quiet = true })
+  if history.is_absent then
+    run.world:kill(run.cluster.members[2].node)
+    run:ask("get", { run.cluster.members[1], last_member(run) })
+  end
+  local unwatch = watch_syncs(run, function() syncs = syncs + 1 end)
+  run:deploy(run:new_app(), { is_quiet = true })
+  unwatch()
+  run:write()
+  local app = find(COMMANDS, history.command)(run)
+  if history.sync == 0 then
+    history.sync = run.random:integer(1, syncs)
+  end
+  if not history.sync then
+    deploy_until_step(run, app, history.point, history.cut)
+  elseif not deploy_until_sync(run, app, history.sync, history.is_total) then
+    return false
+  end
+  if history.is_absent and not app and run.kind.family == "service" then
+    run.is_unfinished = true -- it has no generations, so the member that returns may not notice that it missed anything
+  end
+  find(SEQUELS, history.sequel)(run)
+  run:check()
+  if run.random:chance(0.3) then
+    run:cut_power()
+    run:check()
+  end
+  return true
+end
+
+---Raises an error if the members differ from the model.
+---@param given spec.deploy_history
+---@return boolean is_interrupted  false if the command has fewer syncs
+function M.run(world, kind, given)
+  local random = world:stream("sequel of " .. kind.name)
+  local history = collections.merge({
+    sequel = random:pick(choices(SEQUELS, kind)), is_total = random:chance(0.5),
+    is_absent = kind.size > 1 and not kind.is_sharded and random:chance(0.2),
+  }, given)
+  local ok, result = xpcall(play, debug.traceback, operators.start(world, kind), history)
+  if not ok then
+    error(("%s\nthe history: %s%s; then %s"):format(result, history.is_absent and "n2 is absent; " or "",
+      M.describe(history), history.sequel), 0)
+  end
+  return result
+end
+
+return M

@@ -1,0 +1,326 @@
+-- The operator and the clients of a history (histories.lua). Each command's exit code and message go into the model,
+-- and `check` compares the members with it. Nothing here repairs or repeats a deploy.
+
+local apps = require "spec.workloads.releases.apps"
+local clusters = require "spec.workloads.releases.cluster"
+local collections = require "lunode.collections"
+local models = require "spec.workloads.releases.model"
+
+local M = {}
+local methods = {}
+
+local TICKS = 1.2 -- seconds in which a member ends a lost deploy, and follows its log
+local DEADLINE = 60 -- seconds
+local COMMAND_SECONDS = 900 -- it waits two minutes for each member that does not answer
+local MAX_WRITES = 8 -- during a command, and again after it has waited
+
+-- ---------------------------------------------------------------- clients
+
+local function spawn(self, fn)
+  self.client:require("lunode.task").spawn(fn)
+end
+
+local function place_of(self, member, key)
+  return self.kind.has_own_data and member.id .. key or key
+end
+
+local function append(self, member)
+  self.tokens = self.tokens + 1
+  local token, key = self.tokens, clusters.KEYS[member.shard]
+  local length = self.cluster:call(member, "append", key, " " .. token)
+  if length then
+    self.model:acknowledge(place_of(self, member, key), token, length)
+  end
+end
+
+---Calls `fn(member)` in a client, for all members at once.
+function methods:on_each(fn, members)
+  local left = #(members or self.cluster.members)
+  for _, member in ipairs(members or self.cluster.members) do
+    spawn(self, function()
+      fn(member)
+      left = left - 1
+    end)
+  end
+  return self.world:run_until(function() return left == 0 end, DEADLINE)
+end
+
+---One write through each member. It need not succeed.
+function methods:write()
+  self:on_each(function(member) append(self, member) end)
+end
+
+local function write_during(self, command)
+  spawn(self, function()
+    for i = 1, MAX_WRITES do
+      self.client:require("lunode.task").sleep(self.random:between(0, 0.02))
+      if command.state == "up" then
+        append(self, self.cluster.members[i % #self.cluster.members + 1])
+      end
+    end
+  end)
+end
+
+---Calls an operation on each member until it succeeds.
+---@return table results  by member
+function methods:ask(name, members)
+  local results = {}
+  local has_answered = self:on_each(function(member)
+    repeat
+      results[member] = self.cluster:call(member, name, clusters.KEYS[member.shard])
+    until results[member] or member.node.exit_code or self.client:require("lunode.task").sleep(0.2)
+  end, members)
+  for _, member in ipairs(members or self.cluster.members) do
+    assert(not member.node.exit_code, ("a member does not start: %s"):format(member.node:output "stderr":sub(-800)))
+    assert(has_answered or results[member], ("a member does not serve: %s"):format(member.node.last_output))
+  end
+  return results
+end
+
+---@return integer[] numbers  of the releases that run
+function methods:running(members)
+  local labels, numbers = self:ask("label", members), {}
+  for i, member in ipairs(members or self.cluster.members) do
+    numbers[i] = tonumber(labels[member]:match "^(%d+) %1$" or error "a module is from another release")
+  end
+  return numbers
+end
+
+-- ---------------------------------------------------------------- members
+
+function methods:start_all()
+  for _, member in ipairs(self.cluster.members) do
+    if member.node.state ~= "up" then
+      self.world:restart(member.node)
+    end
+  end
+end
+
+function methods:cut_power()
+  for _, member in ipairs(self.cluster.members) do
+    self.world:crash(member.node)
+  end
+end
+
+function methods:stop_all()
+  for _, member in ipairs(self.cluster.members) do
+    member.node:signal "TERM"
+    assert(self.world:run_until(function() return member.node.state ~= "up" end), "a member does not stop")
+  end
+end
+
+local function is_uniform(self, numbers)
+  local of_shard = {}
+  for i, member in ipairs(self.cluster.members) do
+    if (of_shard[member.shard] or numbers[i]) ~= numbers[i] then
+      return false
+    end
+    of_shard[member.shard] = numbers[i]
+  end
+  return true
+end
+
+---Starts the members that are down. Each group must settle on a release that the model allows, and have all writes.
+function methods:check()
+  self:start_all()
+  self:ask "get"
+  local deadline, numbers = self.world.now + DEADLINE
+  repeat
+    assert(self.world.now < deadline, ("the members run another release: %s"):format(table.concat(numbers or {}, " ")))
+    self.world:run(TICKS)
+    numbers = self:running()
+  until is_uniform(self, numbers) and self.model:narrow(numbers)
+  local values = self:ask "get"
+  for _, member in ipairs(self.cluster.members) do
+    self.model:check_value(place_of(self, member, clusters.KEYS[member.shard]), values[member])
+  end
+end
+
+---Starts another cluster from a backup of the first member. It must run a release that may be committed.
+---@param states table[]  of the model
+function methods:check_backup(states)
+  local member, is_done = self.cluster.members[1], false
+  member.node.loop:call(member.node:require("lunode.task").spawn, function()
+    self.runtimes[member.node]:backups():start("/backup", function(err)
+      is_done = assert(not err, err)
+    end)
+  end)
+  assert(self.world:run_until(function() return is_done end), "a backup hangs")
+  local restored = self.cluster:restore(member)
+  local number = self:running { restored }[1]
+  self.world:kill(restored.node)
+  for _, state in ipairs(states) do
+    if state.app.number == number then
+      return
+    end
+  end
+  error("a restored backup runs another release: " .. number)
+end
+
+---A new member takes the place of a lost one. It has no script, unless the plain files run.
+function methods:replace(index)
+  for _, words in ipairs(self.cluster:replace(index, self.model:newest().number > 0)) do
+    local command = self.cluster:command(words)
+    self.world:run_until(function() return command.exit_code end, COMMAND_SECONDS)
+    assert(command.exit_code == 0, "a member cannot be replaced: " .. command:output "stderr")
+  end
+end
+
+-- ---------------------------------------------------------------- commands
+
+---A new release. A machine keeps its `apply` unless `fields` has a weight; other kinds may always change their writes.
+function methods:new_app(fields)
+  local newest = self.model:newest()
+  self.last = self.last + 1
+  return collections.merge({
+    number = self.last, version = newest.version, step = newest.step, is_sharded = newest.is_sharded,
+    weight = self.kind.is_machine and newest.weight or self.last % 3,
+  }, fields or {})
+end
+
+local function words_for(app)
+  if not app then
+    return { "deploy", "--rollback" }, {}
+  end
+  return { "deploy", app.number == 0 and "--plain-files" or apps.SCRIPT }
+end
+
+-- Lets a history act after the reply to a step, and notes whether the command has asked for a commit.
+local function watch_calls(self, node, rpc)
+  local open = rpc.peer
+  function rpc.peer(address, ...)
+    local peer, command = open(address, ...), self.commands[node]
+    local function call(_, method, args, ...)
+      local step = method == "release" and args[1] or method
+      command.may_commit = command.may_commit or step == "commit" or step == "reload"
+      local result, err = peer:call(method, args, ...)
+      if command.point == step .. " " .. address:match "^[^:]*" then
+        command.point, command.is_stalled = nil, true
+        while command.is_stalled do
+          node:require("lunode.task").sleep(0.05)
+        end
+        command.has_resumed = true
+      end
+      return result, err
+    end
+    return { call = call, open = function(_, ...) return peer:open(...) end, close = function() peer:close() end }
+  end
+end
+
+local function reached(self, output)
+  local members = {}
+  for _, member in ipairs(self.cluster.members) do
+    members[#members + 1] = output:find("%f[%w]" .. member.id .. "%f[%W][n%d, ]*: [no ]*change") and member or nil
+  end
+  return self.kind.size == 1 and self.cluster.members or members
+end
+
+local function conclude(self, app, command, is_disturbed)
+  local code, output = command.node.exit_code, command.node:output() .. command.node:output "stderr"
+  local is_refused = code == 1 or code == 130 and not output:find "switched"
+    and (output:find "the old code stays" or output:find "nothing was committed")
+  local is_bad = app and (app.flaw == "objection" or app.flaw == "worker")
+  assert(code ~= 2 and (is_disturbed or code == 0 or code == 1), "a command fails without a fault: " .. output)
+  if code == 0 then
+    assert(not is_bad, "a bad release was accepted")
+    self.model:commit(self.model:after(app), true)
+    self.is_unfinished = false
+    if not is_disturbed then
+      local numbers = self:running(reached(self, output))
+      assert(numbers[1] and self.model:narrow(numbers), "exit code 0 was wrong: " .. output)
+    end
+  elseif command.may_commit and not (is_refused or is_bad) then
+    self.model:commit(self.model:after(app), false)
+  end
+  if code ~= 0 and is_disturbed then
+    self.is_unfinished = true
+  elseif code ~= 0 then
+    local has_reason = is_bad or not app and (self.is_unfinished or self.model:may_refuse_rollback())
+    assert(has_reason, "a command is refused without a reason: " .. output)
+  end
+  return code
+end
+
+---Runs `lunode deploy` with the members that are up.
+---@param app table?  nil: --rollback
+---@param plan? { point: string?, act: function?, is_disturbed: boolean?, is_quiet: boolean?, on_start: function? }
+---  `act(command, states)` runs while the command waits at `point`, which is a step and a member
+---@return integer? code
+function methods:deploy(app, plan)
+  plan = plan or {}
+  local words, files = words_for(app)
+  for _, member in ipairs(self.cluster.members) do
+    words[#words + 1] = "/" .. member.id
+  end
+  local node = self.cluster:command(words, files or apps.files(self.kind, app))
+  local command = { node = node, point = plan.point }
+  self.commands[node] = command
+  if plan.on_start then
+    plan.on_start(node)
+  end
+  if not plan.is_quiet then
+    write_during(self, node)
+  end
+  self.world:run_until(function() return command.is_stalled or node.state ~= "up" end, COMMAND_SECONDS)
+  if command.is_stalled then
+    local states = command.may_commit and self.model:after(app) or {}
+    plan.act(node, table.move(self.model.states, 1, #self.model.states, #states + 1, states))
+    command.is_stalled = false
+    self.world:run_until(function() return command.has_resumed or node.state ~= "up" end)
+    write_during(self, node)
+  end
+  assert(self.world:run_until(function() return node.state ~= "up" end, COMMAND_SECONDS), "a command hangs")
+  return conclude(self, app, command, plan.is_disturbed or plan.point ~= nil)
+end
+
+---Runs `lunode deploy` on the machine of each member. REQUIRES: all are down.
+---@param app table?  nil: --rollback
+---@return integer refusals
+function methods:deploy_stopped(app)
+  local refusals, states, is_service = 0, self.model:after(app), self.kind.family == "service"
+  for _, member in ipairs(self.cluster.members) do
+    local words, files = words_for(app)
+    words[3] = "/" .. member.id
+    local code, output = self.cluster:command_on(member, words, files or apps.files(self.kind, app))
+    assert(code == 1 or code == (is_service and 3 or 0), "a deploy to a stopped member fails: " .. output)
+    local has_no_release = output:find "console"
+    assert(code ~= 1 or not app or app.flaw or has_no_release, "a command is refused without a reason: " .. output)
+    refusals = refusals + (code == 1 and 1 or 0)
+  end
+  if refusals < #self.cluster.members and not is_service then -- the log of a service keeps the old code
+    self.model:commit(states, refusals == 0)
+  end
+  self.is_unfinished = self.is_unfinished or is_service or refusals > 0
+  return refusals
+end
+
+---Starts a cluster from its plain files.
+---@param kind table  of histories.lua
+function M.start(world, kind)
+  local first = { number = 0, version = 1, weight = 0, is_sharded = kind.is_sharded }
+  local self = setmetatable({
+    world = world, kind = kind, first = first, model = models.new(first), random = world:stream "operator",
+    last = 0, tokens = 0, commands = {}, runtimes = {},
+  }, { __index = methods })
+  world:on_load(function(node, name, module)
+    if name == "lunode.rpc" and self.commands[node] then
+      watch_calls(self, node, module)
+    elseif name == "lunode.node.release.member" then
+      local start = module.start
+      function module.start(deployer, settings, store, running)
+        self.runtimes[node] = running.runtime
+        return start(deployer, settings, store, running)
+      end
+    end
+  end)
+  self.cluster = clusters.start(world, kind, first, kind.is_sharded and 1 or kind.size, true)
+  self.client = world:node "client"
+  self:on_each(function(member)
+    repeat
+      local length = self.cluster:call(member, "append", clusters.KEYS[member.shard], " ")
+    until length or self.client:require("lunode.task").sleep(0.2)
+  end)
+  return self
+end
+
+return M

@@ -1,0 +1,40 @@
+-- Interrupted deploys against a model (releases/histories.lua). Each seed draws one history. To run each command with
+-- each interruption once:
+--
+--   LUNODE_HISTORIES=all lunode test spec/workloads/releases_model_spec.lua
+
+local body = require "lunode.test.body"
+local common = require "spec.workloads.common"
+local histories = require "spec.workloads.releases.histories"
+local sim = require "lunode.sim"
+
+local OPTIONS = common.options(3, 30, "had exited")
+
+local function declare_all(kind)
+  for seed, history in ipairs(histories.list(kind)) do
+    it(("%s: %s"):format(kind.name, histories.describe(history)), function()
+      histories.run(sim.new { seed = seed }, kind, history)
+    end)
+  end
+  local command = histories.writing_command(kind)
+  it(("%s: %s, a power cut at each sync"):format(kind.name, command), function()
+    local sync = 0
+    repeat
+      sync = sync + 1
+      body.extend()
+    until not histories.run(sim.new { seed = sync }, kind, { command = command, sync = sync })
+    assert.is_true(sync > 1)
+  end)
+end
+
+describe("an interrupted deploy", function()
+  for _, kind in ipairs(histories.KINDS) do
+    if os.getenv "LUNODE_HISTORIES" == "all" then
+      declare_all(kind)
+    else
+      sim_it("agrees with the model: " .. kind.name, OPTIONS, function(world)
+        histories.run(world, kind, histories.draw(world, kind))
+      end)
+    end
+  end
+end)
