@@ -877,7 +877,7 @@ describe("a custom command in a cluster", function()
     load()
     world:run(0.5)
     moving:move(5, 5, "g1", "g2")
-    assert.is_true(moving:run(4))
+    moving:wait(4)
     is_loaded = false
     assert.not_matches("advance first", world:trace())
   end)

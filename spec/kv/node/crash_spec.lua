@@ -226,7 +226,7 @@ end)
 
 describe("kill -9 amid the expiry of many keys", function()
   it("leaves keys, index and counts agreed, and the rest of the keys goes on to expire", function()
-    local MANY = 20000
+    local MANY = FULL and 20000 or 8000
     local node = lunode.kv {}
     local client = node:client()
     client:call("SET", "stays", "1")

@@ -532,8 +532,8 @@ describe("a data directory that cannot be used is left as it is:", function()
       else
         assert(sh(how, copy))
       end
-      assert.not_equal(good, contents(copy), name)
       local before = contents(copy)
+      assert.not_equal(good, before, name)
       refused(copy, "is damaged %(.*%); restore it from a backup, or give another %-%-data")
       assert.equal(before, contents(copy), name)
     end

@@ -71,7 +71,10 @@ describe("malformed input", function()
 end)
 
 describe("large requests", function()
-  it("of 10,000 pairs and of 300,000 keys are done whole", function()
+  local KEYS = FULL and 300000 or 70000
+  local VALUE_MIB = FULL and 64 or 33 -- more than a segment of the log
+
+  it(("of 10000 pairs and of %d keys are done whole"):format(KEYS), function()
     local client = lunode.kv():client()
     local words, names = { "MSET" }, { "DEL" }
     for i = 1, 10000 do
@@ -89,20 +92,20 @@ describe("large requests", function()
     assert.is_truthy(client:call(table.unpack(words)).err:find("^ERR unknown command 'nothing', with args"))
     words[1] = "GET"
     assert.same({ err = "ERR wrong number of arguments for 'get' command" }, client:call(table.unpack(words)))
-    for i = #names, 300000 do
+    for i = #names, KEYS do
       names[i + 1] = "k" .. i
     end
-    assert.equal(300001, #names)
+    assert.equal(KEYS + 1, #names)
     assert.equal(10000, client:call(table.unpack(names)))
     names[1] = "EXISTS"
     assert.equal(0, client:call(table.unpack(names)))
     assert.equal(0, client:call("DBSIZE"))
   end)
 
-  it("of 64 MiB come back as they were", function()
+  it(("of %d MiB come back as they were"):format(VALUE_MIB), function()
     local node = lunode.kv { env = LEAN }
     local client, large = node:client(), stream(node)
-    local value = ("0123456789abcde\n"):rep(4 * MIB)
+    local value = ("0123456789abcde\n"):rep(VALUE_MIB * MIB // 16)
     large.conn:write(resp.command("SET", "large", value) .. resp.command("GET", "large"))
     local expected = "+OK\r\n" .. resp.encode(value)
     wait.till(function()
@@ -201,7 +204,7 @@ describe("a client", function()
     local function is_alone()
       return not witness:call("CLIENT", "LIST"):find "\n."
     end
-    pile_up(node, witness, 20000)
+    pile_up(node, witness, FULL and 20000 or 5000)
     wait.till(is_alone, 60, "the node to close the connection")
     wait.till(function()
       return node.process:stderr():find("see client-output-buffer-limit", 1, true)

@@ -114,11 +114,13 @@ describe("a transaction over several groups", function()
         end)
       end
     end)
-    moving:run(1)
+    moving:run(0.5)
     moving:move(5461, 10922, "g2", "g3")
     moving:wait(10)
-    local count = told.count
-    moving:run(2)
+    local count, deadline = told.count, world.now + 2
+    repeat
+      moving:run(0.25)
+    until told.count > count + 100 or world.now >= deadline
     told.ends = true
     assert.is_true(told.count > count + 100)
     moving:run(2)
