@@ -207,7 +207,8 @@ describe("lunode new service", function()
     local code, out = process.run { lunode.bin, "new", "service", "shop", cwd = dir }
     assert.same({ 0, "created shop/ with shop.lua, shop_spec.lua and README.md, which lists the next steps\n" },
       { code, out })
-    code, out = process.run { lunode.bin, "test", cwd = dir .. "/shop", seconds = 100 }
+    local seeds = os.getenv "LUNODE_FULL" ~= "1" and "--seeds=2" or nil
+    code, out = process.run { lunode.bin, "test", seeds, cwd = dir .. "/shop", seconds = 100 }
     assert.equal(0, code, out)
     assert.equal(1, (process.run { lunode.bin, "new", "service", "shop", cwd = dir }))
     assert.equal(2, (process.run { lunode.bin, "new", "service", "../shop", cwd = dir }))
