@@ -103,6 +103,11 @@ describe("the release of a directory", function()
   end)
 end)
 
+it("a sample of the file `releases` has the path of the member's script", function()
+  local store = assert(require("lunode.node.release.store").decode(tmp.read "spec/formats/releases-1-path"))
+  assert.same({ "s.lua", "/etc/lunode/s.lua" }, { store.script, store.path })
+end)
+
 describe("the samples of releases with notes", function()
   local WITH_NOTES, PROJECT = tmp.read "spec/formats/release-2-notes-1", tmp.read "spec/formats/release-3"
 

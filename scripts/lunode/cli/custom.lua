@@ -25,11 +25,14 @@ M.source = kinds.source
 
 ---@param file string
 ---@param words string[]  the command line after the script
----@return integer code
-function M.main(file, words)
-  local code, err = codes.load(file)
+---@param may_be_service boolean?
+---@return integer? code  nil: it may be, and the script returns one
+function M.main(file, words, may_be_service)
+  local code, err, is_service = codes.load(file)
   local kind
-  if code then
+  if is_service and may_be_service then
+    return nil
+  elseif code then
     kind, err = kinds.new(code, file, words)
   end
   if not (code and kind) then

@@ -4,6 +4,7 @@
 
 -- luacheck: read globals _ENV debug.sethook os.getenv
 local collections = require "lunode.collections"
+local file = require "lunode.file"
 local file_io = require "lunode.file_io"
 local modules = require "lunode.node.modules"
 local release_files = require "lunode.node.release.files"
@@ -63,11 +64,17 @@ end
 local function new_file_module(release, style)
   local module = stand_in(style)
   function module.read(path)
-    local shipped = release and release.files[release_files.normalize(path)]
+    local shipped = release and release.files[release_files.find(release, path)]
     if shipped then
       return shipped
     end
     return file_io.read_now(path, resources.MAX_FILE)
+  end
+  function module.list(path)
+    if release then
+      return release_files.list(release, path, file.list)
+    end
+    return file.list(path)
   end
   return module
 end
