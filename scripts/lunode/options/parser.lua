@@ -448,6 +448,13 @@ function M.report_unused(settings, report)
   end
 end
 
+-- Every start compares each foreign variable with each option, so the distance is computed only for names of a similar
+-- length, and without their common prefix.
+local function is_typo_of(name, candidate)
+  local first = #"LUNODE_" + 1
+  return math.abs(#name - #candidate) <= 2 and suggest.distance(name:sub(first), candidate:sub(first)) <= 2
+end
+
 ---Variables that look like a misspelt one of ours. Other LUNODE_* variables are nobody's business.
 ---@param list lunode.options.option[]
 ---@param names string[]  all variables that are set
@@ -461,7 +468,7 @@ function M.misspelt(list, names)
   for _, name in ipairs(names) do
     if name:find("^LUNODE_") and not known[name] then
       for _, candidate in ipairs(ours) do
-        if suggest.distance(name, candidate) <= 2 then
+        if is_typo_of(name, candidate) then
           found[#found + 1] = { name = name, meant = candidate }
           break
         end
