@@ -46,6 +46,9 @@ static int search_part(struct ln_log_search *q, uint64_t from, uint64_t to) {
         if (rc != LN_OK)
             return rc;
         bool last = have < LN_LOG_RECORD_HEAD, candidate = false;
+        /* Read-ahead makes a segment's unused space count as data, so most windows are zeros. */
+        if (!last && p[0] == 0 && memcmp(p, p + 1, have - 1) == 0)
+            i = (have - LN_LOG_RECORD_HEAD) / LN_LOG_GRID * LN_LOG_GRID;
         for (; !candidate && i + (last ? 1 : LN_LOG_RECORD_HEAD) <= have; i += LN_LOG_GRID) {
             if (word_at(p + i, have - i) == 0)
                 continue;
