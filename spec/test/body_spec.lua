@@ -60,7 +60,9 @@ describe("the body of a test", function()
           task.sleep(1000)
         end)
         it("waits again and again", function()
-          while true do pcall(task.sleep, 0.3) if loop.time() > 1e12 then break end end
+          while loop.time() < 1e12 do
+            if not pcall(task.sleep, 0.3) then os.execute "sleep 0.2" end -- blocks without using CPU time
+          end
         end)
         it("passes", function() task.sleep(0.01) end)
       ]],
@@ -113,8 +115,8 @@ describe("the body of a test", function()
 
   it("is killed where it neither waits nor turns the loop, and the other files run", function()
     fails(
-      { a = 'it("spins", function() while true do end end)', b = 'it("b", function() end)' },
-      'did not finish within 0.1 s and ignored the request to stop: it was killed, in it of "spins"',
+      { a = 'it("blocks", function() while true do os.execute "sleep 0.2" end end)', b = 'it("b", function() end)' },
+      'did not finish within 0.1 s and ignored the request to stop: it was killed, in it of "blocks"',
       "1 passed, 1 failed\n",
       { "--timeout", "0.1" }
     )
