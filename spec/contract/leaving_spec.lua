@@ -5,7 +5,7 @@ local kit = require "spec.contract.kit"
 local function contract(world)
   local task = world.task
 
-  it("reports no room after a reset, and still delivers the remaining messages", function()
+  it("has no room after a reset once its queue is full, and still delivers the remaining messages", function()
     local messages, writable, results, is_closed = {}, 0, {}, false
     local client, server = kit.pair(world, {}, {
       decoder = "line", high = 10, low = 5,
@@ -25,7 +25,7 @@ local function contract(world)
     kit.till(world, function() return messages[1] and server:stats().bytes_read == 6 end)
     client:reset()
     kit.till(world, function() return is_closed end)
-    assert.same({ { "a", "b", "c" }, { false, false }, 0 }, { messages, results, writable })
+    assert.same({ { "a", "b", "c" }, { true, false }, 0 }, { messages, results, writable })
   end)
 
   it("closes a connection that waits for room after a reset, also with on_hangup", function()
