@@ -70,7 +70,7 @@ local SERVICE = [[
     protocol = { port = "port", decoder = "line", request = function(client) client:call "work" end },
   }]]
 
-local function start_service(world)
+function M.start_service(world)
   local addresses = service.simulate(world, tmp.write(tmp.dir() .. "/app.lua", SERVICE:format(1 / M.CAPACITY / 5)))
   for _, node in ipairs(world.nodes) do
     function node.loop.module.compute(seconds)
@@ -164,7 +164,7 @@ M.list = {
   {
     name = "service", limit = "the leader's CPU",
     open = function(world)
-      local addresses = start_service(world)
+      local addresses = M.start_service(world)
       return function()
         local client = require("lunode.service").connect(addresses, { timeout = TIMEOUT })
         return function() return outcome(client:work()) end
@@ -174,7 +174,7 @@ M.list = {
   {
     name = "protocol", limit = "the leader's CPU; 8 connections",
     open = function(world)
-      start_service(world)
+      M.start_service(world)
       return protocol_client
     end,
   },

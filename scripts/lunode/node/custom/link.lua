@@ -212,7 +212,7 @@ end
 
 local function expire(self, request)
   local err
-  self.congestion:suspect((measure(self)))
+  self.congestion:suspect(measure(self))
   if self.held[request.id] then
     release(self, self.held[request.id])
     err = errors.definite("ETIMEDOUT", ("%s was not sent in time: %s is congested"):format(request.name, self.id))

@@ -48,7 +48,7 @@ function methods:propose(payload, context, prefix)
   self.submit(payload, function(result, err, code)
     self.pending, self.done = self.pending - 1, self.done + 1
     if not err and loop.now() > deadline - timeout / 2 then
-      self.congestion:suspect(self.done)
+      self.congestion:suspect(self.done, self.pending)
     end
     event:resolve(result, err, code)
   end, context, prefix)
