@@ -154,6 +154,9 @@ describe("a write that its client has abandoned", function()
           world:resume(paused)
           world:run(4)
           assert.equal("shipped", cluster:call(paused, "get", "order"))
+          if protocol == "redis" then
+            assert.matches("dropped %d calls of the client", world:get(paused):output())
+          end
         end)
     end
   end

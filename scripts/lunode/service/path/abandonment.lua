@@ -3,6 +3,7 @@
 -- may close its connection without waiting for the reply.
 
 local errors = require "lunode.rpc.errors"
+local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 
 local M = {}
@@ -30,6 +31,22 @@ function M.new(driver, ledger)
     driver = driver, ledger = ledger, awake = math.huge, catches_up = nil, paused_order = 0, late_order = 0,
     sampled_order = 0, sampled_at = 0,
   }, metatable)
+end
+
+---Logs the calls of a connection that have not run, because nobody else learns of them.
+---@param count integer
+---@param address string  of the client
+---@param is_delayed boolean?  this module has dropped them
+function M.log_dropped(count, address, is_delayed)
+  if count == 0 then
+    return
+  end
+  local text = ("dropped %d call%s of the client %s"):format(count, count > 1 and "s" or "", address)
+  if is_delayed then
+    logger.warn("%s: it has left while this member was delayed, and may have continued at another one", text)
+  else
+    logger.info("%s: its connection has ended first", text)
+  end
 end
 
 ---Whether the process has just resumed, so that writes must wait. To be called in each loop iteration.
