@@ -25,7 +25,7 @@ end
 ---@param node lunode.sim.node
 ---@param member lunode.service.member  that has just started on it
 function M.watch(node, member)
-  local wrapped = {}
+  local wrapped = setmetatable({}, { __mode = "k" }) -- a replaced version must be collected
   local function wrap_before(object, method)
     local original = object[method]
     object[method] = function(...)
