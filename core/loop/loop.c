@@ -320,6 +320,9 @@ static int run_sockets(struct ln_loop *loop, int64_t max_wait) {
         max_wait = ln_loop_on_idle(loop->now);
     int timeout = at_once ? 0 : wait_ms(loop, max_wait);
     int n = LN_SYS(epoll_wait, loop->epfd, events, EVENTS_PER_WAIT, timeout);
+    /* SIGCONT ends the wait without events. What arrived during the stop precedes the timers. */
+    if (n < 0 && errno == EINTR)
+        n = LN_SYS(epoll_wait, loop->epfd, events, EVENTS_PER_WAIT, 0);
     int rc = n < 0 && errno != EINTR ? -errno : LN_OK;
     loop->now = loop->turn = loop->woke = ln_loop_clock(loop);
     for (int i = 0; i < n; i++) {

@@ -397,6 +397,35 @@ static void a_signal_that_meets_another_thread_reaches_its_watcher(void **state)
     pthread_join(thread, NULL);
 }
 
+static int late_pair[2];
+
+static void send_late(int number) {
+    (void)number;
+    (void)send(late_pair[1], "x", 1, 0);
+}
+
+static void mark_readable(struct ln_io *io, uint32_t events) {
+    (void)io;
+    (void)events;
+    mark('r');
+}
+
+static void an_interrupted_wait_still_reads_what_has_arrived(void **state) {
+    (void)state;
+    struct ln_io io = {0};
+    struct sigaction action = {.sa_handler = send_late}, before;
+    assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM, 0, late_pair), 0);
+    assert_int_equal(ln_io_start(loop, &io, late_pair[0], EPOLLIN, mark_readable), LN_OK);
+    assert_int_equal(sigaction(SIGALRM, &action, &before), 0);
+    ualarm(10000, 0);
+    assert_int_equal(ln_loop_step(loop, -1), LN_OK);
+    assert_string_equal(trail, "r");
+    assert_int_equal(sigaction(SIGALRM, &before, NULL), 0);
+    ln_io_stop(&io);
+    close(late_pair[0]);
+    close(late_pair[1]);
+}
+
 /* ---- stop and alive */
 
 static void stop_the_loop(struct ln_timer *timer) {
@@ -580,6 +609,7 @@ int main(void) {
         TEST(a_signal_that_nobody_can_watch_is_refused),
         TEST(a_signal_that_was_blocked_stays_blocked),
         TEST(a_signal_that_meets_another_thread_reaches_its_watcher),
+        TEST(an_interrupted_wait_still_reads_what_has_arrived),
         TEST(stop_ends_run_and_the_next_run_goes_on),
         TEST(a_timer_counts_from_its_start_also_late_in_a_turn),
         TEST(the_time_moves_on_after_a_sleep),

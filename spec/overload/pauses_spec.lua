@@ -123,6 +123,28 @@ describe("a client that was paused gets the reply that has arrived:", function()
   end)
 end)
 
+describe("an RPC client that was paused gets from a stream", function()
+  local function server()
+    require("lunode.rpc").serve("0.0.0.0:80", { slow = function(call)
+      require("lunode.task").sleep(1.5)
+      call:send "chunk"
+      return "result"
+    end })
+  end
+
+  for method, expected in pairs { receive = "chunk", result = "result" } do
+    it("the " .. expected .. " that has arrived", function()
+      assert.equal(expected, run("client", server, function(require)
+        local stream = assert(require("lunode.rpc").peer("n1:80"):open("slow", {}, { timeout = 2 }))
+        if method == "result" then
+          require("lunode.task").spawn(stream.receive, stream)
+        end
+        return stream[method](stream)
+      end))
+    end)
+  end
+end)
+
 describe("a Raft member that was paused", function()
   local SCRIPT = [[return require("lunode.node").define { name = "app", start = function(self)
     local raft = self:replicate { forward = true, state = {}, apply = function() return true end }

@@ -12,6 +12,7 @@ local scheduler = require "lunode.task.scheduler"
 local sorted = require "lunode.sorted"
 local suggest = require "lunode.options.suggest"
 local sync = require "lunode.task.sync"
+local timeouts = require "lunode.timeouts"
 
 local M = {}
 
@@ -102,15 +103,32 @@ local function leave_sender(task)
   list.remove(task)
 end
 
--- Waits until the other side moves; false when it does not in time.
-local function wait(self, who, leave)
+local function park(self, who, leave, seconds)
   local task = scheduler.current()
   self[who] = task
   task.object = self
-  scheduler.arm(task, self.timeout)
+  scheduler.arm(task, seconds)
   local value = scheduler.park(task, leave)
   task.object = false
   return value ~= scheduler.TIMED_OUT
+end
+
+local function is_catching_up(self, expired_wait)
+  return not self.connection.closed and timeouts.is_catching_up(expired_wait, self.connection.conn)
+end
+
+-- Waits until the other side makes progress. Returns false if it makes none in time.
+local function wait(self, who, leave)
+  if park(self, who, leave, self.timeout) then
+    return true
+  end
+  local expired_wait = {}
+  while is_catching_up(self, expired_wait) do
+    if park(self, who, leave, timeouts.MOMENT) then
+      return true
+    end
+  end
+  return false
 end
 
 local function timed_out(self)
@@ -327,12 +345,17 @@ end
 ---@return any result, lunode.rpc.error? err
 function methods:result()
   scheduler.waiter "stream:result"
+  local seconds, this_wait = self.timeout, {}
   while true do
     local moves = self.moves
-    local result, err = self.outcome:wait(self.timeout)
+    local result, err = self.outcome:wait(seconds)
     if self.outcome:is_resolved() then
       return result, err
-    elseif self.moves == moves then
+    elseif self.moves ~= moves then
+      seconds, this_wait = self.timeout, {}
+    elseif is_catching_up(self, this_wait) then
+      seconds = timeouts.MOMENT
+    else
       return timed_out(self)
     end
   end
