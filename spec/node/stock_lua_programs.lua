@@ -64,6 +64,8 @@ add("a global changed by load", '$ = 1 load "$ = 2"() return $')
 add("load with globals", 'return load("return warn", "", "t", { warn = 1 })(), (pcall(load("return a", "", "t", nil)))')
 add("load with an error", 'return select(2, load "return _ENV, +"), select(2, load(("_ENV +"):gmatch "."))')
 add("load with a mode", 'return load(string.dump(function() return "_ENV" end))(), (load("", "", "b"))')
+add("a wrapper of load", [[local own, before = load, _G.load function _G.load(...) return own(...) end
+  local chunk = own "return _ENV ~= nil" _G.load = before return chunk()]])
 add("results of dofile", 'return dofile "DIR/$a.lua"', { a = "return nil, 2, nil" })
 add("loadfile", 'return loadfile("DIR/$a.lua", "t", { n = 2 })(3), (loadfile "DIR/$b.lua")', { a = "return n * ..." })
 add("a missing file", 'return select(2, pcall(dofile, "DIR/$a.lua")):match "^cannot open"')

@@ -6,6 +6,8 @@ local tokens = require "lunode.options.tokens"
 
 local M = {}
 
+local load = load -- a library may replace the global by a wrapper of the script's own, which converts
+
 ---The field of the proxy that has the result of `converter`, and the local in which a chunk keeps it.
 M.CONVERTER = "_CONVERT_ENV"
 
@@ -57,7 +59,8 @@ end
 ---@return string  with the same line numbers; `text` itself if it does not compile
 function M.convert(text)
   local shebang = text:match "^#[^\n]*\n" or ""
-  if not text:find("_ENV", 1, true) or text:find("^\27", #shebang + 1) then
+  local has_word = text:find("_ENV", 1, true) and text:find "%f[%w_]_ENV%f[^%w_]" -- the plain search is faster
+  if not has_word or text:find("^\27", #shebang + 1) then
     return text
   end
   local source, has_changed, has_env = text:sub(#shebang + 1), false, false
