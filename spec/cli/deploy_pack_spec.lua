@@ -38,6 +38,16 @@ describe("an installed library", function()
     end
   end)
 
+  it("lacks a part that an earlier directory of the search path hides", function()
+    local path = package.path
+    finally(function() package.path = path end)
+    local trees = project { ["1/share/lua/5.4/big/b.lua"] = "", ["2/share/lua/5.4/big/a.lua"] = "",
+      ["2/share/lua/5.4/big/b.lua"] = "" }
+    package.path = ("@/1/share/lua/5.4/?.lua;@/2/share/lua/5.4/?.lua;"):gsub("@", trees) .. path
+    local release = assert(packs.pack(project { ["s.lua"] = 'require "big.a"' } .. "/s.lua", {}))
+    assert.same({ "big.a" }, sorted.keys(release.modules))
+  end)
+
   it("is left to the members if it does not fit", function()
     local modules, needs, warnings = pack('require "big.part1"', releases.MAX_FILES)
     assert.same({ {}, { "big.part1" } }, { modules, needs })
@@ -64,6 +74,15 @@ describe("the release of a directory", function()
       assert(pack(contents))
     end
     assert(pack { ["bin/s.lua"] = script, ["bin/plugin.lua"] = 'return { d = 2, url = "http://a:80/" }' })
+  end)
+
+  it("has a file with the name of a secret setting, if the code computes names in its directory", function()
+    for _, use in ipairs {
+      'require("texts." .. name)', 'dofile("texts/" .. name)', 'require("lunode.file").list "texts"',
+    } do
+      assert(pack { ["bin/s.lua"] = "settings = { password = service.secret } " .. use,
+        ["bin/texts/de.lua"] = 'return { password = "Passwort" }' })
+    end
   end)
 
   it("has the rest of the project on request, and finds it from the root", function()

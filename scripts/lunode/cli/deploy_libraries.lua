@@ -15,14 +15,16 @@ end
 
 ---@param tree string
 ---@param dir string  within the tree
+---@param search_path string  a file that another one hides from it is left out
 ---@return table<string, string> paths  of the modules in that directory and of the one that has its name, by name
-function M.modules(tree, dir)
+function M.modules(tree, dir, search_path)
   local paths, found = {}, fs.files_under(tree .. dir, releases.MAX_FILES + 1) or {}
   found[#found + 1] = tree .. dir .. ".lua"
   for _, path in ipairs(found) do
     local stem = path:match("^([^.]+)%.lua$", #tree + 1)
-    if stem and fs.kind(path) == "file" then
-      paths[stem:gsub("/init$", ""):gsub("/", ".")] = path
+    local name = stem and stem:gsub("/init$", ""):gsub("/", ".")
+    if name and package.searchpath(name, search_path) == path then
+      paths[name] = path
     end
   end
   return paths
