@@ -30,9 +30,23 @@ M.PATHS = { M.SCRIPT, "./part.lua", "./job.lua" }
 local HEAD = [[
 local number, weight, version = %d, %d, 1
 local function mark() return ("+"):rep(weight + version - 1) end
-local function label() return number .. " " .. require "part" end
+%s
 local function guard() assert(os.getenv "OBJECTS_TO" ~= tostring(number), "an objection") end
 ]]
+local LABEL = 'local function label() return number .. " " .. require "part" end'
+
+-- A service logs neither of these files.
+local LABEL_OF_LIBRARY = [[
+package.path = "./lib/?.lua;" .. package.path
+local module, file = require "unlogged", dofile "./fee.lua"
+local function label() return number .. " " .. (module == number and file or module) end]]
+
+-- Each release has a plugin of another name, and must not see those on the member's disk.
+local LABEL_OF_PLUGIN = [[
+local names = assert(require("lunode.file").list "plugins")
+local plugin = #names == 1 and require("plugins." .. names[1]:match "%w+") or 0
+local function label() return number .. " " .. (plugin == number and require "part" or plugin) end]]
+
 local KV = [[
 local kv = require "lunode.kv"
 kv.command("LABEL", { arity = 2, flags = { "readonly" }, keys = { 1, 1, 1 }, run = label })
@@ -78,13 +92,19 @@ end
 
 ---@param kind table  of spec/guarantees/kinds
 ---@param app { number: integer, version: integer, is_sharded: boolean?, step: string?, flaw: string?,
----  weight: integer? }  `append` adds as many "+" to its text, and a machine one more for each version after the first
+---  has_library: boolean?, has_plugin: boolean?, weight: integer? }  `append` adds `weight` times "+" to its text, and
+---  a machine one more for each version after the first
 ---@return table<string, string> files  by path
 function M.files(kind, app)
+  local label = app.has_library and LABEL_OF_LIBRARY or app.has_plugin and LABEL_OF_PLUGIN or LABEL
+  local module = "return " .. app.number
   return {
-    [M.SCRIPT] = HEAD:format(app.number, app.weight or 0) .. script_of(kind, app)
+    [M.SCRIPT] = HEAD:format(app.number, app.weight or 0, label) .. script_of(kind, app)
       .. (app.flaw == "syntax" and " end" or ""),
-    ["./part.lua"] = app.flaw ~= "module" and "return " .. app.number or nil,
+    ["./part.lua"] = app.flaw ~= "module" and module or nil,
+    ["./lib/unlogged.lua"] = app.has_library and module or nil,
+    ["./fee.lua"] = app.has_library and module or nil,
+    [("./plugins/p%d.lua"):format(app.number)] = app.has_plugin and module or nil,
     ["./job.lua"] = app.flaw == "worker" and 'error "a failing worker"' or nil,
   }
 end

@@ -217,7 +217,8 @@ end
 
 local function new_app(run, fields)
   run.last = run.last + 1
-  return collections.merge({ number = run.last, version = run.app.version, is_sharded = run.app.is_sharded }, fields)
+  local app = { number = run.last, version = run.app.version, is_sharded = run.app.is_sharded, has_plugin = true }
+  return collections.merge(app, fields)
 end
 
 -- Without faults, the exit code is known. With them, a member that would object may be absent.
@@ -346,11 +347,25 @@ local function restart(run)
   end
 end
 
+-- Each member of a service gets new files, and runs the old script from the log until the last one has restarted.
+local function restart_in_turn(run)
+  local app, world = new_app(run, { has_library = true, has_plugin = false }), run.world
+  world:run(2) -- a member records its modules in the background
+  for _, member in ipairs(run.cluster.members) do
+    collections.merge(member.node.disk.files, apps.files(run.kind, app))
+    world[run.random:pick { "kill", "crash" }](world, member.node)
+    world:restart(member.node)
+    running(run, { member })
+  end
+  settle(run, app, "a rolling restart keeps the old script")
+end
+
 ---@param kind table  of spec/guarantees/kinds
 ---@param grows boolean?  the second group is added after some deploys
 function M.run(world, kind, is_sharded, grows)
   local random, first = world:stream "releases", { number = 0, version = 1, is_sharded = is_sharded }
   local has_secret = random:chance(0.75)
+  first.has_library = kind.family == "service" and kind.size > 1 and not is_sharded
   local run = {
     world = world, random = random, kind = kind, app = first, last = 0, writes = {}, asks = 0, busy_until = 0,
     cluster = clusters.start(world, kind, first, is_sharded and random:pick { 1, 3 } or kind.size, has_secret, grows),
@@ -365,6 +380,9 @@ function M.run(world, kind, is_sharded, grows)
   world:node("writer", writer, { run })
   for _, key in ipairs(clusters.KEYS) do
     ask_each(run, kind.has_own_data and run.cluster.members or { run.cluster.members[1] }, "append", key, " ")
+  end
+  if first.has_library then
+    restart_in_turn(run)
   end
   local app = new_app(run)
   insist(run, app)
