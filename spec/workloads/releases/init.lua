@@ -11,7 +11,7 @@ local tablex = require "pl.tablex"
 
 local M = {}
 
-local ROUNDS, ATTEMPTS = os.getenv "LUNODE_FULL" == "1" and 5 or 2, 5
+local ROUNDS, QUICK_ROUNDS, ATTEMPTS = 5, 2, 5
 local COMMAND_SECONDS = 900 -- it waits two minutes for each member that does not answer
 local FAULTS = { "crash", "crash", "kill", "kill", "pause", "split", "isolate", "one_way", "reset", "half_open",
   "disk_eio", "disk_enospc", "disk_stall", "disk_torn" }
@@ -372,7 +372,9 @@ function M.run(world, kind, is_sharded, grows)
     is_self_healing = not is_sharded and (has_secret or kind.family == "service" or kind.size == 1),
   }
   run.cluster:supervise()
-  local grows_at = grows and random:integer(1, ROUNDS)
+  -- An ordinary run has only the first seed. The seed decides, so that --seed replays a failure of a soak.
+  local last_round = world.seed == 1 and os.getenv "LUNODE_FULL" ~= "1" and QUICK_ROUNDS or ROUNDS
+  local grows_at = grows and random:integer(1, last_round)
   if grows then
     give_slots(run, "g1")
   end
@@ -389,12 +391,12 @@ function M.run(world, kind, is_sharded, grows)
   run.seconds = run.took
   settle(run, app, "exit code 0 was wrong")
   local choices = collections.merge(kind.family == "service" and collections.merge({}, migrations) or {}, rounds)
-  for round = 1, ROUNDS do
+  for round = 1, last_round do
     if round == grows_at then
       add_group(run)
     end
     choices[random:pick(sorted.keys(choices))](run)
-    if round == ROUNDS or random:chance(0.25) then
+    if round == last_round or random:chance(0.25) then
       restart(run)
     end
   end
