@@ -122,6 +122,18 @@ describe("the release of a directory", function()
   end)
 end)
 
+it("an included directory may have a link to a file of the project, but to nothing else", function()
+  local dir = project { ["bin/s.lua"] = "", ["plugins/a.lua"] = "", ["available/b.lua"] = "return 2" }
+  local function pack_with(target)
+    assert.equal(0, (process.run { "ln", "-sfn", target, dir .. "/plugins/b.lua" }))
+    return packs.pack(dir .. "/bin/s.lua", { "../plugins" }, { is_directory = true })
+  end
+  assert.equal("return 2", assert(pack_with "../available/b.lua").files["../plugins/b.lua"])
+  for _, target in ipairs { "../available", tmp.write(tmp.dir() .. "/other.lua", "") } do
+    assert.matches("--exclude ../plugins/b.lua", select(2, pack_with(target)), 1, true)
+  end
+end)
+
 it("a sample of the file `releases` has the path of the member's script", function()
   local store = assert(require("lunode.node.release.store").decode(tmp.read "spec/formats/releases-1-path"))
   assert.same({ "s.lua", "/etc/lunode/s.lua" }, { store.script, store.path })

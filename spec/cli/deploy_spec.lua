@@ -367,6 +367,49 @@ describe("lunode deploy on a cluster of lunode up", function()
     wait.till(function() return run("cluster", "status", "--data", "cluster"):find "which is not committed" end, 120)
   end)
 
+  it("accepts a machine whose `version` is its own data, and a worker that needs a C module's work", function()
+    local SCRIPT = [[return require("lunode.node").define { name = "c", start = function(self)
+      self:replicate { version = 0, state = {}, apply = function() end }
+      %s
+    end }]]
+    local dir = project { ["c.lua"] = SCRIPT:format "", ["job.lua"] = 'assert(io.open "database") return {}' }
+    local run = up(dir, "c.lua", "--members", "1")
+    assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
+    tmp.write(dir .. "/c.lua", SCRIPT:format 'require("lfs").mkdir "database" require("lunode.workers").start "job"')
+    assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
+  end)
+
+  it("accepts a worker of which only one copy can run", function()
+    local dir = project {
+      ["c.lua"] = [[return require("lunode.node").define { name = "c", start = function(self)
+        local pool = require("lunode.workers").start "job"
+        self:serve { get = function() return pool:call("get", {}) end }
+      end }]],
+      ["job.lua"] = ([[local port = assert(require("socket").bind("127.0.0.1", %d))
+        return { get = function() return port and 1 end }]]):format(ports.free()),
+    }
+    local run, host = up(dir, "c.lua", "--members", "1")
+    assert.equal("0 1\n", run("repl", "-e", ('peer("%s:7000", { timeout = 60 }):get()'):format(host)))
+    assert.matches("^0 ", run("deploy", "--dry-run", "c.lua", "cluster"))
+  end)
+
+  it("accepts a script for stopped members, although its top level needs their working directory", function()
+    local SCRIPT = [[local file = io.open "name" or %s
+      return require("lunode.node").define { name = file and file:read() or "default", start = function(self)
+        self:replicate { state = {}, apply = function() end }
+      end }]]
+    for fallback, expected in pairs { ["os.exit(7)"] = "neither does the current release", ["nil"] = "will start" } do
+      local dir = project { ["c.lua"] = SCRIPT:format(fallback), name = "c" }
+      local run, _, cluster = up(dir, "c.lua", "--members", "1")
+      assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
+      cluster:kill "TERM"
+      cluster:wait()
+      tmp.write(dir .. "/c.lua", "\n" .. SCRIPT:format(fallback))
+      local code, out, err = lunode.run { cwd = tmp.dir(), seconds = 120, "deploy", dir .. "/c.lua", dir .. "/cluster" }
+      assert.matches("^0 .*" .. expected, code .. " " .. out .. err)
+    end
+  end)
+
   it("reaches all groups of a sharded service, or none", function()
     local SERVICE = [[return require("lunode.service").define { name = "s", sharded = true, keys = { get = 1 },
       read = { get = function() return %d end }, serve = function(node) assert(node.id ~= %q, "not here") end }]]
@@ -454,12 +497,12 @@ describe("lunode deploy on a cluster of lunode up", function()
 end)
 
 describe("the status", function()
-  it("does not show a member as ok if its state differs, or may", function()
+  it("does not show a member as ok if its state is known to differ", function()
     local members = {
       { state = "ok", differs = "no" }, { state = "ok", differs = "yes" }, { state = "ok", deploy = "mixed" },
     }
     require("lunode.cli.cluster_table").mark_differences(members)
-    assert.same({ "ok", "differs", "mixed" }, { members[1].state, members[2].state, members[3].state })
+    assert.same({ "ok", "differs", "ok" }, { members[1].state, members[2].state, members[3].state })
   end)
 end)
 

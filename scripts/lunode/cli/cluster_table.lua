@@ -97,14 +97,12 @@ function M.mark_other_releases(all)
   end
 end
 
----Corrects the states of members that serve as usual, although their machines differ from the others', or may.
+---Corrects the states of members that serve as usual, although their machines differ from the others'.
 ---@param all table[]
 function M.mark_differences(all)
   for _, member in ipairs(all) do
     if member.state == "ok" and member.differs == "yes" then
       member.state = "differs"
-    elseif member.state == "ok" and member.deploy == "mixed" then
-      member.state = "mixed"
     end
   end
 end

@@ -54,20 +54,34 @@ function loaders.node(release)
   return err, code
 end
 
--- Outside of the task, as on a member. An earlier release has loaded there, so its failure here proves less.
-local function load(rollout, kind, release)
-  local done = task.event()
+-- Outside of the task, as on a member. The script must not end the command.
+local function try_load(kind, release)
+  local done, exit = task.event(), os.exit
   loop.defer(function()
-    done:resolve(pcall(loaders[kind], release))
+    rawset(os, "exit", function() error("the script calls os.exit", 2) end)
+    local _, err, code = pcall(loaders[kind], release)
+    rawset(os, "exit", exit)
+    done:resolve(err, code)
   end)
-  local _, err, code = done:wait()
-  if err and not rollout.is_rollback then
+  return done:wait()
+end
+
+local function without_lines(err)
+  return (tostring(err):match("[^\n]*"):gsub(":%d+:", ":"))
+end
+
+-- A committed release has loaded on the members. If one fails here, this process may only lack their environment.
+local function load(rollout, member, release)
+  local err, code = try_load(member.kind, release)
+  if not err then
+    return code
+  end
+  if not rollout.is_rollback and without_lines(err) ~= without_lines((try_load(member.kind, member.store.current))) then
     refuse("%s does not load: %s; if it needs the members' environment or working directory, run the command in those",
       release.file, err)
-  elseif err then
-    files.complain(("warning: %s does not load here: %s"):format(messages.label(release.name), err))
   end
-  return code
+  local remark = rollout.is_rollback and "" or ", and neither does the current release"
+  files.complain(("warning: %s does not load here%s: %s"):format(messages.label(release.name), remark, err))
 end
 
 -- ---------------------------------------------------------------- the data of a custom machine
@@ -126,11 +140,17 @@ local function read_machines(members)
   return machines, failure
 end
 
-local function check_script(code, machines)
+-- The name may come from the members' environment.
+local function has_current_name(code, member)
+  local _, current = try_load(member.kind, member.store.current)
+  return current ~= nil and current.name == code.name
+end
+
+local function check_script(code, member, machines)
   local version = require("lunode.node.custom.preview").find_certain(code, {})
   for _, machine in ipairs(machines) do
     local err = version and machine_code.version_error(version, machine.version)
-    if code.name ~= machine.name then
+    if code.name ~= machine.name and not has_current_name(code, member) then
       refuse("%s defines %s, but %s is a member of %s", code.file, code.name, machine.label, machine.name)
     elseif err then
       refuse("%s: %s", machine.label, err)
@@ -165,14 +185,14 @@ end
 ---@param members lunode.cli.stopped_member[]
 ---@param release lunode.node.release?
 function M.run(rollout, members, release)
-  local kind, name = members[1].kind, stores.name_of(release)
-  local code = release and load(rollout, kind, release)
-  if kind ~= "node" then
+  local name = stores.name_of(release)
+  local code = release and load(rollout, members[1], release)
+  if members[1].kind ~= "node" then
     return
   end
   local machines, failure = read_machines(members)
   if code then
-    check_script(code, machines)
+    check_script(code, members[1], machines)
   end
   local cause = failure or find_unsaved(machines)
   if cause and name ~= members[1].committed then

@@ -77,6 +77,7 @@ end
 ---@field rollback string?  the name of what the release has replaced, or "unfinished" during another deploy
 ---@field deploy "pending"|"rejected"|"stuck"|"mixed"|nil  the state of other code, or of the running code's data
 ---@field reason string?  for that state
+---@field is_unequal boolean?  it is "mixed", and the members have compared their states and found a difference
 
 ---@param writer lunode.metrics.writer
 ---@param report lunode.code_report

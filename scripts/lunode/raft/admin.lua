@@ -295,7 +295,7 @@ local function member_row(admin, id, answers, leader, commit, map)
     "problem", unlinked or tostring(problem or ""), "warning", own and tostring(own.warning or "") or "",
     "code", tostring(code.running or ""), "deploy", tostring(code.deploy or ""),
     "deploy-reason", tostring(code.reason or ""), "compared", own and tostring(own.compared or "") or "",
-    "differs", own and own.differs and "yes" or "no", "rollback", tostring(code.rollback or ""),
+    "differs", (own and own.differs or code.is_unequal) and "yes" or "no", "rollback", tostring(code.rollback or ""),
   }
 end
 

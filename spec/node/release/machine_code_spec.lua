@@ -62,7 +62,7 @@ local function summary()
   inside("n1", function(raft)
     raft:get_admin():status(function(status)
       for i, row in ipairs(status.members) do
-        list[i] = row.deploy
+        list[i] = row.deploy .. (row.differs == "yes" and "!" or "")
       end
     end, require("lunode.collections").map_of)
   end)
@@ -115,7 +115,7 @@ for _, kind in ipairs { "snapshot", "store" } do
       world:crash "n3"
       write(kind, 2)
       restart "n3"
-      assert.matches("^198pending 198pending 19[67]mixed$", summary())
+      assert.matches("^198pending 198pending 19[67]mixed!?$", summary())
       assert.matches("n3 may have applied entries", cluster:get "n3".state.log)
     end)
 
@@ -128,7 +128,7 @@ for _, kind in ipairs { "snapshot", "store" } do
       cluster:stop "n3"
       restart "n3"
       world:run(30)
-      assert.equal("198 198 197mixed", summary())
+      assert.equal("198 198 197mixed!", summary())
       inside("n1", function(raft) raft:get_admin():change({ kind = "rebuild", id = "n3" }, function() end) end)
       assert.equal("198 198 198", summary())
     end)

@@ -39,6 +39,7 @@ local QUIET, AGAIN = 10, 300 -- seconds before the states are compared, and afte
 ---@field private compares_at number?  on the leader
 ---@field private last_before integer?  the entry before the one that `will_apply` has announced
 ---@field private is_mixed boolean
+---@field private is_unequal boolean?  the last comparison has found different states
 ---@field private logged string?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.custom.machine_code" }
@@ -208,6 +209,7 @@ function methods:report()
       report.deploy, report.reason = "mixed", ("%s may have applied entries %d to %d with other code (%s) of the same "
         .. "version; if `apply` has changed, the members' states may differ: compare them, and use `lunode cluster "
         .. "rebuild`"):format(id, first, told.previous.last, told.previous.id)
+      report.is_unequal = self.is_unequal
       break
     elseif told and told.current.id ~= own.id then
       report.deploy, report.reason = "pending", ("%s runs a different script (%s)"):format(id, told.current.id)
@@ -233,6 +235,7 @@ local function compare(self)
     has_result = has_result and own ~= nil and probe.index == own.index and probe.sum ~= nil
     are_equal = are_equal and has_result and have_equal_states(probe, own)
   end
+  self.is_unequal = has_result and not are_equal
   if self.is_mixed and own and are_equal and has_witness and self.current.verified ~= own.index then
     logger.info("replicate: all members have the same state after entry %d", own.index)
     self.current.verified = own.index

@@ -115,8 +115,8 @@ local function new_globals(code, pools, style)
       return collections.merge({}, (require(name)))
     end
     local module = not name:find "^lunode%." and (code.texts[name] or modules.find(code, name))
-    if not module then
-      return stand_in(style)
+    if not module then -- one in C may write files
+      return stand_in(name:find "^lunode%." and style or outer)
     end
     return assert(load(module.text, "=" .. name, "t", globals))(name)
   end
@@ -179,7 +179,7 @@ end
 
 local function version_of(machine)
   local version = type(machine) == "table" and (machine.version or machine.format or 1)
-  return type(version) == "number" and math.tointeger(version) or nil
+  return type(version) == "number" and version >= 1 and math.tointeger(version) or nil -- `replicate` ignores a 0
 end
 
 -- Runs `start` with stand-ins that return nothing. If it fails, it runs again with a result for the last such call.

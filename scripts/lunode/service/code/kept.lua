@@ -4,11 +4,15 @@
 --
 --   {1, the id of the code, a hash of the texts, texts}                MessagePack
 --   texts: {{name → lunode.node.module}, {path → text}}, encoded too
+--
+-- A path with a final "/" is a directory that the script has listed. Its text has the names of the Lua files.
 
+local collections = require "lunode.collections"
 local file_io = require "lunode.file_io"
 local hash = require "lunode.hash"
 local logger = require "lunode.logger"
 local msgpack = require "lunode.msgpack"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
@@ -19,7 +23,7 @@ local MODE = 384 -- 0600
 ---@field modules table<string, lunode.node.module>
 ---@field files table<string, string>
 
-local written = setmetatable({}, { __mode = "k" }) ---@type table<lunode.service.code, true>
+local written = setmetatable({}, { __mode = "k" }) ---@type table<lunode.service.code, integer>
 
 ---@param dir string
 ---@param id integer
@@ -41,20 +45,23 @@ local function on_written(_, err)
   end
 end
 
----Records the texts, once for each code.
+---Records the texts, and again when the code has required a further module.
 ---@param dir string
 ---@param code lunode.service.code  is from this member's files, and runs
-function M.write(dir, code)
-  if written[code] or code.release then
+---@param running lunode.service.code?  the copy of it that serves
+function M.write(dir, code, running)
+  local modules = collections.merge(collections.merge({}, running and running.late), code.late)
+  local count = #sorted.keys(modules)
+  if written[code] == count or code.release then
     return
   end
-  written[code] = true
-  local files = {}
+  written[code] = count
+  local files = collections.merge({}, code.listings)
   for path in pairs(code.resources.files) do -- into another table
-    files[path] = assert(code.chunks)[path]
+    files[path] = files[path] or assert(code.chunks)[path]
   end
-  if next(code.late) or next(files) then
-    local texts = msgpack.encode { code.late, files }
+  if count > 0 or next(files) then
+    local texts = msgpack.encode { modules, files }
     file_io.write(dir .. FILE, msgpack.encode { FORMAT, code.id, hash.of(0, texts), texts }, MODE, on_written)
   end
 end
