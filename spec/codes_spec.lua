@@ -92,7 +92,6 @@ describe("the catalogue of error codes", function()
     for cause, path in pairs {
       wrong_secret = "scripts/lunode/raft/links/auth.lua", no_tls = "core/status.h",
       not_sharded = "scripts/lunode/service/protocols/rpc_methods.lua",
-      incomparable = "scripts/lunode/raft/repair/integrity.lua",
       not_sound = "scripts/lunode/raft/core/leader.lua",
     } do
       assert(codes.cause(assert(tmp.read(path)):gsub("\n%-%-[^\n]*", ""), cause), cause)

@@ -136,7 +136,6 @@ local PHRASES = {
   no_tls = "does not speak TLS",
   not_sharded = "is in no group",
   same_id = "^it has the id (%S+), the same as this member",
-  incomparable = "lunode cannot compare",
   not_sound = "is not sound",
   wait = "waits for up to ([%d.]+) s",
   unknown_subcommand = "unknown subcommand",

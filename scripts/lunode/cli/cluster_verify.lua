@@ -190,20 +190,20 @@ local function find_source(access, given, id, deadline)
   end
   local report
   report, err = verify(access, given.node, deadline)
-  if not (report or codes.cause(err, "incomparable")) then
+  if not report then
     return nil, "the members could not be compared: " .. err
   end
-  local source = given.from or report and choose_source(report, id, status.leader)
-    or (not report or is_inconclusive(report)) and choose_source(status, id, status.leader)
-  local member, original = report and find(report.members, id), report and find(report.members, source)
-  if report and member and not given.force and is_with_majority(report, member, original) then
+  local source = given.from or choose_source(report, id, status.leader)
+    or is_inconclusive(report) and choose_source(status, id, status.leader)
+  local member, original = find(report.members, id), find(report.members, source)
+  if member and not given.force and is_with_majority(report, member, original) then
     if not original or original.reason ~= "" or original.fingerprint ~= member.fingerprint then
       return nil, ("%s agrees with the majority, and %s is not known to; see `lunode cluster verify`, or give --force "
         .. "to overwrite %s anyway"):format(id, source or "another voter", id)
     elseif find(status.members, id).state == "ok" then
       return source, report
     end
-  elseif report and member and original and not given.force and may_be_with_majority(report, member, original) then
+  elseif member and original and not given.force and may_be_with_majority(report, member, original) then
     return nil, ("%s may agree with the majority, because not all voters could be compared; see `lunode cluster "
       .. "verify`, or give --force to overwrite %s anyway"):format(id, id)
   end
@@ -273,7 +273,7 @@ function M.rebuild(access, given, id)
   local rebuilt, original = report and find(report.members, id), report and find(report.members, source)
   local is_compared = rebuilt and original and rebuilt.reason == "" and original.reason == ""
   local is_equal = rebuilt and original and is_compared and rebuilt.fingerprint == original.fingerprint
-  if codes.cause(err, "incomparable") or report and report.data and not is_equal then
+  if report and report.data and not is_equal then
     print(("%s has installed a snapshot of %s, but is not known to have the same bytes; see `lunode cluster verify`")
       :format(id, source)) -- a correct script may have other bytes at once
     return 0

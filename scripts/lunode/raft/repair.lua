@@ -12,7 +12,6 @@
 --   {"rebuild"}                 from the leader: an operator wants this member rebuilt
 --   {"snapshot", index, name}   to the leader: asks for a snapshot at that index or later, other than the one named
 
-local codes = require "lunode.codes"
 local collections = require "lunode.collections"
 local file = require "lunode.file"
 local healths = require "lunode.raft.health"
@@ -257,7 +256,7 @@ end
 -- The leader may have a wrong row that nobody has noticed. With a copy here, it would outvote the member that is right.
 local function verify_and_rebuild(self, leader, cause)
   local began = loop.now()
-  local function on_report(list, refusal)
+  local function on_report(list)
     local report = list and collections.map_of(list)
     if self.is_closed then
       return
@@ -271,7 +270,7 @@ local function verify_and_rebuild(self, leader, cause)
     local now = loop.now()
     if not self.integrity.is_strict then
       self.verify_at = now
-      return (report or codes.cause(refusal, "incomparable")) and rebuild_from_best(self, leader, cause, report or {})
+      return report and rebuild_from_best(self, leader, cause, report)
     end
     self.is_unconfirmed = report ~= nil and report["leader-confirmed"] ~= "yes"
     self.verify_at = self.is_unconfirmed and now + math.max(RETRY, RETRY_FACTOR * (now - began)) or now

@@ -43,8 +43,8 @@ function M.new(transport, questions, kind)
 end
 
 local function ask(self, id, seconds)
-  self.questions:ask(id, seconds, function(status, reason)
-    if reason == "no answer" then
+  self.questions:ask(id, seconds, function(status)
+    if status == nil and self.transport:is_ready(id) then
       return ask(self, id, math.min(2 * seconds, MAX_TIMEOUT))
     end
     local fault = type(status) == "table" and M.fault(status.version)
