@@ -2,7 +2,7 @@
 
 local M = {}
 
-local folder = assert(package.searchpath("spec.raft.transcripts", package.path)):match "^(.*)/" .. "/testdata/"
+local folder = assert(package.searchpath("spec.raft.transcripts", package.path)):match "^(.*)/" .. "/core/testdata/"
 
 ---@return string[]  sorted
 function M.names()
