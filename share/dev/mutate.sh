@@ -7,9 +7,7 @@ likely_specs() {
 	shift
 	spec_files "$@"
 	for source in "$@"; do
-		module=${source#scripts/lunode/}
-		module=$(echo "${module%.lua}" | tr / .)
-		grep -rl --include='*_spec.lua' "lunode.${module%.init}\"" spec || true
+		specs_requiring "$source"
 	done
 	all_specs | declared first
 }

@@ -16,8 +16,17 @@ declared() {
 		}' spec/suites.txt -
 }
 
+# specs_requiring SOURCE: the specs that require that module, or one in that folder.
+specs_requiring() {
+	module=${1#scripts/}
+	module=${module%.lua}
+	module=$(echo "${module%/init}" | sed 's|/$||; s|/|\\.|g')
+	grep -rl --include='*_spec.lua' "\"${module}[.\"]" spec | LC_ALL=C sort
+}
+
 # specs_of SOURCE: spec/ mirrors the source. A folder has all specs of its mirror. A file has the specs with its name,
-# and then the others of its folder. If the mirror does not exist, the nearest folder above it takes its place.
+# and then the others of its folder. If the mirror does not exist, the nearest folder above it takes its place. The top
+# folder cannot, so its modules have the specs with their name in any folder, and those that require them.
 specs_of() {
 	mirror=${1%/}/
 	mirror=spec/${mirror#scripts/lunode/}
@@ -26,8 +35,10 @@ specs_of() {
 	all_specs | grep -e "^$mirror/" -e "^${mirror}_[^/]*$" || true
 	[ ! -d "$mirror" ] || return 0
 	while mirror=${mirror%/*} && [ "$mirror" != spec ]; do
-		! all_specs | grep "^$mirror/[^/]*$" || break
+		! all_specs | grep "^$mirror/[^/]*$" || return 0
 	done
+	all_specs | grep "/$(basename "$1" .lua)_[^/]*$" || true
+	specs_requiring "$1"
 }
 
 is_source() {
