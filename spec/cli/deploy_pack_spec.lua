@@ -120,6 +120,19 @@ describe("the release of a directory", function()
       assert.matches(expected, table.concat(warnings), 1, true)
     end
   end)
+
+  it("names the files that it has lost, if the code could now get each member's own", function()
+    local shipped = { ["rate.txt"] = true, ["site.lua"] = true, ["kept.txt"] = true }
+    for script, expected in pairs {
+      [""] = "rate.txt", ['dofile "/srv/site.lua"'] = "rate.txt, site.lua",
+      ['dofile("/srv/" .. name)'] = "rate.txt, site.lua",
+      ['require("lunode.file").read "site.lua"'] = "rate.txt, site.lua",
+    } do
+      local _, _, warnings = pack({ ["bin/s.lua"] = script, ["bin/kept.txt"] = "" }, { "kept.txt" },
+        { shipped = shipped, dirs = { ["/srv"] = true } })
+      assert.equal(expected, table.concat(warnings):match "no longer has (.-);")
+    end
+  end)
 end)
 
 it("an included directory may have a link to a file of the project, but to nothing else", function()
