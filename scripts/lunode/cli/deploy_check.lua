@@ -88,10 +88,13 @@ end
 
 ---@class lunode.cli.stopped_machine
 ---@field label string
+---@field id string
 ---@field name string  of the script
+---@field config lunode.raft.config  the latest in its log
 ---@field version integer  the highest in its state and its log
 ---@field saved integer  the last entry in its stored state
 ---@field applied integer  the last command that it may have applied
+---@field logged integer  the last command in its log
 
 local function saved_index(dir, meta)
   local path = ("%s/%s"):format(dir, meta.data or "data-0")
@@ -109,16 +112,19 @@ local function read_machine(label, dir, identity)
   })
   local _ <close> = setmetatable({}, { __close = function() storage:close() end })
   local meta, last_command = storage.snapshot, 0
-  local version = meta.version or 1
+  local version, config = meta.version or 1, meta.config
   for index, payload, kind in storage.log:entries(meta.index + 1, storage.log:last()) do
     if kind == core.COMMAND then
       local _, _, format = core.HEAD:unpack(payload)
       last_command, version = index, math.max(version, format)
+    elseif kind == core.CONFIG then
+      config = payload
     end
   end
   return {
-    label = label, name = identity.cluster, version = version, saved = saved_index(dir, meta),
-    applied = machine_code.last_applied(storage) or last_command,
+    label = label, id = identity.id, name = identity.cluster, config = assert(configs.decode(config)),
+    version = version, saved = saved_index(dir, meta), applied = machine_code.last_applied(storage) or last_command,
+    logged = last_command,
   }
 end
 
@@ -158,10 +164,24 @@ local function check_script(code, member, machines)
   end
 end
 
-local function find_unsaved(machines)
+local function unnamed_voters(machines, config)
+  local is_named, ids = {}, {}
+  for _, machine in ipairs(machines) do
+    is_named[machine.id] = true
+  end
+  for _, id in ipairs(config.voters) do
+    if not is_named[id] then
+      ids[#ids + 1] = id
+    end
+  end
+  return ids
+end
+
+-- With `has_unnamed`, a voter that is not named may have applied all entries of these logs.
+local function find_unsaved(machines, has_unnamed)
   local applied = 0
   for _, machine in ipairs(machines) do
-    applied = math.max(applied, machine.applied)
+    applied = math.max(applied, has_unnamed and machine.logged or machine.applied)
   end
   for _, machine in ipairs(machines) do
     if machine.saved < applied then
@@ -170,12 +190,29 @@ local function find_unsaved(machines)
   end
 end
 
-local function check_replay(rollout, name, cause)
+-- Returns why the members may apply entries that other code has applied, and whether they are a minority.
+local function find_replay(machines)
+  local has_unnamed = false
+  for _, machine in ipairs(machines) do
+    local ids = unnamed_voters(machines, machine.config)
+    if #ids >= machine.config.quorum then -- they can commit entries that none of these logs has, even now
+      return find_unsaved(machines) or ("%s may lack entries of a majority that is not named (%s)"):format(
+        machine.label, table.concat(ids, ", ")), true
+    end
+    has_unnamed = has_unnamed or ids[1] ~= nil
+  end
+  return find_unsaved(machines, has_unnamed), false
+end
+
+local function check_replay(rollout, name, cause, is_minority)
   local risk = ("%s, and would apply them with %s; if that has another `apply` than the code that ran, acknowledged "
     .. "writes change"):format(cause, messages.label(name))
+  if is_minority then
+    risk = risk .. "; if it has a lower `version` than the other members use, this one stops until the next deploy"
+  end
   if rollout.needs_previous then
-    refuse("%s. Start the members and then roll back, or deploy a correction of the code that ran; to accept the risk, "
-      .. "run `%s`", risk, messages.catch_up(name))
+    refuse("%s. Start the members and then roll back on all of them, or deploy a correction of the code that ran; to "
+      .. "accept the risk, run `%s`", risk, messages.catch_up(name))
   end
   files.complain("warning: " .. risk)
 end
@@ -194,9 +231,10 @@ function M.run(rollout, members, release)
   if code then
     check_script(code, members[1], machines)
   end
-  local cause = failure or find_unsaved(machines)
+  local cause, is_minority = find_replay(machines)
+  cause = failure or cause
   if cause and name ~= members[1].committed then
-    check_replay(rollout, name, cause)
+    check_replay(rollout, name, cause, is_minority)
   end
 end
 

@@ -197,6 +197,16 @@ local function change_apply(run, flaw)
   run.world:run(0.5)
 end
 
+-- The others acknowledge writes that this member does not get.
+local function leave_behind(run)
+  local member = last_member(run)
+  local others = { run.cluster.members[1], run.cluster.members[2] }
+  run:stop { member }
+  run:ask("get", others)
+  run:write()
+  return member
+end
+
 local SEQUELS = {
   { "a rollback", always, roll_back },
   { "an edit and a rollback", always, function(run)
@@ -212,7 +222,7 @@ local SEQUELS = {
   end },
   { "a stopped rollback", function(kind) return not kind.is_sharded end, function(run)
     run:check()
-    run:stop_all()
+    run:stop()
     roll_back_stopped(run)
   end },
   { "a stopped deploy that does not load", always, function(run)
@@ -235,8 +245,39 @@ local SEQUELS = {
     local members = run.cluster.members
     run:on_each(function(member) run.cluster:call(member, "touch", "") end, { members[1] })
     assert(run.world:run_until(function() return members[1].node.exit_code or members[2].node.exit_code end))
-    run:stop_all()
+    run:stop()
     assert(roll_back_stopped(run) == 0, "a rollback after a failing entry is refused")
+  end },
+  { "another apply, and a rollback of one member that lags", is_machine, function(run)
+    change_apply(run)
+    if run:deploy_on(leave_behind(run), nil) == 0 then
+      run.model:commit(run.model:after(nil), true)
+    end
+  end },
+  { "a deploy to one member that lags, and the others' release again", has_followers, function(run)
+    run:check()
+    local app = run:new_app()
+    run:deploy(app)
+    local _, output = run:deploy_on(leave_behind(run), run:new_app())
+    assert(not run.kind.is_machine or output:find "warning: .*acknowledged writes", "a risk is not named: " .. output)
+    run:deploy(app)
+  end },
+  { "a deploy to one member, to which another objects", is_machine, function(run)
+    run:check()
+    local app, stopped, members = run:new_app(), leave_behind(run), run.cluster.members
+    local follower = run.runtimes[members[1].node].driver:is_leader() and members[2] or members[1]
+    local function problem()
+      return run.runtimes[follower.node].health:problem() or ""
+    end
+    follower.env.OBJECTS_TO = tostring(app.number)
+    assert(run:deploy_on(stopped, app) == 0, "a deploy to a stopped member fails")
+    run:start_all()
+    run.world:run_until(function() return problem():find "does not run" end, 15)
+    if problem():find "restart the member" then
+      crash(run, follower)
+      run:ask "get"
+    end
+    run:deploy(run:new_app(), { is_quiet = true })
   end },
 }
 

@@ -102,8 +102,9 @@ function methods:cut_power()
   end
 end
 
-function methods:stop_all()
-  for _, member in ipairs(self.cluster.members) do
+---@param members table[]?  (default: all)
+function methods:stop(members)
+  for _, member in ipairs(members or self.cluster.members) do
     member.node:signal "TERM"
     assert(self.world:run_until(function() return member.node.state ~= "up" end), "a member does not stop")
   end
@@ -273,15 +274,27 @@ function methods:deploy(app, plan)
   return conclude(self, app, command, plan.is_disturbed or plan.point ~= nil)
 end
 
----Runs `lunode deploy` on the machine of each member. REQUIRES: all are down.
+---Runs `lunode deploy` on the machine of a stopped member. The caller updates the model.
+---@param app table?  nil: --rollback
+---@param to string?  its option --to
+---@return integer? code, string output
+function methods:deploy_on(member, app, to)
+  local words, files = words_for(app)
+  words[3], words[4] = "/" .. member.id, to and "--to=" .. to
+  return self.cluster:command_on(member, words, files or apps.files(self.kind, app))
+end
+
+---The same for each member. REQUIRES: all are down, and none lags.
 ---@param app table?  nil: --rollback
 ---@return integer refusals
 function methods:deploy_stopped(app)
   local refusals, states, is_service = 0, self.model:after(app), self.kind.family == "service"
   for _, member in ipairs(self.cluster.members) do
-    local words, files = words_for(app)
-    words[3] = "/" .. member.id
-    local code, output = self.cluster:command_on(member, words, files or apps.files(self.kind, app))
+    local code, output = self:deploy_on(member, app)
+    local to = code == 1 and output:match "majority that is not named.*%-%-to (%x+)"
+    if to then -- the operator knows what the command cannot: no other member is ahead
+      code, output = self:deploy_on(member, nil, to)
+    end
     assert(code == 1 or code == (is_service and 3 or 0), "a deploy to a stopped member fails: " .. output)
     local has_no_release = output:find "console"
     assert(code ~= 1 or not app or app.flaw or has_no_release, "a command is refused without a reason: " .. output)
