@@ -112,7 +112,8 @@ local function rollback_line(all)
   local target
   for _, member in ipairs(all) do
     if (member.rollback or "") ~= "" then
-      target = (target or member.rollback) == member.rollback and member.rollback or "unfinished"
+      local agrees = not target or target == member.rollback
+      target = agrees and member.rollback or "unfinished"
     end
   end
   if target == "unfinished" then

@@ -145,6 +145,7 @@ local function new_thread(code, self, pools, style)
   return thread
 end
 
+---@return any machine, function finish
 local function begin(code, known, style)
   local self = collections.merge(stand_in(style), known)
   local handlers, pools = {}, {} ---@type table, table

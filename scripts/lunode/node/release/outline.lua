@@ -42,8 +42,8 @@ end
 
 -- As `lunode deploy` reads it.
 local function read_source(path)
-  local text = path and read_file(path)
-  text = text and text_file.unmark(text, path)
+  local raw = path and read_file(path)
+  local text = raw and text_file.unmark(raw, path)
   return text and (text:gsub("\r\n?", "\n"))
 end
 
