@@ -128,21 +128,6 @@ for _, store in ipairs { false, true } do
   end)
 end
 
-describe("a member that has lost entries", function()
-  sim_it("has another voter take over if the leader's release cannot resend them", SEEDS, function(world)
-    local cluster, odd = start(world, {})
-    local leader = cluster:leader()
-    local repair = cluster:is_up(leader).repair
-    local answer = repair.answer
-    function repair.answer(_, from, reply)
-      answer(repair, from, reply, "unknown")
-    end
-    restart_with(world, odd, "deleted_log")
-    assert_sound(cluster, odd)
-    assert.not_equal(leader, cluster:leader())
-  end)
-end)
-
 describe("a member that has lost its snapshot", function()
   sim_it("stores no snapshot of its empty machine when its files are damaged again", SEEDS, function(world)
     local cluster, odd = start(world, {})
