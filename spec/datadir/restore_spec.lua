@@ -6,6 +6,7 @@ local history = require "lunode.datadir.history"
 local keys = require "lunode.kv.keys"
 local log = require "lunode.log"
 local lunode = require "spec.support.lunode"
+local release_store = require "lunode.node.release.store"
 local replica = require "lunode.replica"
 local store = require "lunode.store"
 local tmp = require "lunode.test.tmp"
@@ -105,7 +106,10 @@ describe("lunode restore --to", function()
     for seconds = 19, 20 do
       local to = tmp.dir()
       assert.equal(0, (lunode.run { "restore", "--to", at(seconds), out, to }))
-      assert.equal(seconds == 20, tmp.read(to .. "/releases") == sample)
+      local restored = tmp.read(to .. "/releases") -- it also names the predecessor, which the sample leaves implicit
+      local expected = seconds == 20 and release_store.encode(assert(release_store.decode(sample))) or nil
+      assert.equal(expected, restored)
+      assert.equal(seconds == 20, (restored or ""):find(sample:sub(53), 1, true) ~= nil) -- its fields, after the header
     end
   end)
 
