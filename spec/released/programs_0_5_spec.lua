@@ -1,7 +1,7 @@
 -- The programs of 0.5.0 pass unedited with this binary.
 local programs = require "spec.released.programs"
 
-local FILES = programs.GUIDES .. [[
+local FILES = programs.OLD_GUIDES .. [[
   repl/tutorial service/guide_clients examples examples_replicated_counter workloads/pipelines
 ]]
 
