@@ -264,6 +264,7 @@ local SEQUELS = {
   end },
   { "a deploy to one member, to which another objects", is_machine, function(run)
     run:check()
+    run:deploy(run:new_app()) -- a stopped member that runs its plain files takes no deploy
     local app, stopped, members = run:new_app(), leave_behind(run), run.cluster.members
     local follower = run.runtimes[members[1].node].driver:is_leader() and members[2] or members[1]
     local function problem()
