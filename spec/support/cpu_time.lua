@@ -14,7 +14,8 @@ local function record()
   out:write(("%.2f %s\n"):format(ticks / TICKS_PER_SECOND, options.file))
 end
 
--- A finalizer runs at the exit, after the servers that the file's tests share have ended.
-if path then
+-- A finalizer runs at the exit, after the servers that the file's tests share have ended. The temporary specs that a
+-- test runs count for that test's file.
+if path and (options.file or ""):find "^spec/" then
   package.loaded["spec.support.cpu_time"] = setmetatable({}, { __gc = record })
 end
