@@ -82,43 +82,41 @@ describe("the release of a directory", function()
       'return { a = "x" }', 'return { ["b-c"] = 1 }', "requirepass = 1", 'return { topology = "http://u:p@etcd" }',
     } do
       local contents = { ["bin/s.lua"] = script, ["bin/prod.lua"] = text }
-      assert.matches("prod.lua looks like .* %-%-exclude prod.lua", select(2, pack(contents)))
-      assert(pack(contents, {}, { shipped = { ["prod.lua"] = true } }))
+      local release, _, warnings = pack(contents)
+      assert.same({}, release.files)
+      assert.matches("prod.lua looks like .* not in the release.* %-%-include prod.lua", warnings[1])
+      assert.equal(text, pack(contents, {}, { shipped = { ["prod.lua"] = true } }).files["prod.lua"])
+      assert.equal(text, pack(contents, { "prod.lua" }).files["prod.lua"])
       contents["bin/s.lua"] = script .. ' require "prod"'
-      assert(pack(contents))
+      assert.equal(text, pack(contents).files["prod.lua"])
     end
-    assert(pack { ["bin/s.lua"] = script, ["bin/plugin.lua"] = 'return { d = 2, url = "http://a:80/" }' })
+    local plugin = 'return { d = 2, url = "http://a:80/" }'
+    assert.same({ ["plugin.lua"] = plugin }, pack { ["bin/s.lua"] = script, ["bin/plugin.lua"] = plugin }.files)
   end)
 
-  it("has a file that may have a secret, with a warning, if nothing shows that it is a config file", function()
-    for script, text in pairs {
-      [""] = 'return { dsn = "postgres://test:test@localhost/test" }',
-      ["settings = { password = service.secret } require(language)"] = 'return { password = "Passwort" }',
-    } do
-      local release, needs, warnings = pack { ["bin/s.lua"] = script, ["bin/a.lua"] = text }
-      assert(release, needs)
-      assert.matches("a.lua may have a secret", warnings[1])
-    end
+  local SECRET_SETTING = "settings = { password = service.secret } "
+  local TRANSLATION = 'return { password = "Passwort" }'
+
+  it("has a test's data with a password in a URL, with a warning", function()
+    local text = 'return { dsn = "postgres://test:test@localhost/test" }'
+    local release, _, warnings = pack { ["bin/s.lua"] = "", ["bin/a.lua"] = text }
+    assert.same({ ["a.lua"] = text }, release.files)
+    assert.matches("a.lua may have a secret", warnings[1])
   end)
 
-  it("has an example or a test's data that sets a secret setting, with a warning", function()
-    for _, path in ipairs {
-      "config.example.lua", "config.template.lua", "sample-config.lua", "spec/fixtures/user.lua", "tests/user.lua",
+  it("has a file that sets a secret setting, with a warning, if the code can load it", function()
+    for use, has_variable in pairs {
+      ["require(language)"] = true, ["pcall(require, language)"] = true, ['dofile(language .. ".lua")'] = true,
+      ['loadfile("./" .. name)'] = true, ['require(("texts.%s"):format(language))'] = true, ["load(read(name))"] = true,
+      ['require("texts." .. language)'] = false, ['dofile("lib/texts/" .. name)'] = false,
+      ['dofile "./lib/texts/de.lua"'] = false,
     } do
-      local release, needs, warnings = pack {
-        ["bin/s.lua"] = "settings = { password = service.secret }", ["bin/" .. path] = 'return { password = "x" }',
+      local release, _, warnings = pack {
+        ["bin/s.lua"] = SECRET_SETTING .. use, ["bin/lib/texts/de.lua"] = TRANSLATION, ["bin/prod.lua"] = TRANSLATION,
       }
-      assert(release, needs)
-      assert.matches(path .. " may have a secret", warnings[1], 1, true)
-    end
-  end)
-
-  it("has a file with the name of a secret setting, if the code computes names in its directory", function()
-    for _, use in ipairs {
-      'require("texts." .. name)', 'dofile("texts/" .. name)', 'require("lunode.file").list "texts"',
-    } do
-      assert(pack { ["bin/s.lua"] = "settings = { password = service.secret } " .. use,
-        ["bin/texts/de.lua"] = 'return { password = "Passwort" }' })
+      assert.same({ ["lib/texts/de.lua"] = TRANSLATION, ["prod.lua"] = has_variable and TRANSLATION or nil },
+        release.files, use)
+      assert.matches("de.lua may have a secret", table.concat(warnings))
     end
   end)
 
