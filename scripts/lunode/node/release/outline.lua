@@ -43,8 +43,7 @@ end
 -- As `lunode deploy` reads it.
 local function read_source(path)
   local raw = path and read_file(path)
-  local text = raw and text_file.unmark(raw, path)
-  return text and (text:gsub("\r\n?", "\n"))
+  return raw and (text_file.decode(raw, path))
 end
 
 ---Fills an outline from this member's files.
