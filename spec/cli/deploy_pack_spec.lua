@@ -109,7 +109,9 @@ describe("the release of a directory", function()
       ["require(language)"] = true, ["pcall(require, language)"] = true, ['dofile(language .. ".lua")'] = true,
       ['loadfile("./" .. name)'] = true, ['require(("texts.%s"):format(language))'] = true, ["load(read(name))"] = true,
       ['require("texts." .. language)'] = false, ['dofile("lib/texts/" .. name)'] = false,
-      ['dofile "./lib/texts/de.lua"'] = false,
+      ['dofile "./lib/texts/de.lua"'] = false, ['dofile "app/lib/texts/de.lua"'] = false,
+      ['dofile("/srv/app/lib/texts/" .. name)'] = false, ['i18n.loadFile("lib/texts/" .. name)'] = false,
+      ['i18n.loadFile(("lib/texts/%s.lua"):format(language))'] = false, ['read(join("texts", name))'] = false,
     } do
       local release, _, warnings = pack {
         ["bin/s.lua"] = SECRET_SETTING .. use, ["bin/lib/texts/de.lua"] = TRANSLATION, ["bin/prod.lua"] = TRANSLATION,
@@ -117,6 +119,14 @@ describe("the release of a directory", function()
       assert.same({ ["lib/texts/de.lua"] = TRANSLATION, ["prod.lua"] = has_variable and TRANSLATION or nil },
         release.files, use)
       assert.matches("de.lua may have a secret", table.concat(warnings))
+    end
+  end)
+
+  it("has a file with a password in `topology` only if the code can load it", function()
+    local text = 'return { topology = "http://u:p@etcd" }'
+    for use, shipped in pairs { ['require("config." .. stage)'] = text, ['dofile "config/defaults.lua"'] = false } do
+      local release = pack { ["bin/s.lua"] = use, ["bin/config/prod.lua"] = text }
+      assert.equal(shipped or nil, release.files["config/prod.lua"])
     end
   end)
 
