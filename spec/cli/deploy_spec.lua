@@ -465,6 +465,9 @@ describe("lunode deploy on a cluster of lunode up", function()
       ['local lib = arg[0]:match ".*/" .. "lib"'] = "^0 .*does not load here",
       ['assert(require("lfs").attributes "own")'] = "^0 .*does not load here",
       ['assert(arg[1] == "--listen")'] = "^0 .*does not load here",
+      ['assert(require("lunode.store").open "own/cache")'] = "^0 .*does not load here",
+      ['assert(require("lunode.http").listen("127.0.0.1:0", {}, { tls = { cert = "own.crt", key = "own.key" } }))'] =
+        "^0 .*does not load here",
       ['assert(arg[0]:find "c.lua$")'] = "^0 ", ['require("lunode.http").lisen()'] = "^1 .*does not load",
     } do
       tmp.write(dir .. "/c.lua", top .. " " .. NODE)

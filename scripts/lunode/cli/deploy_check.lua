@@ -61,6 +61,21 @@ local PROBES = {
   [package.searchers] = { 3 },
 }
 
+-- Errors about the files, the user or the addresses of this process, whichever library reports them.
+local LOCAL_ERRORS = {
+  "module '.-' not found", "No such file or directory", "its parent does not exist", "Permission denied",
+  "Address already in use",
+}
+
+local function is_local_error(err)
+  for _, pattern in ipairs(LOCAL_ERRORS) do
+    if tostring(err):find(pattern) then
+      return true
+    end
+  end
+  return false
+end
+
 -- Loads a release as a member would. Also returns whether the script has depended on the environment of this process.
 local function load_observed(kind, release)
   local replaced, has_probed = {}, false
@@ -91,7 +106,7 @@ local function load_observed(kind, release)
   for _, one in ipairs(replaced) do
     rawset(one.library, one.name, one.value)
   end
-  return err, code, has_probed or tostring(err):find "module '.-' not found" ~= nil
+  return err, code, has_probed or is_local_error(err)
 end
 
 -- Outside of the task, as on a member.
