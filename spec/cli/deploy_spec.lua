@@ -485,6 +485,22 @@ describe("lunode deploy on a cluster of lunode up", function()
     assert.matches("^0 .*will start with that", run("deploy", "c.lua", "cluster"))
   end)
 
+  it("leaves the files of stopped members to their owner, if root deploys", function()
+    if require("lunode.posix").geteuid() ~= 0 then
+      pending "only root can deploy to the members of another user"
+    end
+    local dir = project { ["c.lua"] = [[return require("lunode.node").define { name = "c", start = function(self)
+      self:replicate { state = {}, apply = function() end }
+    end }]] }
+    local run, _, cluster = up(dir, "c.lua", "--members", "1")
+    assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
+    cluster:kill "TERM"
+    cluster:wait()
+    data.sh("chown -R 65534 %s/cluster/n1", dir)
+    assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
+    data.sh('test -z "$(find %s/cluster/n1 -user 0)"', dir)
+  end)
+
   it("accepts a worker of which only one copy can run", function()
     local dir = project {
       ["c.lua"] = [[return require("lunode.node").define { name = "c", start = function(self)

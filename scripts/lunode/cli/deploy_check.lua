@@ -10,6 +10,7 @@ local machine_code = require "lunode.node.custom.machine_code"
 local messages = require "lunode.node.release.messages"
 local metadata = require "lunode.raft.storage.metadata"
 local msgpack = require "lunode.msgpack"
+local ownership = require "lunode.datadir.ownership"
 local releases = require "lunode.node.release"
 local rollouts = require "lunode.cli.rollout"
 local stores = require "lunode.node.release.store"
@@ -188,6 +189,7 @@ local function read_machines(members)
     local identity = metadata.copied_row(dir, "identity")
     if identity then
       local ok, result = pcall(read_machine, member.label, dir, (msgpack.decode(identity)))
+      ownership.give(dir, ownership.find(dir)) -- opening a store creates files, which the member must be able to read
       if ok then
         machines[#machines + 1] = result
       else
