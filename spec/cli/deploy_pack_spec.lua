@@ -42,6 +42,17 @@ describe("an installed library", function()
     assert.same({ "big.part1" }, (pack('require "big.part1"', 1, "\xff\xfe-\0")))
   end)
 
+  it("may have a part for another version of Lua, if it is in the project and computes the names", function()
+    local path = package.path
+    finally(function() package.path = path end)
+    local dir = project {
+      ["s.lua"] = 'require "big"', ["rocks/share/lua/5.4/big.lua"] = 'require("big." .. (jit and "jit" or "plain"))',
+      ["rocks/share/lua/5.4/big/plain.lua"] = "return 1", ["rocks/share/lua/5.4/big/jit.lua"] = "return 1ULL",
+    }
+    package.path = dir .. "/rocks/share/lua/5.4/?.lua;" .. path
+    assert.equal("return 1", assert(packs.pack(dir .. "/s.lua", {})).modules["big.plain"])
+  end)
+
   it("lacks a part that an earlier directory of the search path hides", function()
     local path = package.path
     finally(function() package.path = path end)
