@@ -123,6 +123,7 @@ describe("the release of a directory", function()
       ['dofile "./lib/texts/de.lua"'] = false, ['dofile "app/lib/texts/de.lua"'] = false,
       ['dofile("/srv/app/lib/texts/" .. name)'] = false, ['i18n.loadFile("lib/texts/" .. name)'] = false,
       ['i18n.loadFile(("lib/texts/%s.lua"):format(language))'] = false, ['read(join("texts", name))'] = false,
+      ['require("texts_" .. language)'] = false, ['i18n.loadFile "app/de.lua"'] = false,
     } do
       local release, _, warnings = pack {
         ["bin/s.lua"] = SECRET_SETTING .. use, ["bin/lib/texts/de.lua"] = TRANSLATION, ["bin/prod.lua"] = TRANSLATION,
@@ -135,7 +136,7 @@ describe("the release of a directory", function()
 
   it("has a file with a password in `topology` only if the code can load it", function()
     local text = 'return { topology = "http://u:p@etcd" }'
-    for use, shipped in pairs { ['require("config." .. stage)'] = text, ['dofile "config/defaults.lua"'] = false } do
+    for use, shipped in pairs { ['require("config." .. stage)'] = text, ['dofile "lib/defaults.lua"'] = false } do
       local release = pack { ["bin/s.lua"] = use, ["bin/config/prod.lua"] = text }
       assert.equal(shipped or nil, release.files["config/prod.lua"])
     end
