@@ -33,6 +33,12 @@ local function expect_problems(store, expected)
   return metrics_of(overview), overview
 end
 
+-- The nodes learn of a migration's end from etcd, a moment after it has been recorded there.
+local function wait_for_map(store)
+  store:wait()
+  store:run(1)
+end
+
 local function follower_of(group)
   return group.names[group.names[1] == group:leader() and 2 or 1]
 end
@@ -49,7 +55,7 @@ describe("the overview of a sharded deployment", function()
   sim_it("follows dead members, a dead group and an etcd outage on every node", { seeds = 1 }, function(world)
     local store = kit.start(world, { g1 = 3, g2 = 3 })
     store:order("move", "0-99", "g2")
-    store:wait()
+    wait_for_map(store)
     local metrics = expect_problems(store, "")
     assert.same({ 1, 2, 6, 16284, 0, 1 }, { metrics.healthy, metrics.groups, metrics.members, metrics["slots:g1"],
       metrics.slots_unavailable, metrics.etcd_reachable })
@@ -106,7 +112,7 @@ describe("the overview of a sharded deployment", function()
     local metrics = metrics_of(overview)
     assert.same({ 1, 1, 10 }, { metrics.migrations, metrics.migrations_blocked, metrics.slots_migrating })
     world:restart "g2-1"
-    store:wait()
+    wait_for_map(store)
     assert.equal(0, expect_problems(store, "").migrations)
   end)
 
