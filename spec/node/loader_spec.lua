@@ -42,6 +42,17 @@ describe("a version of a script", function()
     assert.is_nil(package.loaded.lent)
   end)
 
+  it("runs a module again that the process has loaded and then removed from its package.loaded", function()
+    local texts = { helper = "return 1" }
+    local _, script = open(texts)
+    finally(function() script.resources:discard() end)
+    assert.equal(1, (require "helper"))
+    texts.helper, package.loaded.helper = "return 2", nil
+    assert.equal(2, (require "helper"))
+    texts.helper, package.loaded.helper = "return 3", nil
+    assert.equal(3, loader.require_at_prompt "helper")
+  end)
+
   it("leaves a module that only the process has required to the next version, until its file changes", function()
     local dir, path = tmp.dir(), package.path
     finally(function() package.path, package.loaded.state = path, nil end)
