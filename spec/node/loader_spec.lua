@@ -1,6 +1,7 @@
 -- A script's `require`, `package` and `load`, without a node. stock_lua_spec.lua compares them with Lua's.
 local loader = require "lunode.node.loader"
 local resources = require "lunode.node.resources"
+local scripts = require "lunode.node.script"
 local tmp = require "lunode.test.tmp"
 
 -- Returns the globals of a version whose modules have these texts, and the version.
@@ -66,18 +67,15 @@ describe("a version of a script", function()
     assert.same({ 2 }, state_after "return { 2 }")
   end)
 
-  it("may define globals until it locks them, although the previous version has locked them", function()
+  it("lets a library define a global although the script has locked _G", function()
     local before = getmetatable(_G)
     finally(function() rawset(setmetatable(_G, before), "ADDED", nil) end)
-    local function lock()
+    local script = { file = "app.lua", modules = {}, resources = resources.new(), find = function() end }
+    local text = [[
       setmetatable(_G, { __newindex = function(_, name) error(name .. " is undeclared") end })
-    end
-    lock()
-    open {}
-    loader.set_global("ADDED", 1)
-    assert.equal(1, rawget(_G, "ADDED"))
-    lock()
-    assert.error_matches(function() loader.set_global("LATE", 1) end, "LATE is undeclared")
+      load "ADDED = 1"()
+      return ADDED]]
+    assert.equal(1, scripts.run(script, text))
   end)
 
   it("keeps `_ENV` the first upvalue of a function that uses it as a value", function()

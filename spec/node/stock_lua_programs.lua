@@ -136,6 +136,7 @@ programs.last = {
   { name = "Penlight", body = 'require "pl" return #stringx.split "a b"', modules = {} },
   { name = "strict globals", modules = {}, body = [[require "pl.strict"
     return (pcall(function() return $a end)), (pcall(load "$b = 1")), _G.$b]] },
+  { name = "an undeclared global", modules = {}, body = "return (pcall(function() $a = 1 end))" },
 }
 
 return programs

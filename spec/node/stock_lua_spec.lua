@@ -17,6 +17,9 @@ local DIFFERENCES = {
     text = "A service's script and the modules beside it have a copy of the globals, without `io` and most of "
       .. "`os`. Other code cannot change their globals",
     reason = "An operation must not block its member, or keep state outside of the store" },
+  { names = { "^an undeclared global" }, places = { "node", "service", "worker", "simulation" },
+    text = "A strict `_G` refuses no assignment, except in kv",
+    reason = "It does not see the declarations of the script, and it outlives a reload" },
   { names = { "^io" }, places = { "simulation" },
     text = "A simulated node has no `io.open`", reason = "A run depends only on its seed" },
   { names = { "^shared" }, places = { "" },
