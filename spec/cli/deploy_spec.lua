@@ -267,6 +267,22 @@ describe("lunode deploy on a cluster of lunode up", function()
     assert.equal("0 1\n", run("repl", "-e", ('peer("%s:7000"):get()'):format(host)))
   end)
 
+  it("rolls back after a deploy that was repeated for a new member", function()
+    local dir = project { ["c.lua"] = NODE, ["value.lua"] = "return 1" }
+    local run, host, cluster = up(dir, "c.lua", "--members", "2")
+    assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
+    tmp.write(dir .. "/value.lua", "return 2")
+    assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
+    cluster:kill "TERM"
+    cluster:wait()
+    data.sh("rm %s/cluster/n2/releases", dir)
+    cluster = lunode.start { cwd = dir, "up", "c.lua" }
+    wait.till(function() return cluster:stdout():find "ready" end, 120)
+    assert.matches("^0 .*n2: changed from the plain files", run("deploy", "c.lua", "cluster"))
+    assert.matches("^0 .*n1, n2: changed", run("deploy", "--rollback", "cluster"))
+    assert.equal("0 1\n", run("repl", "-e", ('peer("%s:7001"):get()'):format(host)))
+  end)
+
   -- Its `migrate` does not end in the run with the number STALLS. With several groups, the first one is a dry run.
   local MIGRATING = [[local node = require "_G"
     return require("lunode.service").define { name = "s", sharded = true, keys = {}, version = 2,
