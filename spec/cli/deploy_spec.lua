@@ -410,6 +410,27 @@ describe("lunode deploy on a cluster of lunode up", function()
     assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
   end)
 
+  it("accepts a worker that loads with a store that `start` creates, or that the old worker has open", function()
+    local SCRIPT = [[return require("lunode.node").define { name = "c", start = function(self)
+      %s
+      local pool = require("lunode.workers").start "job"
+      self:serve { get = function() return pool:call "get" end }
+    end }]]
+    local LAZY = [[local store
+      return { get = function() store = assert(require("lunode.store").open "cache") return 1 end }]]
+    local EAGER = [[local store = assert(require("lunode.store").open("%s", { create = false }))
+      return { get = function() return store and 2 end }]]
+    local dir = project { ["c.lua"] = SCRIPT:format "", ["job.lua"] = LAZY }
+    local run, host = up(dir, "c.lua", "--members", "1")
+    assert.equal("0 1\n", run("repl", "-e", ('peer("%s:7000"):get()'):format(host)))
+    tmp.write(dir .. "/job.lua", EAGER:format "cache")
+    assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
+    tmp.write(dir .. "/job.lua", EAGER:format "index")
+    tmp.write(dir .. "/c.lua", SCRIPT:format 'assert(require("lunode.store").open "index"):close()')
+    assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
+    assert.equal("0 2\n", run("repl", "-e", ('peer("%s:7000"):get()'):format(host)))
+  end)
+
   it("accepts a `version` from a file, and a worker that connects to a port of `start`", function()
     local port = ports.free()
     local SCRIPT = [[return require("lunode.node").define { name = "c", start = function(self)

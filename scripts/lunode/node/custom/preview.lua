@@ -24,7 +24,8 @@ local GLOBALS = "assert error ipairs next pairs pcall rawequal rawget rawlen raw
 local LIBRARIES, STAND_INS = "math string table utf8", "arg collectgarbage coroutine debug io os package print"
 local LOADERS = "dofile load loadfile" -- their chunks do not run here, and may assign to anything
 local PURE = { ["lunode.json"] = true, ["lunode.msgpack"] = true, ["lunode.node"] = true }
-local PREPARING = "etcd http process redis rpc socket task tcp_client tcp_server udp" -- a worker may need their effects
+-- A worker may need the effects of these modules.
+local PREPARING = "etcd http log process redis rpc socket store task tcp_client tcp_server udp"
 
 local function can_decide(line)
   if line:find "^%s*assert%b()%s*$" then -- if it fails on the member, the switch is refused too
