@@ -289,6 +289,21 @@ describe("lunode deploy on a cluster of lunode up", function()
       migrate = { [2] = function() node.RUNS = (node.RUNS or 0) + 1 while node.RUNS == node.STALLS do end end } }]]
   local FIRST = [[return require("lunode.service").define { name = "s", sharded = true, keys = {},
     settings = { n = 1 } }]]
+
+  it("rolls back a service whose new group has no release yet", function()
+    local dir = project { ["s.lua"] = FIRST, ["next/s.lua"] = FIRST .. " -- next" }
+    local run, host = up(dir, "s.lua", "--groups", "2", "--members", "1")
+    local first = assert(run("deploy", "s.lua", "cluster"):match "^0 release (%x+)")
+    assert.matches("^0 ", run("deploy", "next/s.lua", "cluster"))
+    local address = host .. ":7012"
+    local group = lunode.start {
+      cwd = dir, "run", "s.lua", "--group", "g3", "--topology", ("http://%s:7050/s"):format(host), "--id", "n3",
+      "--listen", host .. ":7002", "--data", "n3", "--cluster-listen", address, "--cluster-init", "n3=" .. address,
+    }
+    wait.till(function() return assert(group:is_alive(), group:stderr()) and group:stderr():find "others run" end, 120)
+    assert.matches("^0 .*n3: changed from the plain files to release " .. first,
+      run("deploy", "--rollback", "cluster", "n3"))
+  end)
   local UNLIMITED = "--operation-instructions=1000000000000"
 
   local function stall(run, dir, id, count)
