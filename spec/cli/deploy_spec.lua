@@ -289,6 +289,7 @@ describe("lunode deploy on a cluster of lunode up", function()
       migrate = { [2] = function() node.RUNS = (node.RUNS or 0) + 1 while node.RUNS == node.STALLS do end end } }]]
   local FIRST = [[return require("lunode.service").define { name = "s", sharded = true, keys = {},
     settings = { n = 1 } }]]
+  local UNLIMITED = "--operation-instructions=1000000000000"
 
   it("rolls back a service whose new group has no release yet", function()
     local dir = project { ["s.lua"] = FIRST, ["next/s.lua"] = FIRST .. " -- next" }
@@ -304,7 +305,6 @@ describe("lunode deploy on a cluster of lunode up", function()
     assert.matches("^0 .*n3: changed from the plain files to release " .. first,
       run("deploy", "--rollback", "cluster", "n3"))
   end)
-  local UNLIMITED = "--operation-instructions=1000000000000"
 
   local function stall(run, dir, id, count)
     assert.matches("^0 ", run("attach", "cluster/" .. id, "-e", 'require("_G").STALLS = ' .. count))
