@@ -71,6 +71,10 @@ describe("an installed library", function()
     end
     assert.same({ "big.part1" }, (pack('require "big.part1"', 2, (" "):rep(releases.MAX_BYTES + 1))))
   end)
+
+  it("does not fit if only its texts do, without their names", function()
+    assert.same({ "big.part1" }, (pack('require "big.part1"', 20, (" "):rep(releases.MAX_BYTES - 100))))
+  end)
 end)
 
 describe("a file that the script reads", function()

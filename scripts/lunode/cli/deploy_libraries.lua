@@ -7,6 +7,8 @@ local releases = require "lunode.node.release"
 
 local M = {}
 
+local FRAMING = 11 -- the most bytes that a release adds to a module's name and text
+
 ---@param path string  of a module, or a template of package.path
 ---@return string? tree  with a final "/"; nil if the path is in none
 function M.tree_of(path)
@@ -32,13 +34,13 @@ end
 
 ---@param paths table<string, string>  by name
 ---@param shipped table<string, string>  the modules that the release already has
----@return integer count, integer bytes  of the others
+---@return integer count, integer bytes  of the others, in a release
 function M.measure(paths, shipped)
   local count, bytes = 0, 0
   for name, path in pairs(paths) do -- in any order
     if not shipped[name] then
       local text = file_io.read_now(path, releases.MAX_BYTES) -- it fails for a larger file
-      count, bytes = count + 1, bytes + (text and #text or releases.MAX_BYTES)
+      count, bytes = count + 1, bytes + FRAMING + #name + (text and #text or releases.MAX_BYTES)
     end
   end
   return count, bytes
