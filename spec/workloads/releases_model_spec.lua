@@ -6,6 +6,7 @@
 local body = require "lunode.test.body"
 local common = require "spec.workloads.common"
 local histories = require "spec.workloads.releases.histories"
+local operators = require "spec.workloads.releases.operator"
 local sim = require "lunode.sim"
 
 local OPTIONS = common.options(3, 30, "had exited")
@@ -37,4 +38,21 @@ describe("an interrupted deploy", function()
       end)
     end
   end
+end)
+
+describe("a member of a service that has missed a deploy", function()
+  it("does not prevent a rollback while it catches up", function()
+    local world, quiet = sim.new { seed = 1 }, { is_quiet = true }
+    local run = operators.start(world, histories.kind "service cluster")
+    local members = run.cluster.members
+    run:deploy(run:new_app(), quiet)
+    run:stop { members[3] }
+    run:ask("get", { members[1], members[2] })
+    run:deploy(run:new_app(), quiet)
+    local old = run.runtimes[members[3].node]
+    run:start_all()
+    assert(world:run_until(function() return run.runtimes[members[3].node] ~= old end))
+    assert.equal(0, run:deploy(nil, quiet))
+    assert.same({ 1, 1, 1 }, run:running())
+  end)
 end)
