@@ -40,8 +40,19 @@ describe("an interrupted deploy", function()
   end
 end)
 
-describe("a member of a service that has missed a deploy", function()
-  it("does not prevent a rollback while it catches up", function()
+describe("a rollback of a service", function()
+  it("undoes the second deploy if only one group has committed it", function()
+    local world = sim.new { seed = 1 }
+    local run = operators.start(world, histories.kind "sharded service")
+    run:deploy(run:new_app(), { is_quiet = true })
+    run:deploy(run:new_app(), { is_quiet = true, point = "reload n1", act = function(command) world:kill(command) end })
+    world:run(2)
+    assert.same({ 2, 1 }, run:running())
+    assert.equal(0, run:deploy(nil, { is_quiet = true }))
+    assert.same({ 1, 1 }, run:running())
+  end)
+
+  it("proceeds while a member that has missed a deploy catches up", function()
     local world, quiet = sim.new { seed = 1 }, { is_quiet = true }
     local run = operators.start(world, histories.kind "service cluster")
     local members = run.cluster.members
