@@ -53,6 +53,20 @@ describe("an installed library", function()
     assert.equal("return 1", assert(packs.pack(dir .. "/s.lua", {})).modules["big.plain"])
   end)
 
+  it("does not make the members need what a part with a computed name requires", function()
+    local path = package.path
+    finally(function() package.path = path end)
+    local dir = project {
+      ["s.lua"] = 'require "big"', ["rocks/share/lua/5.4/big.lua"] = 'require("big.stores." .. name)',
+      ["rocks/share/lua/5.4/big/stores/fast.lua"] = 'require "cjson" require "big.jit"',
+      ["rocks/share/lua/5.4/big/jit.lua"] = "return 1ULL",
+    }
+    package.path = dir .. "/rocks/share/lua/5.4/?.lua;" .. path
+    local release, needs = packs.pack(dir .. "/s.lua", {})
+    assert.same({}, needs)
+    assert.is_string(assert(release).modules["big.stores.fast"])
+  end)
+
   it("lacks a part that an earlier directory of the search path hides", function()
     local path = package.path
     finally(function() package.path = path end)
