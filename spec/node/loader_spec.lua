@@ -78,6 +78,16 @@ describe("a version of a script", function()
     assert.equal(1, scripts.run(script, text))
   end)
 
+  it("lets a library see a global that a service sets with rawset after it has loaded", function()
+    local code = assert(require("lunode.service.code").load("app.lua", [[
+      return require("lunode.service").define { name = "app", serve = function()
+        rawset(_G, "REGION", "eu")
+        return load "return REGION"()
+      end }]]))
+    finally(function() code.resources:discard() end)
+    assert.equal("eu", code.definition.serve())
+  end)
+
   it("keeps `_ENV` the first upvalue of a function that uses it as a value", function()
     local get = open { get = "return function() local own = _ENV return own.x end" }.require "get"
     debug.setupvalue(get, 1, { x = 3 })
