@@ -56,10 +56,11 @@ function loaders.node(release)
   return err, code
 end
 
--- The functions whose results may differ on a member, by library. The third searcher loads modules in C.
+-- The functions whose results may differ on a member, by library. The third searcher loads modules in C. A member that
+-- starts can run the loop, as `task.run` does, whereas this command is running it already.
 local PROBES = {
   [os] = { "getenv", "execute" }, [io] = { "open", "lines", "popen" }, [file_io] = { "read_now" },
-  [package.searchers] = { 3 },
+  [package.searchers] = { 3 }, [loop] = { "run" },
 }
 
 -- Errors about the files, the user or the addresses of this process, whichever library reports them.
@@ -92,7 +93,7 @@ local function load_observed(kind, release)
       local original = library[name]
       replace(library, name, function(...)
         note_caller()
-        has_probed = has_probed or library == file_io
+        has_probed = has_probed or library == file_io or library == loop -- scripts call these through lunode
         return original(...)
       end)
     end
