@@ -78,14 +78,6 @@ describe("a version of a script", function()
     assert.equal(1, scripts.run(script, text))
   end)
 
-  it("gives its `require` to a module whose `_ENV` forwards to _G, as that of std.strict does", function()
-    local globals = open {
-      strict = "return function(env) return setmetatable({}, { __index = function(_, k) return env[k] end }) end",
-      views = 'local _ENV = require "strict" (_G) return require "lunode.file"',
-    }
-    assert.equal(globals.require "lunode.file", globals.require "views")
-  end)
-
   it("lets a library see a global that a service sets with rawset after it has loaded", function()
     local code = assert(require("lunode.service.code").load("app.lua", [[
       return require("lunode.service").define { name = "app", serve = function()

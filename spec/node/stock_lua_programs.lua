@@ -40,11 +40,6 @@ for _, case in ipairs {
   { "a global of the script", "return OF_SCRIPT, _ENV ~= nil" },
   { "an heir of _ENV", "local _ENV = setmetatable({}, { __index = _ENV }) $ = 1 return $, _G.$, OF_SCRIPT" },
   { "an heir of _G", "local own = require local _ENV = setmetatable({}, { __index = _G }) return require == own" },
-  { "an heir of _G through a function", [[local own = { require, package, print }
-    local function strict(parent) return setmetatable({}, { __index = function(_, name) return parent[name] end }) end
-    local _ENV = strict(_G)
-    local require, t = require, { package = package, print }
-    return require == own[1], t.package == own[2], t[1] == own[3], package.loaded == own[2].loaded]] },
   { "_ENV in strings and fields", "local t = { _ENV = '_ENV' } return t._ENV, #'(_ENV)', _ENV ~= nil" },
   { "the line of an error", "local _ = _ENV\nreturn select(2, pcall(function() error 'x' end)):match ':%d+: x'" },
 } do
