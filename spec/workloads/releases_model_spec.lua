@@ -52,6 +52,20 @@ describe("a rollback of a service", function()
     assert.same({ 1, 1 }, run:running())
   end)
 
+  it("undoes a rollback to the first release if a member has missed both changes", function()
+    local world, quiet = sim.new { seed = 1 }, { is_quiet = true }
+    local run = operators.start(world, histories.kind "service cluster")
+    local members = run.cluster.members
+    run:deploy(run:new_app(), quiet)
+    run:stop { members[3] }
+    run:ask("get", { members[1], members[2] })
+    run:deploy(run:new_app(), quiet)
+    run:deploy(nil, quiet)
+    run:check()
+    assert.equal(0, run:deploy(nil, quiet))
+    assert.same({ 2, 2, 2 }, run:running())
+  end)
+
   it("proceeds while a member that has missed a deploy catches up", function()
     local world, quiet = sim.new { seed = 1 }, { is_quiet = true }
     local run = operators.start(world, histories.kind "service cluster")
