@@ -283,6 +283,23 @@ describe("lunode deploy on a cluster of lunode up", function()
     assert.equal("0 1\n", run("repl", "-e", ('peer("%s:7001"):get()'):format(host)))
   end)
 
+  it("rolls back a stopped member that has got the last release from a repeated deploy", function()
+    local dir = project { ["k.lua"] = "-- first", ["next/k.lua"] = "-- next" }
+    local run, _, cluster = up(dir, "--members", "2", "--", "--load", "k.lua")
+    local first = assert(run("deploy", "k.lua", "cluster"):match "^0 release (%x+)")
+    data.sh("cd %s && cp cluster/n2/releases missed", dir)
+    assert.matches("^0 ", run("deploy", "next/k.lua", "cluster"))
+    cluster:kill "TERM"
+    cluster:wait()
+    data.sh("cd %s && cp missed cluster/n2/releases", dir)
+    cluster = lunode.start { cwd = dir, "up", "--", "--load", "k.lua" }
+    wait.till(function() return assert(cluster:is_alive(), cluster:stderr()) and cluster:stdout():find "ready" end, 120)
+    assert.matches("^0 .*n2: changed from release " .. first, run("deploy", "next/k.lua", "cluster"))
+    cluster:kill "TERM"
+    cluster:wait()
+    assert.matches("^0 .*release " .. first, run("deploy", "--rollback", "cluster/n2"))
+  end)
+
   -- Its `migrate` does not end in the run with the number STALLS. With several groups, the first one is a dry run.
   local MIGRATING = [[local node = require "_G"
     return require("lunode.service").define { name = "s", sharded = true, keys = {}, version = 2,
