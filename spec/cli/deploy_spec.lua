@@ -533,6 +533,8 @@ describe("lunode deploy on a cluster of lunode up", function()
       ['assert(require("lunode.file").read "own")'] = "^0 .*does not load here",
       ['local lib = arg[0]:match ".*/" .. "lib"'] = "^0 .*does not load here",
       ['assert(require("lfs").attributes "own")'] = "^0 .*does not load here",
+      ['assert(os.rename("own", "own"), "none")'] = "^0 .*does not load here",
+      ['assert(package.searchpath("own", "./?.lua"))'] = "^0 .*does not load here",
       ['assert(arg[1] == "--listen")'] = "^0 .*does not load here",
       ['assert(require("lunode.store").open "own/cache")'] = "^0 .*does not load here",
       ['assert(require("lunode.http").listen("127.0.0.1:0", {}, { tls = { cert = "own.crt", key = "own.key" } }))'] =

@@ -59,8 +59,8 @@ end
 -- The functions whose results may differ on a member, by library. The third searcher loads modules in C. A member that
 -- starts can run the loop, as `task.run` does, whereas this command is running it already.
 local PROBES = {
-  [os] = { "getenv", "execute" }, [io] = { "open", "lines", "popen" }, [file_io] = { "read_now" },
-  [package.searchers] = { 3 }, [loop] = { "run" },
+  [os] = { "getenv", "execute", "rename" }, [io] = { "open", "lines", "popen" }, [file_io] = { "read_now" },
+  [package] = { "searchpath" }, [package.searchers] = { 3 }, [loop] = { "run" },
 }
 
 -- Errors about the files, the user or the addresses of this process, whichever library reports them.
