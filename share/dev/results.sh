@@ -65,6 +65,7 @@ set_limits() {
 	limit=5400
 	test_limit=120
 	if [ -n "${LUNODE_FULL:-}" ]; then
+		limit=43200 # the release build's specs take hours
 		test_limit=900
 		nodes=225000
 	fi
