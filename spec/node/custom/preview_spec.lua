@@ -76,6 +76,12 @@ describe("the preview of start", function()
     assert.is_nil((find_certain(start:format "else self:replicate { version = 3 }")))
   end)
 
+  it("is not certain of a worker whose settings get a stand-in after its start", function()
+    local start = 'local settings = {} require("lunode.workers").start("job", { settings = settings }) settings.a = %s'
+    assert.equal(1, #select(2, find_certain(start:format "1")))
+    assert.same({}, select(2, find_certain(start:format 'require("lunode.crypto").hex "a"')))
+  end)
+
   it("is not certain of a worker that a task may prepare", function()
     assert.equal(1, #select(2, find_certain(WORKER)))
     assert.same({}, select(2, find_certain('require("lunode.task").spawn(function() end) ' .. WORKER)))

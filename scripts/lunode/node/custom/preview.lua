@@ -320,7 +320,7 @@ function M.find_certain(code, known)
   local version, certain = version_of(machine), {}
   local _, pools = finish()
   for _, pool in ipairs(pools) do
-    if pool.is_certain then
+    if pool.is_certain and not has_stand_in(pool.options.settings) then -- `start` may have added to them
       certain[#certain + 1] = pool
     end
   end
