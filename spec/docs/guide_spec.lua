@@ -86,7 +86,7 @@ end
 
 local function run_sh(block, dir)
   local path = dir .. "/bin:" .. TREE .. "/bin:" .. os.getenv("PATH")
-  local words = { "sh", "-eu", "-c", block.code, cwd = dir, env = { PATH = path }, seconds = 55 }
+  local words = { "sh", "-eu", "-c", block.code, cwd = dir, env = { PATH = path, LUNODE_FULL = false }, seconds = 55 }
   local code, out, err = process.run(words)
   page.assert_output(block, out, err)
   assert.same({ 0, "" }, { code, err })

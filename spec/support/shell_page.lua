@@ -79,7 +79,7 @@ function M.follow(name, dir)
   end
   local path = BIN .. ":" .. os.getenv "PATH"
   local _, out, err = M.run { "sh", "-eu", "-c", M.with_retries(table.concat(script, "\n")), cwd = dir,
-    env = { PATH = path } }
+    env = { PATH = path, LUNODE_FULL = false } }
   local outputs = out:gmatch "([^\1]*)(\1?)"
   for _, block in ipairs(commands) do
     local output, mark = outputs()
