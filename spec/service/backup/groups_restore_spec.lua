@@ -1,4 +1,4 @@
--- A sharded service comes back from its backups, on new addresses and with an empty etcd. Runs with LUNODE_FULL=1.
+-- A sharded service comes back from its backups, on new addresses and with an empty etcd.
 
 local etcd = require "spec.support.etcd"
 local lunode = require "spec.support.lunode"
@@ -9,8 +9,6 @@ local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
 local KEYS = 20
-
-local full_it = os.getenv "LUNODE_FULL" == "1" and it or function() end
 
 local function start(server, group, dir)
   local address, member = "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free()
@@ -43,7 +41,7 @@ describe("a sharded service", function()
     assert.same({ 2, "replace-group wants GROUP" }, { code, err:match "replace%-group wants GROUP" })
   end)
 
-  full_it("is restored with an empty etcd, and gives up a group that is lost after that", function()
+  it("is restored with an empty etcd, and gives up a group that is lost after that", function()
     local dir, server = tmp.dir(), etcd.start()
     local nodes = { start(server, "g1", dir .. "/a"), start(server, "g2", dir .. "/b") }
     succeed(nodes[1], "add-group", "g1")
@@ -59,8 +57,11 @@ describe("a sharded service", function()
     for i = 2, 1, -1 do
       nodes[i].process:kill "KILL"
       nodes[i] = start(server, "g" .. i, dir .. "/backup/g" .. i)
-      wait.till(function() return select(2, cluster(nodes[i], "groups")):find "g2" end, 60)
+      if i == 2 then
+        wait.till(function() return select(2, cluster(nodes[i], "groups")):find "g2" end, 60)
+      end
     end
+    assert.same(before, sums(nodes[1])) -- the first answer, which must wait until each group has its slots
     succeed(nodes[1], "groups")
     assert.same(before, sums(nodes[2]))
 

@@ -118,6 +118,9 @@ local function run_sharded(member, call)
   end
   local key
   key, err = keyed.key_of_call(member:definition().keys, name, args)
+  if groups and not (key or err) then
+    err = groups:wait_for_restore()
+  end
   if err then
     return nil, err
   end

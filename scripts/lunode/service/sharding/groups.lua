@@ -28,6 +28,7 @@ local STATUS_TIMEOUT = 2 -- seconds; a node waits one for the other members of i
 local PAUSE = 0.01 -- seconds between two looks at who has a slot that is just changing hands
 local NO_SLOTS = "no group has any slots yet: `lunode cluster add-group %s` assigns all of them to it"
 local NO_USERS = "group %s is new, and has not reached the others yet"
+local RESTORING = "group %s is restored from a backup, and has no slots yet; see `lunode cluster groups`"
 local WITH_WRITE_SETS = 256 -- added to the version: groups of different formats keep requests in different rows
 local MIGRATING = 512 -- added, too, while some rows are of the version before
 local INDEXES = 1024 -- times the fingerprint of the indexes: a slot must arrive with the entries of all of them
@@ -366,6 +367,18 @@ function methods:wait_for_store()
   while not self:has_store() do
     if loop.now() >= ends then
       return errors.definite("ENOLEADER", (self.holders[1] and NO_USERS or NO_SLOTS):format(self.name))
+    end
+    task.sleep(PAUSE)
+  end
+end
+
+---Waits until a restored group has taken its slots, because `ctx:keys` finds none of its keys before that. In a task.
+---@return lunode.rpc.error? err
+function methods:wait_for_restore()
+  local ends = loop.now() + self.member.patience
+  while self.backup and self.is_holder[self.name] do
+    if loop.now() >= ends then
+      return errors.definite("ENOLEADER", RESTORING:format(self.name))
     end
     task.sleep(PAUSE)
   end
