@@ -82,6 +82,18 @@ describe("a service on three members", function()
     end
   end)
 
+  sim_it("loses only the member that starts on a failing disk", { seeds = 1, full = 5 }, function(world)
+    local addresses = service.simulate(world, SCRIPT)
+    world:run(2)
+    world:crash "n3"
+    world:fault { kind = "disk_eio", nodes = { "n3" }, duration = 1000 }
+    world:restart "n3"
+    assert(world:run_until(client(world, "c", addresses, function(c)
+      assert(c:add("k", 1))
+    end), 60))
+    assert.equal(1, world:get "n3".exit_code)
+  end)
+
   sim_it("does each addition once, and is linearizable, while everything fails", { seeds = 1, full = 200 },
     function(world)
       local addresses = service.simulate(world, SCRIPT)

@@ -78,7 +78,8 @@ end
 local function reload(cluster, is_spread)
   for _, name in ipairs(cluster.names) do
     cluster.files[name] = source(2, is_spread)
-    if cluster:member(name) then
+    -- A paused member gets the request when it resumes. It may be the only one of its group.
+    if cluster:member(name) or cluster.members[name] and cluster.world:get(name).state == "paused" then
       cluster:reload(name)
     end
   end

@@ -51,10 +51,7 @@ describe("worlds with examples, RPC and a key-value node, under random faults", 
       for seed = 1, FULL and 50 or 1 do
         local world = scenarios.run(sim, name, seed)
         for _, failure in ipairs(world.failures) do
-          -- A node that the swarm restarts while its disk fails cannot open its log.
-          if not failure.text:find "^cannot write to the log in %S+: Input/output error" then
-            error(("%s, seed %d: %s: %s"):format(name, seed, failure.node, failure.text))
-          end
+          error(("%s, seed %d: %s: %s"):format(name, seed, failure.node, failure.text))
         end
       end
     end

@@ -229,6 +229,15 @@ describe("a custom node's store", function()
       world:run(1)
       assert.same({ 1, "." }, { world:get "n1".exit_code, got.text })
     end)
+
+    it("exits at a start during " .. kind .. ", which is no error of the script", function()
+      local world = start [[self.store:put("k", 1) assert(self.store:get "k")]]
+      world:crash "n1"
+      world:fault { kind = kind, nodes = { "n1" }, duration = 1000 }
+      world:restart "n1"
+      world:run(1)
+      assert.same({ 1, {} }, { world:get "n1".exit_code, world.failures })
+    end)
   end
 
   it("scans by prefix, backwards and up to a limit", function()

@@ -249,8 +249,11 @@ describe("a watch in a cluster", function()
 
   local function count(world, addresses)
     return mailbox.spawn(world, addresses, function(client, tasks)
-      for _ = 1, COUNT do
-        assert(client:add("k", "box/n"))
+      local added = 0
+      while added < COUNT do
+        local ok, err = client:add("k", "box/n")
+        assert(ok or err.code == "ENOSPC" and err.definite, err) -- the client does not retry on a full disk
+        added = added + (ok and 1 or 0)
         tasks.sleep(0.4)
       end
     end)
