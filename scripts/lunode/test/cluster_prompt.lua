@@ -33,7 +33,7 @@ local function start_kv(world, _, members)
     init["n" .. i] = ("n%d:7001"):format(i)
   end
   for i = 1, members do
-    world:node("n" .. i, kv_main, { "n" .. i, init }).has_builtin_main = true
+    world:node("n" .. i, kv_main, { "n" .. i, init })
   end
 end
 

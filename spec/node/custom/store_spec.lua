@@ -240,6 +240,15 @@ describe("a custom node's store", function()
     end)
   end
 
+  it("reports an error of the script at a start on a full disk", function()
+    local world = start [[assert(not self.store:get "k", "a bug of recovery") self.store:put("k", 1)]]
+    world:run(3)
+    world:crash "n1"
+    world:fault { kind = "disk_enospc", nodes = { "n1" }, duration = 1000 }
+    world:restart "n1"
+    assert.error_matches(function() world:run(1) end, "a bug of recovery")
+  end)
+
   it("scans by prefix, backwards and up to a limit", function()
     local _, cluster = start [[
       for _, key in ipairs { "", "a", "a\xFF", "a\xFF\xFF", "b", "\xFF", "\xFF\xFFz" } do

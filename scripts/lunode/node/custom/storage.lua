@@ -274,7 +274,7 @@ end
 ---@param options lunode.node.custom.options
 ---@param name string  the node's
 ---@return lunode.node.custom.storage? storage
----@return string? err
+---@return string? err, lunode.code? code
 function M.open(options, name)
   local dir, path = options.dir, options.dir .. "/store"
   if stores.inspect(dir) then
@@ -300,9 +300,9 @@ function M.open(options, name)
   end
   if DAMAGE[code] then
     return nil, ("%s; %s"):format(tostring(err):match "^[^;]*", stores.inspect(dir .. "/raft") and REMEDY:format(path)
-      or ("run `lunode check %s`, and restore a backup (`lunode restore BACKUP NEW_DATA`)"):format(dir))
+      or ("run `lunode check %s`, and restore a backup (`lunode restore BACKUP NEW_DATA`)"):format(dir)), code
   elseif err then
-    return nil, err
+    return nil, err, code
   elseif self.usage == "empty" and has_rows(self) then -- the process died between its first write and the file's
     note_used(self)
   end
