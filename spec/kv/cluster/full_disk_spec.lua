@@ -38,6 +38,7 @@ describe("a member whose own disk is full", function()
   sim_it("refuses writes at once, and the others go on", SEEDS, function(world)
     local cluster = cluster_kit.cluster(world, 3)
     local leader = cluster:leader()
+    cluster:agree() -- a member serves no client until it has caught up once
     local full = leader == "n1" and "n2" or "n1"
     local fault = world:fault { kind = "disk_enospc", nodes = { full } }
     fill(world, place_of(cluster, full))
@@ -54,6 +55,7 @@ describe("a leader whose disk fills", function()
   sim_it("keeps the leadership if no majority has free space, since no leader could write", SEEDS, function(world)
     local cluster = cluster_kit.cluster(world, 3)
     local leader = cluster:leader()
+    cluster:agree() -- a member serves no client until it has caught up once
     local follower = leader == "n1" and "n2" or "n1"
     world:fault { kind = "disk_enospc", nodes = { follower } }
     fill(world, place_of(cluster, follower))

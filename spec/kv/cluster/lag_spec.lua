@@ -10,6 +10,7 @@ describe("a member whose disk takes very long", function()
   sim_it("answers its clients soon, and the others go on", SEEDS, function(world)
     local cluster = cluster_kit.cluster(world, 3)
     local leader, places = cluster:leader(), {}
+    cluster:agree() -- a member serves no client until it has caught up once
     for i, name in ipairs(cluster.names) do
       places[name] = cluster.places[i]
     end
