@@ -360,27 +360,35 @@ function methods:has_store()
   return self.holders[1] ~= nil and not self:is_new()
 end
 
----Waits until it has the store. In a task.
----@return lunode.rpc.error? err
-function methods:wait_for_store()
+-- Returns whether `condition(self)` became true within the request timeout.
+local function wait_until(self, condition)
   local ends = loop.now() + self.member.patience
-  while not self:has_store() do
+  while not condition(self) do
     if loop.now() >= ends then
-      return errors.definite("ENOLEADER", (self.holders[1] and NO_USERS or NO_SLOTS):format(self.name))
+      return false
     end
     task.sleep(PAUSE)
   end
+  return true
+end
+
+---Waits until it has the store. In a task.
+---@return lunode.rpc.error? err
+function methods:wait_for_store()
+  if not wait_until(self, self.has_store) then
+    return errors.definite("ENOLEADER", (self.holders[1] and NO_USERS or NO_SLOTS):format(self.name))
+  end
+end
+
+local function has_its_slots(self)
+  return not (self.backup and self.is_holder[self.name])
 end
 
 ---Waits until a restored group has taken its slots, because `ctx:keys` finds none of its keys before that. In a task.
 ---@return lunode.rpc.error? err
 function methods:wait_for_restore()
-  local ends = loop.now() + self.member.patience
-  while self.backup and self.is_holder[self.name] do
-    if loop.now() >= ends then
-      return errors.definite("ENOLEADER", RESTORING:format(self.name))
-    end
-    task.sleep(PAUSE)
+  if not wait_until(self, has_its_slots) then
+    return errors.definite("ENOLEADER", RESTORING:format(self.name))
   end
 end
 
