@@ -125,6 +125,8 @@ describe("lunode kv", function()
     assert.is_truthy(client:call("PING").err:find("^NOAUTH "))
     assert.same({ ok = "OK" }, client:call("AUTH", "secret"))
     assert.same({ ok = "PONG" }, client:call("PING"))
+    local _, _, refusal = lunode.run { "cluster", "status", "--node", host .. ":" .. port }
+    assert.matches("NOAUTH .*LUNODE_REQUIREPASS", refusal)
   end)
 
   it("reads its configuration again at SIGHUP, and names what takes a restart", function()

@@ -190,6 +190,8 @@ describe("members of a service with a password", function()
       return (lunode.run { "cluster", "status", "--node", cluster.addresses[1], env = env })
     end
     assert.same({ 0, 1 }, { status "first", status "wrong" })
+    local _, _, refusal = lunode.run { "cluster", "status", "--node", cluster.addresses[1] }
+    assert.matches("LUNODE_REQUIREPASS", refusal)
     assert.equal("6\n", select(2, lunode.run { "attach", cluster.data(1), "-e", "adder:add(1)" }))
 
     tmp.write(secret, "second")

@@ -110,6 +110,8 @@ local OPTIONS = dial_options.add_to {
 
 -- ---------------------------------------------------------------- asking
 
+local NO_PASSWORD = "%s (set LUNODE_REQUIREPASS to the password)"
+
 -- A member of a service has no RAFT, and closes the connection over it.
 local function ask_service(node, given, limit, ...)
   local peer <close> = require("lunode.rpc").peer(node.address, {
@@ -120,6 +122,8 @@ local function ask_service(node, given, limit, ...)
   local reply, err = require("lunode.service.client").ask(peer, given.as, method, { select(2, ...) })
   if err and codes.cause(err.message, "not_a_service") then
     return nil, node.address .. " is not a kv node or a service; for a custom node, give --data DIR"
+  elseif err and err.code == "ENOAUTH" then
+    return nil, NO_PASSWORD:format(err.message), err.code
   end
   return reply, err and err.message:gsub("^" .. err.code .. " ", ""), err and err.code
 end
@@ -192,6 +196,8 @@ local function ask_node(node, given, limit, ...)
   local peer, err, cause = dial_options.connect(node, given.as, math.min(given.timeout, limit))
   if cause == "ECONNRESET" then
     return ask_service(node, given, limit, ...)
+  elseif cause == "EPROTO" and not given.as.tls then
+    return nil, ("%s; if the node requires TLS, give --cacert FILE"):format(err)
   elseif not peer then
     return nil, err
   end
@@ -202,6 +208,9 @@ local function ask_node(node, given, limit, ...)
   if not replied then
     local text = tostring(reply)
     local code = text:match "^%u+"
+    if code == "NOAUTH" then
+      text = NO_PASSWORD:format(text)
+    end
     return nil, (code == "ERR" or code == "TRYAGAIN") and text:sub(#code + 2) or text, code
   end
   return reply

@@ -62,6 +62,7 @@ describe("a service with --tls-clients yes", function()
     code, out, err = lunode.run { "cluster", "status", "--node", at, "--tls", "--timeout", "2" }
     assert.same({ 1, "" }, { code, out })
     assert.matches("certificate", err)
+    assert.matches("--cacert", select(3, lunode.run { "cluster", "status", "--node", at }), 1, true)
   end)
 
   it("reads the certificate of its status page again at SIGHUP", function()
