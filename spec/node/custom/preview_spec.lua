@@ -82,6 +82,10 @@ describe("the preview of start", function()
     assert.same({}, select(2, find_certain(start:format 'require("lunode.crypto").hex "a"')))
   end)
 
+  it("is not certain of a worker whose file may be written after its pool has started", function()
+    assert.same({}, select(2, find_certain(WORKER .. ' io.open("job.conf", "w"):close()')))
+  end)
+
   it("is not certain of a worker that a task may prepare", function()
     assert.equal(1, #select(2, find_certain(WORKER)))
     assert.same({}, select(2, find_certain('require("lunode.task").spawn(function() end) ' .. WORKER)))

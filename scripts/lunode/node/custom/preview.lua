@@ -157,7 +157,7 @@ local function new_workers_module(code, pools, style)
       local timeout = options and tonumber(options.timeout)
       pools[#pools + 1] = {
         module = module, options = { settings = settings, timeout = timeout }, script = code,
-        is_certain = not (style.run.is_guess or style.run.may_need_start),
+        is_certain = not style.run.is_guess,
       }
     end
     return stand_in(style)
@@ -284,6 +284,11 @@ function M.begin(code, known)
     while coroutine.status(thread) == "suspended" do
       ok = coroutine.resume(thread)
     end
+    for _, pool in ipairs(pools) do -- workers start on demand, so the rest of `start` may prepare them too
+      if run.may_need_start or has_stand_in(pool.options.settings) then
+        pool.is_certain = false
+      end
+    end
     return ok and handlers or nil, pools
   end
   return ok and machine or nil, finish, not run.is_guess
@@ -320,7 +325,7 @@ function M.find_certain(code, known)
   local version, certain = version_of(machine), {}
   local _, pools = finish()
   for _, pool in ipairs(pools) do
-    if pool.is_certain and not has_stand_in(pool.options.settings) then -- `start` may have added to them
+    if pool.is_certain then
       certain[#certain + 1] = pool
     end
   end
