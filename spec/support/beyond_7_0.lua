@@ -31,6 +31,13 @@ M.OPTIONS = {
   zrank = " [WITHSCORE]", zrevrank = " [WITHSCORE]",
 }
 
+---Whether a command is ZRANK or ZREVRANK with an option, which Redis 7.0 refuses by the number of arguments.
+---@param command string[]
+function M.has_rank_option(command)
+  local name = command[1]:upper()
+  return #command == 4 and (name == "ZRANK" or name == "ZREVRANK")
+end
+
 local ALLOWED_IN_SCRIPTS = { blmove = true, blpop = true, brpop = true, brpoplpush = true, bzpopmax = true,
   bzpopmin = true }
 

@@ -11,6 +11,7 @@
 -- and absolute ones are long past or past the year 2100; or a key has expired before anybody looks at it. So two
 -- servers that run a sequence some milliseconds apart must agree.
 
+local beyond = require "spec.support.beyond_7_0"
 local prng = require "spec.support.prng"
 local server = require "spec.support.commands_server"
 local types = require "spec.support.commands_types"
@@ -469,7 +470,7 @@ local function add_transaction(g, weights, steps)
     local made = step(g, weights)
     local fits = not made.alone
     for _, command in ipairs(made) do
-      fits = fits and not M.OUTSIDE[command[1]:upper()]
+      fits = fits and not M.OUTSIDE[command[1]:upper()] and not beyond.has_rank_option(command)
     end
     steps[#steps + 1] = fits and made or nil
   end

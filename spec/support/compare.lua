@@ -370,10 +370,8 @@ local function is_stale_error(command, a)
   return command[1]:upper():find("^SORT") and a:find("^%-ERR One or more scores can't be converted")
 end
 
--- Redis 7.0 has no WITHSCORE, so it refuses a wrong option of ZRANK by the number of arguments.
 local function is_bad_rank_option(command, a, b)
-  return #command == 4 and command[1]:upper():find "^Z%a*RANK$" and a:find "^%-ERR [Ww]rong number of arg"
-    and b == "-ERR syntax error\r\n"
+  return beyond.has_rank_option(command) and a:find "^%-ERR [Ww]rong number of arg" and b == "-ERR syntax error\r\n"
 end
 
 ---@param command string[]
