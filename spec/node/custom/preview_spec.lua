@@ -86,6 +86,13 @@ describe("the preview of start", function()
     assert.same({}, select(2, find_certain(WORKER .. ' io.open("job.conf", "w"):close()')))
   end)
 
+  it("is not certain of a worker after a module that only the real require finds", function()
+    for _, top in ipairs { "package.loaded.config = {}", "package.preload.config = function() PORT = 1 end" } do
+      assert.same({}, select(2, find_certain(WORKER, nil, top)))
+    end
+    assert.equal(1, #select(2, find_certain(WORKER, nil, 'package.path = "lib/?.lua;" .. package.path')))
+  end)
+
   it("is not certain of a worker that a task may prepare", function()
     assert.equal(1, #select(2, find_certain(WORKER)))
     assert.same({}, select(2, find_certain('require("lunode.task").spawn(function() end) ' .. WORKER)))

@@ -108,6 +108,9 @@ local function new_outer_style(run)
   end
   function outer.__newindex(object, key, value)
     run.may_need_start = true
+    if type(value) ~= "string" and getmetatable(value) ~= outer then -- such as a module for package.loaded
+      run.is_guess = true
+    end
     rawset(object, key, value)
   end
   return outer
@@ -220,14 +223,16 @@ local function new_globals(code, pools, style)
     loaded[name] = loaded[name] or load_module(name)
     return loaded[name]
   end
+  run.is_guess = false -- the assignments to stand-ins above are not the script's
   return globals
 end
 
 local function new_thread(code, self, pools, style)
   local run = style.run
+  local globals = new_globals(code, pools, style)
   local thread = coroutine.create(function()
     local text = code.sources[1]:gsub("^#[^\n]*", "")
-    local definition = load_chunk(run, text, "@" .. code.file, new_globals(code, pools, style))()
+    local definition = load_chunk(run, text, "@" .. code.file, globals)()
     while pools[1] do -- the real top level has started these
       table.remove(pools)
     end
