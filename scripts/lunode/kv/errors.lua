@@ -129,7 +129,8 @@ M.DOWN = M.refusal("CLUSTERDOWN", "The cluster is down: there is no leader now, 
 M.NOT_UPGRADED = M.refusal("TRYAGAIN",
   "this command or option needs all members of the cluster at version 0.2.0 or later: upgrade or start the others")
 M.NOT_SERVED = M.refusal("CLUSTERDOWN", "Hash slot not served")
-M.UNKNOWN = resp.error("UNKNOWN the leadership was lost: the command may or may not have been executed")
+M.UNKNOWN = resp.error(
+  "UNKNOWN the leadership was lost, or the result is late: the command may or may not have been executed")
 
 ---What commands that write get while the disk has no room for them.
 ---@param err string

@@ -8,9 +8,13 @@ local AT_ONCE = 0.5 -- seconds
 local SEEDS = { seeds = 1, full = 50 }
 
 -- Writes to a member until it refuses: its store notices a full disk when it has something to flush.
+-- A follower may have forwarded one write by then, whose entry it cannot store, so it does not learn the result.
 local function fill(world, place)
   for i = 1, 500 do
     local reply = kit.ask_at(world, place, { "SET", "fill" .. i, ("x"):rep(1000) })[1]
+    if reply.err and reply.err:find "^UNKNOWN" then
+      reply = kit.ask_at(world, place, { "SET", "next", "x" })[1]
+    end
     if reply.err then
       assert.matches("^MISCONF", reply.err)
       return
