@@ -540,6 +540,7 @@ describe("lunode deploy on a cluster of lunode up", function()
       ['assert(require("lunode.http").listen("127.0.0.1:0", {}, { tls = { cert = "own.crt", key = "own.key" } }))'] =
         "^0 .*does not load here",
       ['require("lunode.task").run(function() end)'] = "^0 .*does not load here",
+      ["table.insert(_G.package.searchers, 1, function() end)"] = "^0 ",
       ['assert(arg[0]:find "c.lua$")'] = "^0 ", ['require("lunode.http").lisen()'] = "^1 .*does not load",
     } do
       tmp.write(dir .. "/c.lua", top .. " " .. NODE)

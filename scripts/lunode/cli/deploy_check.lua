@@ -1,6 +1,7 @@
 -- What `lunode deploy` can check while the members are stopped: that the code loads in this process, and that a custom
 -- machine can continue from their data.
 
+local collections = require "lunode.collections"
 local configs = require "lunode.raft.core.config"
 local core = require "lunode.raft.core"
 local file_io = require "lunode.file_io"
@@ -82,7 +83,7 @@ end
 local function load_observed(kind, release)
   local replaced, has_probed = {}, false
   local function replace(library, name, value)
-    replaced[#replaced + 1] = { library = library, name = name, value = rawget(library, name) }
+    replaced[#replaced + 1] = { library = library, name = name, value = rawget(library, name), substitute = value }
     rawset(library, name, value)
   end
   local function note_caller()
@@ -106,6 +107,9 @@ local function load_observed(kind, release)
   end }))
   local _, err, code = pcall(loaders[kind], release)
   for _, one in ipairs(replaced) do
+    if one.library == package.searchers then -- the script may have inserted another one
+      one.name = collections.index_of(one.library, one.substitute) or one.name
+    end
     rawset(one.library, one.name, one.value)
   end
   return err, code, has_probed or is_local_error(err)
