@@ -82,6 +82,12 @@ describe("the preview of start", function()
     assert.same({}, select(2, find_certain(start:format 'require("lunode.crypto").hex "a"')))
   end)
 
+  it("is not certain of a worker whose settings may be computed from a stand-in", function()
+    local start = '%s require("lunode.workers").start("job", { settings = { port = port } })'
+    assert.equal(1, #select(2, find_certain(start:format "local port = 1")))
+    assert.same({}, select(2, find_certain(start:format 'local host, port = self.address:match "(.*):(.*)"')))
+  end)
+
   it("is not certain of a worker whose file may be written after its pool has started", function()
     assert.same({}, select(2, find_certain(WORKER .. ' io.open("job.conf", "w"):close()')))
   end)

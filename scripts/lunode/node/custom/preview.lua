@@ -158,9 +158,10 @@ local function new_workers_module(code, pools, style)
     local settings = options and options.settings
     if not (has_stand_in(module) or has_stand_in(settings)) then
       local timeout = options and tonumber(options.timeout)
+      local may_differ = settings ~= nil and style.run.has_used -- a stand-in's second result is nil, for example
       pools[#pools + 1] = {
         module = module, options = { settings = settings, timeout = timeout }, script = code,
-        is_certain = not style.run.is_guess,
+        is_certain = not (style.run.is_guess or may_differ),
       }
     end
     return stand_in(style)
