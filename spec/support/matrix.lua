@@ -4,6 +4,7 @@
 --   for _, cell in ipairs(matrix.sample(seed)) do     -- or matrix.cells()
 --     local steps = matrix.adapter(redis_server):sequence(seed, cell, "sharded")
 
+local beyond = require "spec.support.beyond_7_0"
 local commands = require "spec.support.commands"
 local prng = require "spec.support.prng"
 local resp = require "lunode.resp"
@@ -174,11 +175,6 @@ local CONTROL = set_of "MULTI EXEC DISCARD"
 local NEEDS_KEY = set_of "BITCOUNT BITPOS"
 local CHANGES_SESSION = set_of "HELLO AUTH RESET"
 
--- For Redis 7.0 that is a wrong number of arguments, so it finds no key and does not queue the command.
-local function has_rank_option(words)
-  return #words == 4 and words[1]:upper():find "^Z%a*RANK$"
-end
-
 -- The generated steps, each command with its `keys`. The cell decides about transactions.
 local function generate(self, seed)
   local steps, queries = {}, {}
@@ -230,7 +226,7 @@ local function add_transactions(self, steps, topology, random)
   end
   for _, step in ipairs(steps) do
     local queued = can_wrap(self, topology, step, topology == "cross-slot") and all(step, function(words, name)
-      return not (commands.OUTSIDE[name] or has_rank_option(words))
+      return not (commands.OUTSIDE[name] or beyond.has_rank_option(words))
     end)
     if queued and random and count == 0 then
       queued = not random:odds(0.8)
@@ -389,7 +385,7 @@ function methods:sequence(seed, cell, topology, keeps)
     local is_kept = all(step, function(words, name)
       if cell.restricted and words[2] == "key:1" and NEEDS_KEY[name] then
         return false
-      elseif cell.restricted and has_rank_option(words) and not words.keys[1] then -- the node checks the key first
+      elseif cell.restricted and beyond.has_rank_option(words) and not words.keys[1] then -- kv checks the key first
         return false
       elseif self.filter and not (self.is_data[name] and self.filter(words)) then
         return false
