@@ -7,8 +7,6 @@ local moves_kit = require "spec.kv.groups.moves_kit"
 local replica = require "lunode.replica"
 local resp = require "lunode.resp"
 
-local FULL = os.getenv "LUNODE_FULL" == "1"
-
 local function prepare(state)
   local kv = require "lunode.kv"
   require("lunode.kv.custom.handler").INSTRUCTIONS = state.instructions or 100000
@@ -365,7 +363,7 @@ describe("a custom command in a cluster", function()
       cluster:agree()
     end)
 
-  sim_it("keeps what was acknowledged through crashes and snapshots", { seeds = FULL and 100 or 1 }, function(world)
+  sim_it("keeps what was acknowledged through crashes and snapshots", { seeds = 1, full = 100 }, function(world)
     local cluster = start(world, { log_keep = 1, segment = 4096 })
     local sent, seed = {}, world.seed
     for round = 1, 8 do
