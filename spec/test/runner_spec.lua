@@ -344,7 +344,9 @@ describe("a run of specs", function()
   end)
 
   it("lets a real node of describe_both read a file that the spec has written before its restart", function()
-    tmp.write(kit.dir .. "/node.lua", [[print(io.open "config.lua" ~= nil and not os.remove "once") os.remove "once"]])
+    tmp.write(kit.dir .. "/node.lua", [[
+      local had_file = os.remove "once" -- before the output, at which the spec restarts this node
+      print(io.open "config.lua" ~= nil and not had_file)]])
     tmp.write(kit.dir .. "/once", "") -- which the first life removes
     kit.passes([[describe_both("a", function(world) it("reads", function()
       local node = world:node("n", "node.lua")
