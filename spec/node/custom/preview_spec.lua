@@ -80,6 +80,8 @@ describe("the preview of start", function()
     local start = 'local settings = {} require("lunode.workers").start("job", { settings = settings }) settings.a = %s'
     assert.equal(1, #select(2, find_certain(start:format "1")))
     assert.same({}, select(2, find_certain(start:format 'require("lunode.crypto").hex "a"')))
+    assert.same({}, select(2, find_certain(start:format '1 require("lunode.collections").merge(settings, { b = 2 })')))
+    assert.same({}, select(2, find_certain(start:format "arg")))
   end)
 
   it("is not certain of a worker whose settings may be computed from a stand-in", function()
@@ -89,7 +91,13 @@ describe("the preview of start", function()
   end)
 
   it("is not certain of a worker whose file may be written after its pool has started", function()
-    assert.same({}, select(2, find_certain(WORKER .. ' io.open("job.conf", "w"):close()')))
+    for _, rest in ipairs {
+      "%s", 'if not self.store:get "written" then\n%s\nend', 'dofile "write.lua"',
+      'require("lunode.loop").defer(function() %s end)',
+      'local deadline = require("lunode.loop").now() + 5\n%s',
+    } do
+      assert.same({}, select(2, find_certain(WORKER .. "\n" .. rest:format 'io.open("job.conf", "w"):close()')), rest)
+    end
   end)
 
   it("is not certain of a worker after a module that only the real require finds", function()

@@ -21,7 +21,7 @@ local MAX_STAND_INS = 5000 -- of one run: a loop that appends to a string takes 
 local DECIDING = "and do elseif for if not or then until while"
 local GLOBALS = "assert error ipairs next pairs pcall rawequal rawget rawlen rawset select setmetatable "
   .. "tonumber tostring type xpcall _VERSION"
-local LIBRARIES, STAND_INS = "math string table utf8", "arg collectgarbage coroutine debug io os package print"
+local LIBRARIES, STAND_INS = "math string table utf8", "arg collectgarbage coroutine debug io package print"
 local LOADERS = "dofile load loadfile" -- their chunks do not run here, and may assign to anything
 local PURE = { ["lunode.json"] = true, ["lunode.msgpack"] = true, ["lunode.node"] = true }
 -- A worker may need the effects of these modules.
@@ -71,13 +71,13 @@ local function note_use(run)
   end
 end
 
-local function stand_in(style)
+local function stand_in(style, fields)
   local run = style.run
   run.count = run.count + 1
   if run.count > MAX_STAND_INS then
     error("start takes too long", 0)
   end
-  return setmetatable({}, style)
+  return setmetatable(fields or {}, style)
 end
 
 -- A metatable of stand-ins.
@@ -95,7 +95,15 @@ local function new_style(run)
     run.is_guess = true
     return "?"
   end
-  style.__call, style.__concat = style.__index, style.__index
+  function style.__call(...)
+    for _, argument in pairs { ... } do -- in any order
+      if type(argument) == "function" then -- a callback does not run here
+        run.may_need_start = true
+      end
+    end
+    return style.__index()
+  end
+  style.__concat = style.__index
   return style
 end
 
@@ -134,7 +142,7 @@ local function note_local(run)
 end
 
 local function new_file_module(release, style)
-  local module = stand_in(style)
+  local module = {}
   function module.read(path)
     local shipped = release and release.files[release_files.find(release, path)]
     if shipped then
@@ -150,7 +158,7 @@ local function new_file_module(release, style)
     end
     return file.list(path)
   end
-  return module
+  return stand_in(style, module)
 end
 
 local function new_workers_module(code, pools, style)
@@ -158,11 +166,7 @@ local function new_workers_module(code, pools, style)
     local settings = options and options.settings
     if not (has_stand_in(module) or has_stand_in(settings)) then
       local timeout = options and tonumber(options.timeout)
-      local may_differ = settings ~= nil and style.run.has_used -- a stand-in's second result is nil, for example
-      pools[#pools + 1] = {
-        module = module, options = { settings = settings, timeout = timeout }, script = code,
-        is_certain = not (style.run.is_guess or may_differ),
-      }
+      pools[#pools + 1] = { module = module, options = { settings = settings, timeout = timeout }, script = code }
     end
     return stand_in(style)
   end
@@ -201,10 +205,11 @@ local function new_globals(code, pools, style)
   function globals.getmetatable(value) -- that of strings is shared with the running code
     return type(value) == "string" and string_metatable or getmetatable(value)
   end
-  function globals.os.getenv(name)
+  local function getenv(name)
     note_local(run)
     return os.getenv(name)
   end
+  globals.os = stand_in(outer, { getenv = getenv })
   globals._G, globals.math.randomseed = globals, stand_in(style)
   local function load_module(name)
     if PURE[name] then
@@ -224,7 +229,6 @@ local function new_globals(code, pools, style)
     loaded[name] = loaded[name] or load_module(name)
     return loaded[name]
   end
-  run.is_guess = false -- the assignments to stand-ins above are not the script's
   return globals
 end
 
@@ -260,6 +264,13 @@ local function new_thread(code, self, pools, style)
   return thread
 end
 
+-- Workers start on demand, so any part of `start` may prepare them, also after `workers.start`.
+local function is_pool_certain(run, pool)
+  local settings = pool.options.settings
+  local may_differ = settings ~= nil and (run.has_used or has_stand_in(settings))
+  return not (run.is_guess or run.may_need_start or may_differ)
+end
+
 ---Runs `start` until it calls `self:replicate`, because it may change the machine's state afterwards.
 ---@param code lunode.node.custom.code
 ---@param known table  the fields of `self` that are plain values; empty if this process is not a member
@@ -290,10 +301,8 @@ function M.begin(code, known)
     while coroutine.status(thread) == "suspended" do
       ok = coroutine.resume(thread)
     end
-    for _, pool in ipairs(pools) do -- workers start on demand, so the rest of `start` may prepare them too
-      if run.may_need_start or has_stand_in(pool.options.settings) then
-        pool.is_certain = false
-      end
+    for _, pool in ipairs(pools) do
+      pool.is_certain = ok and is_pool_certain(run, pool)
     end
     return ok and handlers or nil, pools
   end
