@@ -196,8 +196,6 @@ local function ask_node(node, given, limit, ...)
   local peer, err, cause = dial_options.connect(node, given.as, math.min(given.timeout, limit))
   if cause == "ECONNRESET" then
     return ask_service(node, given, limit, ...)
-  elseif cause == "EPROTO" and not given.as.tls then
-    return nil, ("%s; if the node requires TLS, give --cacert FILE"):format(err)
   elseif not peer then
     return nil, err
   end

@@ -83,6 +83,9 @@ function M.connect(node, as, timeout)
   local ok, peer, err, code = pcall(require("lunode.repl.redis_peer").open, node, {
     timeout = timeout, user = as.user, password = as.password, tls = as.tls,
   })
+  if code == "EPROTO" and not as.tls then
+    err = ("%s; if the node requires TLS, give --cacert FILE"):format(err)
+  end
   if ok then
     return peer, not peer and err or nil, code
   end

@@ -63,6 +63,7 @@ describe("a service with --tls-clients yes", function()
     assert.same({ 1, "" }, { code, out })
     assert.matches("certificate", err)
     assert.matches("--cacert", select(3, lunode.run { "cluster", "status", "--node", at }), 1, true)
+    assert.matches("--cacert", select(3, lunode.run { "trace", "--node", at, "key" }), 1, true)
   end)
 
   it("reads the certificate of its status page again at SIGHUP", function()
