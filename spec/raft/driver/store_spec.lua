@@ -297,7 +297,8 @@ describe("a full disk", function()
       for _, line in ipairs(cluster.state[leader].log) do
         waiting = waiting + (line:find("nothing can be written", 1, true) and 1 or 0)
       end
-      assert.equal(1, waiting) -- for its first entry
+      local node = cluster.state[leader].node -- its first entry waits, unless the log had reserved room for it
+      assert.equal(node.storage.log:last() < node.core.log.last and 1 or 0, waiting)
       world:run(16)
       world:restart(old)
       cluster:write("k", "x")
