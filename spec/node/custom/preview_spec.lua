@@ -70,6 +70,13 @@ describe("the preview of start", function()
     assert.same({ 1, 1 }, { version, #pools })
   end)
 
+  it("does not take a version that is converted from a stand-in for an omitted one", function()
+    for _, convert in ipairs { "tonumber", "math.tointeger" } do
+      assert.is_nil((find_certain(("self:replicate { version = %s(io.read()) }"):format(convert))))
+      assert.equal(2, (find_certain(("self:replicate { version = %s(2.0) }"):format(convert))))
+    end
+  end)
+
   it("is certain of a numeral as the version, unless there is another machine", function()
     local start = 'if self.store:get "x" then self:replicate { version = 2 } %s end'
     assert.equal(2, (find_certain(start:format "")))

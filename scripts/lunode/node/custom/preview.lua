@@ -136,6 +136,13 @@ local function has_stand_in(value)
   return (getmetatable(value) or {}).is_stand_in == true
 end
 
+-- A conversion would turn a stand-in into nil, which passes for an omitted option.
+local function keep_stand_ins(convert)
+  return function(value, ...)
+    return has_stand_in(value) and value or convert(value, ...)
+  end
+end
+
 -- Only a member has the members' environment and files.
 local function note_local(run)
   run.is_guess = run.is_guess or not run.is_member
@@ -198,9 +205,7 @@ local function new_globals(code, pools, style)
       return stand_in(outer)
     end
   end
-  function globals.tonumber(value, ...) -- nil would pass for an omitted option
-    return has_stand_in(value) and value or tonumber(value, ...)
-  end
+  globals.tonumber, globals.math.tointeger = keep_stand_ins(tonumber), keep_stand_ins(math.tointeger)
   local string_metatable = { __index = globals.string }
   function globals.getmetatable(value) -- that of strings is shared with the running code
     return type(value) == "string" and string_metatable or getmetatable(value)
