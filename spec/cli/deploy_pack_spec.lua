@@ -38,6 +38,18 @@ describe("an installed library", function()
     end
   end)
 
+  it("is found after the operator `..`, but not in a call of a field", function()
+    assert.same({ "big" }, (pack('return x..require"big"', 0)))
+    assert.same({}, (pack('return x.require"big"', 0)))
+  end)
+
+  it("has only the parts that the code names if a directory of the script's own path may replace others", function()
+    local script = 'package.path = "lib/?.lua;" .. package.path require "big"'
+    local modules, _, warnings = pack(script, 2, 'require("big." .. name)')
+    assert.same({ "big" }, modules)
+    assert.matches("deploy with --directory", warnings, 1, true)
+  end)
+
   it("lacks a part that the code does not name and that is in UTF-16", function()
     assert.same({ "big.part1" }, (pack('require "big.part1"', 1, "\xff\xfe-\0")))
   end)
