@@ -491,6 +491,21 @@ describe("lunode deploy on a cluster of lunode up", function()
     assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
   end)
 
+  it("accepts a `version` that a table machine inherits, and so does a restart", function()
+    local dir = project { ["c.lua"] = [[return require("lunode.node").define { name = "c", start = function(self)
+      local machine = { state = {}, apply = function() return "done" end }
+      self.state.raft = self:replicate(setmetatable(machine, { __index = { version = 2 } }))
+    end }]] }
+    local run, _, cluster = up(dir, "c.lua", "--members", "1")
+    assert.matches("^0 .*done", run("attach", "cluster/n1", "-e", 'self.state.raft:propose "x"'))
+    assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
+    cluster:kill "TERM"
+    cluster:wait()
+    cluster = lunode.start { cwd = dir, "up", "c.lua" }
+    wait.till(function() return assert(cluster:is_alive(), cluster:stderr()) and cluster:stdout():find "ready" end, 120)
+    assert.matches("^0 .*done", run("attach", "cluster/n1", "-e", 'self.state.raft:propose "x"'))
+  end)
+
   it("accepts a `version` for stopped members that comes from one of their settings", function()
     local dir = project { ["c.lua"] = [[return require("lunode.node").define { name = "c",
       settings = { mode = { type = "string", default = "new" } }, start = function(self)
@@ -535,7 +550,8 @@ describe("lunode deploy on a cluster of lunode up", function()
       ['assert(require("lfs").attributes "own")'] = "^0 .*does not load here",
       ['assert(os.rename("own", "own"), "none")'] = "^0 .*does not load here",
       ['assert(package.searchpath("own", "./?.lua"))'] = "^0 .*does not load here",
-      ['assert(arg[1] == "--listen")'] = "^0 .*does not load here",
+      ['assert(arg[1] == "--listen")'] = "^0 .*does not load here", ["assert(#arg > 0)"] = "^0 .*does not load here",
+      ["assert(pairs(arg)(arg))"] = "^0 .*does not load here",
       ['assert(require("lunode.store").open "own/cache")'] = "^0 .*does not load here",
       ['assert(require("lunode.http").listen("127.0.0.1:0", {}, { tls = { cert = "own.crt", key = "own.key" } }))'] =
         "^0 .*does not load here",

@@ -101,10 +101,14 @@ local function load_observed(kind, release)
   end
   replace(os, "exit", function() error("the script calls os.exit", 2) end) -- it must not end the command
   local words = { [0] = release and release.file } -- the members' command line is unknown
-  replace(_G, "arg", setmetatable({}, { __index = function(_, position)
-    note_caller()
-    return words[position]
-  end }))
+  local metatable = {}
+  for event, read in pairs { __index = rawget, __len = rawlen, __pairs = pairs } do -- in any order
+    metatable[event] = function(_, position)
+      note_caller()
+      return read(words, position)
+    end
+  end
+  replace(_G, "arg", setmetatable({}, metatable))
   local _, err, code = pcall(loaders[kind], release)
   for _, one in ipairs(replaced) do
     if one.library == package.searchers then -- the script may have inserted another one
