@@ -75,6 +75,8 @@ describe("the preview of start", function()
       assert.is_nil((find_certain(("self:replicate { version = %s(io.read()) }"):format(convert))))
       assert.equal(2, (find_certain(("self:replicate { version = %s(2.0) }"):format(convert))))
     end
+    assert.is_nil((find_certain "self:replicate { version = ({ new = 2 })[io.read()] }"))
+    assert.equal(1, (find_certain "local machine = {} io.read() self:replicate(machine)"))
   end)
 
   it("is certain of a numeral as the version, unless there is another machine", function()

@@ -39,6 +39,10 @@ local function can_decide(line)
   return line:find "[=~]=" ~= nil
 end
 
+local function assigns_version(text)
+  return text:find "version%s*=[^=]" or text:find "format%s*=[^=]"
+end
+
 -- Returns the text as a function, and notes its lines for `note_line`.
 local function load_chunk(run, text, name, globals)
   local lines = {}
@@ -46,6 +50,7 @@ local function load_chunk(run, text, name, globals)
     lines[#lines + 1] = line
   end
   run.lines[name] = lines
+  run.assigns_version = run.assigns_version or assigns_version(text)
   return assert(load(text, name, "t", globals))
 end
 
@@ -136,13 +141,6 @@ local function has_stand_in(value)
   return (getmetatable(value) or {}).is_stand_in == true
 end
 
--- A conversion would turn a stand-in into nil, which passes for an omitted option.
-local function keep_stand_ins(convert)
-  return function(value, ...)
-    return has_stand_in(value) and value or convert(value, ...)
-  end
-end
-
 -- Only a member has the members' environment and files.
 local function note_local(run)
   run.is_guess = run.is_guess or not run.is_member
@@ -205,7 +203,9 @@ local function new_globals(code, pools, style)
       return stand_in(outer)
     end
   end
-  globals.tonumber, globals.math.tointeger = keep_stand_ins(tonumber), keep_stand_ins(math.tointeger)
+  function globals.tonumber(value, ...) -- nil would pass for an omitted option
+    return has_stand_in(value) and value or tonumber(value, ...)
+  end
   local string_metatable = { __index = globals.string }
   function globals.getmetatable(value) -- that of strings is shared with the running code
     return type(value) == "string" and string_metatable or getmetatable(value)
@@ -276,6 +276,11 @@ local function is_pool_certain(run, pool)
   return not (run.is_guess or run.may_need_start or may_differ)
 end
 
+-- A conversion of a stand-in, or a lookup with one, gives nil, which looks like an omitted version.
+local function may_lack_version(run, machine)
+  return run.has_used and run.assigns_version and type(machine) == "table" and not (machine.version or machine.format)
+end
+
 ---Runs `start` until it calls `self:replicate`, because it may change the machine's state afterwards.
 ---@param code lunode.node.custom.code
 ---@param known table  the fields of `self` that are plain values; empty if this process is not a member
@@ -311,7 +316,7 @@ function M.begin(code, known)
     end
     return ok and handlers or nil, pools
   end
-  return ok and machine or nil, finish, not run.is_guess
+  return ok and machine or nil, finish, not (run.is_guess or may_lack_version(run, machine))
 end
 
 local function version_of(machine)
@@ -331,7 +336,7 @@ local function has_literal_version(text)
     return false
   end
   local others = fields:gsub("version%s*=%s*%d+%s*[,}]", "")
-  return not (others:find "version%s*=[^=]" or others:find "format%s*=[^=]")
+  return not assigns_version(others)
 end
 
 ---What `start` does whatever its stand-ins stand for. Only that is a reason to refuse the code.
