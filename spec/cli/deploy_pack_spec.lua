@@ -40,6 +40,7 @@ describe("an installed library", function()
 
   it("is found after the operator `..`, but not in a call of a field", function()
     assert.same({ "big" }, (pack('return x..require"big"', 0)))
+    assert.same({}, (select(2, pack('if jit then return x..require"ffi".os end', 0))))
     assert.same({}, (pack('return x.require"big"', 0)))
   end)
 
