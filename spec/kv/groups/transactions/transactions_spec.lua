@@ -47,10 +47,12 @@ describe("a transaction over several groups", function()
 
   sim_it("is done at one moment, while slots move", { seeds = 1, full = 50 }, function(world)
     local told = worlds.run(world, { g1 = 1, g2 = 1, g3 = 1 })
+    local succeeded = 0
     for _, name in ipairs { "ann", "bob", "cleo", "dan" } do
       assert.is_true(told[name].unknown == 0 and told[name].refused < 5) -- others may have been quicker all the time
-      assert.is_true(told[name].ok > 25)
+      succeeded = succeeded + told[name].ok
     end
+    assert.is_true(succeeded > 100) -- one client may draw many writes whose conditions do not hold
   end)
 
   sim_it("is done at one moment, or not at all, where everything fails", { seeds = 1, full = 300 }, function(world)
