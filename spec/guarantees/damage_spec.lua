@@ -95,6 +95,7 @@ rows.real(it, "a damaged file heals with nothing lost, even if the leader fails 
 rows.real(it, "without a second copy, a damaged file is harmless or reported", {
   all = function(cluster)
     local member, intact = cluster[1], cluster.dir .. "/intact"
+    local remedy = cluster.kind.family == "driver" and "restore a copy" or "backup"
     cluster[2], cluster[3], cluster.init = nil, nil, cluster.init and "n1=" .. member.bus
     math.randomseed(SEED, #cluster.kind.name)
     cluster:launch()
@@ -110,7 +111,7 @@ rows.real(it, "without a second copy, a damaged file is harmless or reported", {
         cluster:start(member)
         cluster:till("all rows, or a report", function()
           if cluster:is_running(member) then
-            return member.process:stderr():find "health: [^\n]*backup"
+            return member.process:stderr():find("health: [^\n]*" .. remedy)
               or cluster:is_listening(member) and cluster:read(member)
           end
           assert.equal(1, cluster:exit_code(member))
