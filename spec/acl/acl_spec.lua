@@ -52,6 +52,23 @@ describe("users with generated rules", function()
       assert.equal(ask(real, rules), ask(node, rules), table.concat(rules, " "))
     end
   end)
+
+  it("lose a permitted first argument with its command or its category, as on redis-server", function()
+    local real, node = redis.reference():client(), lunode.kv():client()
+    for _, rule in ipairs { "-select", "-@fast", "-@read" } do
+      assert.equal(ask(real, { "+select|1", rule }), ask(node, { "+select|1", rule }), rule)
+    end
+  end)
+
+  it("keep that first argument in an entry before keys format 10, as a member of 0.7.0 does", function()
+    require "lunode.kv" -- it defines the commands
+    local rules = require "lunode.acl.rules"
+    for has_format, expected in pairs { [false] = "-@all +select|1", [true] = "-@all -select" } do
+      local _ <close> = require("lunode.kv.getkeys").follow_format { format_10 = has_format }
+      local user = assert(rules.change("u", nil, { "+select|1", "-select" }, require "lunode.kv.acl_check"))
+      assert.equal(expected, rules.commands(user.selectors[1]))
+    end
+  end)
 end)
 
 -- ---------------------------------------------------------------- what is kept
