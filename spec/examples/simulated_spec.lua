@@ -174,7 +174,14 @@ describe("in the simulator,", function()
     for seed = 1, FULL and 100 or 5 do
       local world = cluster(seed)
       world:swarm { duration = 30, quiet = 0, intensity = 6 }
-      world:run(50)
+      world:run(30)
+      for _, node in ipairs(world.nodes) do
+        if node.state == "ended" then -- it cannot start while its disk fails
+          assert.matches("Input/output error", node:output())
+          world:restart(node.name)
+        end
+      end
+      world:run(20)
       local outputs = {}
       for i, node in ipairs(world.nodes) do
         assert(agree(world, "alive", node.address .. ":7000")(), ("seed %d: no agreement on n%d"):format(seed, i))

@@ -10,11 +10,12 @@ describe("a member whose disk takes very long", function()
   sim_it("answers its clients soon, and the others go on", SEEDS, function(world)
     local cluster = cluster_kit.cluster(world, 3)
     local leader, places = cluster:leader(), {}
-    cluster:agree() -- a member serves no client until it has caught up once
     for i, name in ipairs(cluster.names) do
       places[name] = cluster.places[i]
     end
     local slow = leader == "n1" and "n2" or "n1"
+    assert.equal(0, kit.ask_at(world, places[slow], { "EXISTS", "k" })[1]) -- it serves only once it has caught up
+    cluster:agree()
     local fault = world:fault { kind = "disk_latency", nodes = { slow }, seconds = 30 }
     local begun = world.now
     assert.same({ ok = "OK" }, kit.ask_at(world, places[slow], { "SET", "k", "1" })[1])
