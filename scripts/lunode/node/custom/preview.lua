@@ -278,7 +278,10 @@ end
 
 -- A conversion of a stand-in, or a lookup with one, gives nil, which looks like an omitted version.
 local function may_lack_version(run, machine)
-  return run.has_used and run.assigns_version and type(machine) == "table" and not (machine.version or machine.format)
+  if type(machine) ~= "table" or not (run.has_used and run.assigns_version) then
+    return false
+  end
+  return not (machine.version or machine.format)
 end
 
 ---Runs `start` until it calls `self:replicate`, because it may change the machine's state afterwards.
@@ -316,7 +319,8 @@ function M.begin(code, known)
     end
     return ok and handlers or nil, pools
   end
-  return ok and machine or nil, finish, not (run.is_guess or may_lack_version(run, machine))
+  local is_certain = not (run.is_guess or may_lack_version(run, machine))
+  return ok and machine or nil, finish, is_certain
 end
 
 local function version_of(machine)
