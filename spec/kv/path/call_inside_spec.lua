@@ -79,6 +79,13 @@ local function bytes_of(reply)
   return table.concat(bytes)
 end
 
+-- The DUMP of a set would show that order too.
+local function contents(client, key)
+  local members = client("SMEMBERS", key) -- an error for any other type
+  table.sort(members)
+  return { ttl = client("PTTL", key), value = members[1] and members or client("DUMP", key) }
+end
+
 local function digest(node)
   local rows = {}
   for key, value in node.db.store:scan("", nil) do
@@ -125,9 +132,7 @@ describe("a command that calls others", function()
       other:finish_turn()
       assert.equal(client("DBSIZE"), direct("DBSIZE"))
       for _, key in ipairs(direct("KEYS", "*")) do
-        for _, words in ipairs { { "PTTL", key }, { "DUMP", key } } do
-          assert.same(direct(table.unpack(words)), client(table.unpack(words)), ("seed %d, key %q"):format(seed, key))
-        end
+        assert.same(contents(direct, key), contents(client, key), ("seed %d, key %q"):format(seed, key))
       end
       other:close()
       node:close()
