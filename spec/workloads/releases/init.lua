@@ -405,22 +405,16 @@ function M.run(world, kind, is_sharded, grows)
   check_writes(run, random:pick(run.cluster.members))
 end
 
----A member returns, or its replacement joins, at the moment when a deploy of another `append` has ended.
-function M.start_after_deploy(world, kind, is_replaced)
-  local cluster = clusters.start(world, kind, { number = 0, version = 1 }, kind.size, true)
-  local run = { world = world, kind = kind, asks = 0, cluster = cluster }
-  local index = world:stream("releases"):integer(1, kind.size)
+-- A member returns, or its replacement joins, at the moment when a deploy of another `append` has ended.
+local function miss_deploy(run, number, is_replaced)
+  local world, cluster = run.world, run.cluster
+  local index = run.random:integer(1, #cluster.members)
   local others = { table.unpack(cluster.members) }
   local absent = table.remove(others, index)
-  for _, member in ipairs(cluster.members) do
-    table.insert(member.words, "--election-timeout=5000") -- periodic work is then slower than a member's start
-  end
-  running(run, cluster.members)
-  insist(run, { number = 1, version = 1 })
   world:kill(absent.node) -- before the writes, or it would apply its own copies until the snapshot arrives
   ask_each(run, others, "append", "a", "x")
   local value = ask_each(run, others, "get", "a")[1]
-  local code, output = deploy(run, { number = 2, version = 1, weight = 1 })
+  local code, output = deploy(run, { number = number, version = 1, weight = number })
   assert(code == 0 and not output:find "earlier entries", output)
   if is_replaced then
     cluster:replace(index, true)
@@ -430,6 +424,19 @@ function M.start_after_deploy(world, kind, is_replaced)
   for _, got in ipairs(ask_each(run, cluster.members, "get", "a")) do
     expect("a write was applied with a later release", value, got)
   end
+end
+
+---At the second missed deploy, the leader may still have the snapshot that it has sent after the first.
+function M.start_after_deploy(world, kind, is_replaced)
+  local cluster = clusters.start(world, kind, { number = 0, version = 1 }, kind.size, true)
+  local run = { world = world, random = world:stream "releases", kind = kind, asks = 0, cluster = cluster }
+  for _, member in ipairs(cluster.members) do
+    table.insert(member.words, "--election-timeout=5000") -- periodic work is then slower than a member's start
+  end
+  running(run, cluster.members)
+  insist(run, { number = 1, version = 1 })
+  miss_deploy(run, 2, false)
+  miss_deploy(run, 3, is_replaced)
 end
 
 return M

@@ -494,6 +494,7 @@ end
 ---Cuts as much of the log as possible, and flushes the store to cut more.
 ---@param index integer  an applied entry that is to go too
 function methods:drop_log(index)
+  self.copies:require_index(index) -- an older view would keep the entries that follow it
   local last = self.marks[#self.marks]
   if index > (last and last.index or 0) and not self.cutting then
     add_mark(self)
