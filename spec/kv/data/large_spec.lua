@@ -2,8 +2,10 @@
 -- something small all the time. The times that these replies take are printed; what is asserted is that no command does
 -- more at once than it says.
 --
--- LUNODE_FULL=1: ten million elements, which takes longer than tests may by themselves: `lunode test --timeout 1500`.
+-- LUNODE_FULL=1: ten million elements. Each phase then needs minutes, so give `lunode test --timeout 900`.
 
+local body = require "lunode.test.body"
+local channel = require "lunode.test.channel"
 local fake_node = require "spec.kv.fake_node"
 local loop = require "lunode.loop"
 local lunode = require "spec.support.lunode"
@@ -36,6 +38,8 @@ end
 -- Asks for something small while `step` returns true: PING, unless the words are others.
 local function measure(what, other, step, words)
   local started, times = loop.now(), {}
+  body.extend() -- the timeouts of the test and of its runner apply to each phase
+  channel.emit { kind = "note", text = what }
   repeat
     local more = step()
     ask(other, times, words or { "PING" })
