@@ -20,6 +20,13 @@ describe("lunode deploy under faults", function()
         releases.start_after_deploy(world, kind, world.seed % 2 == 0)
       end)
     end
+    if kind.name == "snapshot machine" then
+      sim_it("warns if the leader cannot drop the earlier entries", STARTING, function(world)
+        local code, output = releases.deploy_failing_snapshot(world, kind)
+        assert.equal(0, code, output)
+        assert.matches("the leader has not yet replaced the earlier entries", output)
+      end)
+    end
     if kind.name:find "cluster" then
       sim_it("keeps its promises while a group is added: " .. kind.name, GROWING, function(world)
         releases.run(world, kind, true, true)

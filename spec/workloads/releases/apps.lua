@@ -72,6 +72,9 @@ local function custom_script(script, app)
   script = script:gsub("self:serve", "methods.label = label guard() " .. worker .. "%0")
   script = script:gsub("machine.forward =", ("machine.version = %d %%0"):format(app.version))
   script = script:gsub("local function apply%(entry%)", "%0 version = entry.version")
+  if app.flaw == "snapshot" then
+    script = script:gsub("snapshot = function%(%)", '%0 error "a failing snapshot"', 1)
+  end
   return app.flaw == "entry" and script:gsub("touch = function%(%)", '%0 error "a failing entry"') or script
 end
 

@@ -414,6 +414,9 @@ local function miss_deploy(run, number, is_replaced)
   world:kill(absent.node) -- before the writes, or it would apply its own copies until the snapshot arrives
   ask_each(run, others, "append", "a", "x")
   local value = ask_each(run, others, "get", "a")[1]
+  for _, member in ipairs(others) do -- the cut of the log is then slower than a member's start
+    world:fault { kind = "disk_latency", nodes = { member.node }, seconds = 0.1, duration = 10 }
+  end
   local code, output = deploy(run, { number = number, version = 1, weight = number })
   assert(code == 0 and not output:find "earlier entries", output)
   if is_replaced then
@@ -426,17 +429,28 @@ local function miss_deploy(run, number, is_replaced)
   end
 end
 
----At the second missed deploy, the leader may still have the snapshot that it has sent after the first.
-function M.start_after_deploy(world, kind, is_replaced)
+local function start_idle(world, kind)
   local cluster = clusters.start(world, kind, { number = 0, version = 1 }, kind.size, true)
   local run = { world = world, random = world:stream "releases", kind = kind, asks = 0, cluster = cluster }
   for _, member in ipairs(cluster.members) do
     table.insert(member.words, "--election-timeout=5000") -- periodic work is then slower than a member's start
   end
   running(run, cluster.members)
+  return run
+end
+
+---At the second missed deploy, the leader may still have the snapshot that it has sent after the first.
+function M.start_after_deploy(world, kind, is_replaced)
+  local run = start_idle(world, kind)
   insist(run, { number = 1, version = 1 })
   miss_deploy(run, 2, false)
   miss_deploy(run, 3, is_replaced)
+end
+
+---Deploys a machine whose `snapshot` fails, so that no member can drop the earlier entries.
+---@return integer code, string output
+function M.deploy_failing_snapshot(world, kind)
+  return deploy(start_idle(world, kind), { number = 1, version = 1, flaw = "snapshot" })
 end
 
 return M
