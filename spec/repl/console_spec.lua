@@ -261,6 +261,7 @@ describe("attach", function()
     t:wait "{}"
     t:type "node.maxc"
     t:key "Tab"
+    t:wait "node.maxclients"
     t:key "Enter"
     t:wait "\n10000\n"
     t:run "print('before \\27[31m\\27[2J after')"

@@ -167,7 +167,7 @@ describe("the prompt on a terminal", function()
     t:run "thing = setmetatable({ alpha = 1 }, { __index = { beta = function() end, betamax = 2 } })"
     t:type "thi"
     t:key "Tab"
-    t:wait(PROMPT .. "thing")
+    wait_last(t, PROMPT .. "thing")
     t:type ".al"
     t:key "Tab"
     t:wait "thing.alpha"
@@ -185,9 +185,13 @@ describe("the prompt on a terminal", function()
     t:type "loop.time"
     t:key("Tab", "Tab")
     t:wait "time   timer\n"
-    t:key "C-u"
+  end)
+
+  it("does not complete a value that it would have to compute", function()
+    local t = start()
     t:type "('x'):re"
-    t:key "Tab" -- nobody knows what that is before it is computed
+    t:key "Tab"
+    t:wait_for_bell() -- a Tab with more input behind it counts as pasted text
     t:type "p(2)"
     t:key "Enter"
     t:wait '"xx"'

@@ -146,6 +146,13 @@ function methods:wait(what, seconds)
   return result
 end
 
+---Waits until the bell has rung at least once since the start.
+function methods:wait_for_bell()
+  self:wait(function()
+    return assert(tmux(self, "display-message", "-t", "main", "-p", "#{window_bell_flag}")):find "1"
+  end)
+end
+
 ---@return integer code
 function methods:ended()
   self:wait "(ended)"
