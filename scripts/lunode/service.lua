@@ -327,6 +327,7 @@ function M.define(definition)
   if fault then
     error("service.define: " .. fault, 2)
   end
+  codes.is_unreturned = true
   return service
 end
 

@@ -185,6 +185,18 @@ describe("a member's releases", function()
     assert.is_nil((config:with { kind = "release", id = "files", generation = 7 }))
   end)
 
+  it("have a boundary in the log only if the deploy that names them says so", function()
+    assert.is_true(assert(stores.decode(tmp.read "spec/formats/releases-1-boundary-1")).has_boundary)
+    assert.is_nil(assert(stores.decode(tmp.read "spec/formats/releases-1-path")).has_boundary)
+    local configs, text = require "lunode.raft.core.config", tmp.read "spec/formats/config-boundary-1"
+    local config = assert(configs.decode(text))
+    assert.same({ text, {}, true }, { config:encode(), config.removed, config.release.has_boundary })
+    assert.is_true(config:with { kind = "add", id = "n2" }.release.has_boundary)
+    assert.is_nil(config:with { kind = "release", id = "files", generation = 1798700000001 }.release.has_boundary)
+    local of_older_leader = text:gsub("1798700000000:", "1798700000001:")
+    assert.is_nil(configs.decode(of_older_leader).release.has_boundary)
+  end)
+
   it("are bounded, and each is kept once", function()
     local store = { kept = {} }
     for name in ("abcdefd"):gmatch "." do
@@ -208,11 +220,12 @@ describe("lunode deploy on a cluster of lunode up", function()
     end, host, cluster
   end
 
-  it("refuses a missing module, and passes no code over links without a secret", function()
+  it("warns of a missing module, and passes no code over links without a secret", function()
     local dir = project { ["c.lua"] = NODE, ["value.lua"] = "return 1", ["other/c.lua"] = NODE }
     local run, host, cluster = up(dir, "c.lua", "--members", "2")
     data.sh("rm %s/value.lua", dir)
-    assert.matches("^1 .*the module value is neither in the release nor installed", run("deploy", "c.lua", "cluster"))
+    assert.matches("^0 .*warning: the module value is neither in the release nor installed",
+      run("deploy", "--dry-run", "c.lua", "cluster"))
     assert.matches("^1 .*there is no earlier release.*before it joined", run("deploy", "--rollback", "cluster"))
     tmp.write(dir .. "/other/value.lua", "return 2")
     data.sh("mv %s/cluster/n2/console.sock %s/hidden.sock", dir, dir)
@@ -231,6 +244,25 @@ describe("lunode deploy on a cluster of lunode up", function()
     wait.till(function() return cluster:stdout():find "ready" end, 120)
     assert.matches("^0 .*n2: would change from the plain files", run("deploy", "--dry-run", "other/c.lua", "cluster"))
     assert.equal("0 2\n", run("repl", "-e", ('peer("%s:7000"):get()'):format(host)))
+  end)
+
+  it("warns of an --include that outlasts a rollback, and of a timer that does not outlast a deploy", function()
+    local dir = project {
+      ["c.lua"] = NODE:gsub("self.peers", '_G.require "jobs" %0'), ["value.lua"] = "return 1", ["private/a.txt"] = "",
+      ["jobs.lua"] = 'require("lunode.loop").timer(3600, print)',
+    }
+    local run = up(dir, "c.lua", "--members", "1")
+    assert.matches("^0 ", run("deploy", "--directory", "c.lua", "cluster"))
+    assert.not_matches("still include", run("deploy", "--include", "private", "--remember", "c.lua", "cluster"))
+    assert.matches("^0 .*warning: later deploys still include private", run("deploy", "--rollback", "cluster"))
+    local member = lunode.start { cwd = dir, "run", "c.lua", "--data", "own", "--listen", "127.0.0.1:0" }
+    wait.till(function() return member:stdout():find "listening" end, 120)
+    assert.matches("^0 ", run("deploy", "--directory", "c.lua", "own"))
+    member:kill "TERM"
+    member:wait()
+    member = lunode.start { cwd = dir, "run", "c.lua", "--data", "own", "--listen", "127.0.0.1:0" }
+    wait.till(function() return member:stdout():find "listening" end, 120)
+    assert.matches("the module jobs is a part of the release, so the next deploy closes its timers", member:stderr())
   end)
 
   it("commits code that needs a restart only in place of a script that serves nothing", function()

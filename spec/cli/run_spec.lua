@@ -77,6 +77,15 @@ describe("lunode run", function()
     assert.same({ 0, "", "" }, { run [[return { name = "a module", write = print }]] })
   end)
 
+  it("reports a service that is defined but not returned, whatever the script's text suggests", function()
+    local path = tmp.write(dir .. "/s.lua", [[local _, service = require "lunode.json", require "lunode.service"
+      service.define { name = "s", read = { one = function() return 1 end } }]])
+    local code, _, err = process.run { lunode.bin, "run", path, "--data", dir .. "/data" }
+    assert.matches("^1 lunode: .*s.lua returns no service", code .. " " .. err)
+    code, _, err = process.run { lunode.bin, "run", path }
+    assert.matches("^0 lunode: warning: .*s.lua returns no service", code .. " " .. err)
+  end)
+
   it("runs the loop after the main chunk, until nothing is active", function()
     local code, out, err = run([[
       local loop = require "lunode.loop"

@@ -6,7 +6,7 @@ local releases = require "spec.workloads.releases.init"
 
 local OPTIONS = common.options(1, 30, "node operator%d+ had exited")
 local GROWING = common.options(1, 4, "node operator%d+ had exited")
-local STARTING = common.options(2, 20, "node operator%d+ had exited")
+local STARTING = common.options(3, 20, "node operator%d+ had exited")
 
 describe("lunode deploy under faults", function()
   for _, kind in ipairs(apps.KINDS) do
@@ -17,14 +17,7 @@ describe("lunode deploy under faults", function()
     end
     if kind.size > 1 and not kind.has_own_data then
       sim_it("keeps the writes of a member that starts right after it: " .. kind.name, STARTING, function(world)
-        releases.start_after_deploy(world, kind, world.seed % 2 == 0)
-      end)
-    end
-    if kind.name == "snapshot machine" then
-      sim_it("warns if the leader cannot drop the earlier entries", STARTING, function(world)
-        local code, output = releases.deploy_failing_snapshot(world, kind)
-        assert.equal(0, code, output)
-        assert.matches("the leader has not yet replaced the earlier entries", output)
+        releases.start_after_deploy(world, kind, world.seed % 2 == 0, world.seed % 3 == 0)
       end)
     end
     if kind.name:find "cluster" then

@@ -109,18 +109,24 @@ end
 
 -- As `lunode deploy --rollback` chooses.
 local function rollback_line(all)
-  local target
+  local target, obstacle
   for _, member in ipairs(all) do
     if (member.rollback or "") ~= "" then
       local agrees = not target or target == member.rollback
       target = agrees and member.rollback or "unfinished"
     end
+    if (member["rollback-obstacle"] or "") ~= "" then
+      obstacle = member["rollback-obstacle"]
+    end
   end
   if target == "unfinished" then
     return "--rollback needs --to, because the last deploy has not finished on all members"
-  elseif target and target ~= releases.FILES then
-    return "--rollback deploys release " .. target
+  elseif not target or target == releases.FILES then
+    return nil
+  elseif obstacle then
+    return ("there is no rollback to release %s, because %s"):format(target, obstacle)
   end
+  return "--rollback deploys release " .. target
 end
 
 local function code_advice(members, all)

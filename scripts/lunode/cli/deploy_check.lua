@@ -280,7 +280,8 @@ local function check_replay(rollout, name, cause, is_minority)
     refuse("%s. Start the members and then roll back on all of them, or deploy a correction of the code that ran; to "
       .. "accept the risk, run `%s`", risk, messages.catch_up(name))
   end
-  files.complain("warning: " .. risk)
+  files.complain(("warning: %s. To be safe, raise `version`, or start the members and then deploy to all of them")
+    :format(risk))
 end
 
 ---Refuses a release with which the members would not start, and a rollback that may change their data. In a task.

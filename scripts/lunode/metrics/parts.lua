@@ -75,6 +75,7 @@ end
 ---@class lunode.code_report
 ---@field running string?  names the code that runs; members with the same code have the same name for it
 ---@field rollback string?  the name of what the release has replaced, or "unfinished" during another deploy
+---@field rollback_obstacle string?  why a rollback to that release would be refused
 ---@field deploy "pending"|"rejected"|"stuck"|"mixed"|nil  the state of other code, or of the running code's data
 ---@field reason string?  for that state
 ---@field is_unequal boolean?  it is "mixed", and the members have compared their states and found a difference

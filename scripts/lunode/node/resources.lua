@@ -7,6 +7,7 @@
 
 local collections = require "lunode.collections"
 local file_io = require "lunode.file_io"
+local global_changes = require "lunode.node.global_changes"
 local hash = require "lunode.hash"
 local listeners = require "lunode.node.listeners"
 local logger = require "lunode.logger"
@@ -56,6 +57,7 @@ local MAX_NAMED = 10 -- requests in a line of the log
 ---@field predecessors lunode.node.resources[]  sets whose listening sockets it takes over
 ---@field is_rehearsal boolean  it is closed before the loop runs again, so it must not take or connect to anything
 ---@field has_run boolean?  its code has been in service, and not only tried
+---@field globals lunode.node.global_changes  that its code has made while it loaded
 ---@field is_retired boolean
 ---@field is_closed boolean
 ---@field is_displaced boolean  other code has taken one of its top-level listeners
@@ -78,7 +80,7 @@ function M.new(related)
     taken = {}, files = {}, file_count = 0, is_displaced = false, listeners = {}, predecessors = {},
     handlers = setmetatable({}, WEAK_KEYS), deadline = math.huge, is_rehearsal = false, is_retired = false,
     is_closed = false, borrowers = 0, on_take_over = {}, versions = related and related.versions or {},
-    routes = setmetatable({}, WEAK_KEYS), served = setmetatable({}, WEAK_KEYS),
+    routes = setmetatable({}, WEAK_KEYS), served = setmetatable({}, WEAK_KEYS), globals = global_changes.new(),
   }, metatable)
 end
 
@@ -449,8 +451,9 @@ end
 
 -- ---------------------------------------------------------------- loading
 
----The code will not run: closes what it has opened, and gives back the listeners that it has taken.
+---The code will not run: closes what it has opened, gives back the listeners that it took, and restores the globals.
 function methods:discard()
+  self.globals:undo()
   self.name, self.is_loading, self.is_retired, self.is_closed = "", false, true, true
   M.on_dismissed(self)
   if self.is_whole and (self.opened[1] or self.taken[1]) then

@@ -32,6 +32,8 @@ local CHANGE_PATIENCE = 10
 ---@field running? fun(): lunode.raft.machine, string  for the simulator: a script's current machine, and its code's id
 ---@field on_apply_failure? fun(save_earlier: fun(machine: lunode.raft.machine))  called before the member stops. The
 ---  argument saves the state before that entry, or raises an error
+---@field may_apply? fun(): boolean  whether the machine's code is the right one for the next command
+---@field holds_proposals? fun(): boolean?  whether a leader keeps proposals out of its log for now
 ---@field before_role? fun()  called when the role changes, before any pending request ends
 
 ---@class lunode.raft.admin_parts
@@ -99,6 +101,7 @@ local CHANGES = { add = true, promote = true, demote = true, remove = true, rebu
 -- The leader does it; fn(ok, text, definite, passing): a definite refusal that passes may be asked again soon.
 local function change_here(admin, change, fn)
   local control, core = admin.control, admin.control.core
+  local release = core:committed_config().release or {}
   local function finish(_, err)
     if err then
       fn(false, err.message, err.definite, err.passing)
@@ -108,8 +111,7 @@ local function change_here(admin, change, fn)
   end
   if change.kind == "transfer" then
     control.transfer(change.id, finish)
-  elseif change.kind == "release"
-    and collections.equal(core:committed_config().release, { generation = change.generation, name = change.id }) then
+  elseif change.kind == "release" and release.generation == change.generation and release.name == change.id then
     loop.defer(function() fn(true) end) -- each member of a deploy asks
   elseif change.kind == "rebuild" then
     admin.repair:begin_rebuild(change.id, change.address, fn)
@@ -296,6 +298,7 @@ local function member_row(admin, id, answers, leader, commit, map)
     "code", tostring(code.running or ""), "deploy", tostring(code.deploy or ""),
     "deploy-reason", tostring(code.reason or ""), "compared", own and tostring(own.compared or "") or "",
     "differs", (own and own.differs or code.is_unequal) and "yes" or "no", "rollback", tostring(code.rollback or ""),
+    "rollback-obstacle", tostring(code.rollback_obstacle or ""),
   }
 end
 

@@ -47,6 +47,31 @@ local names = assert(require("lunode.file").list "plugins")
 local plugin = #names == 1 and require("plugins." .. names[1]:match "%w+") or 0
 local function label() return number .. " " .. (plugin == number and require "part" or plugin) end]]
 
+-- The ways in which a library shares a function with the rest of the process: its definition, and its use.
+local SHARED = {
+  global = { "function shared() return %d end", "shared()" },
+  field = { "Util = Util or {} function Util.shared() return %d end", "Util.shared()" },
+  library = { "function string.shared() return %d end", "string.shared()" },
+}
+M.SHARED = { "global", "field", "library" }
+
+-- A service's `_G` is its own, and a chunk of `load` would keep the deploy from finding a machine's version.
+local function label_of_shared(kind, app)
+  local definition, use = table.unpack(SHARED[app.shares])
+  local chunk = kind.family == "service" and "load(%q)()" or "do local _ENV = _G %s end"
+  chunk = chunk:format(definition:format(app.number))
+  return ('%s\nlocal function label() return number .. " " .. %s end'):format(chunk, use)
+end
+
+-- Returns false if the read fails definitely.
+local LATE_GET = [[
+function methods.late_get(_, key, seconds)
+  require("lunode.task").sleep(seconds)
+  local ok, err = raft:read()
+  assert(ok or err.definite, "an indefinite error")
+  return ok and rows:get(key) or false
+end ]]
+
 local KV = [[
 local kv = require "lunode.kv"
 kv.command("LABEL", { arity = 2, flags = { "readonly" }, keys = { 1, 1, 1 }, run = label })
@@ -69,18 +94,17 @@ local WORKER = 'require("lunode.workers").start "job" '
 -- It objects in `start`, after the members before it have switched.
 local function custom_script(script, app)
   local worker = app.flaw == "worker" and WORKER or ""
-  script = script:gsub("self:serve", "methods.label = label guard() " .. worker .. "%0")
+  script = script:gsub("self:serve", "methods.label = label guard() " .. worker .. LATE_GET .. "%0")
   script = script:gsub("machine.forward =", ("machine.version = %d %%0"):format(app.version))
   script = script:gsub("local function apply%(entry%)", "%0 version = entry.version")
-  if app.flaw == "snapshot" then
-    script = script:gsub("snapshot = function%(%)", '%0 error "a failing snapshot"', 1)
-  end
   return app.flaw == "entry" and script:gsub("touch = function%(%)", '%0 error "a failing entry"') or script
 end
 
 local function script_of(kind, app)
   if app.flaw == "top level" then
     return 'error "a failing top level"'
+  elseif app.flaw == "module" then
+    return 'require "absent"'
   end
   local head = app.flaw == "worker" and WORKER or ""
   local script = kind.script and kind.script:gsub("%.%. text", "%0 .. mark()")
@@ -95,16 +119,17 @@ end
 
 ---@param kind table  of spec/guarantees/kinds
 ---@param app { number: integer, version: integer, is_sharded: boolean?, step: string?, flaw: string?,
----  has_library: boolean?, has_plugin: boolean?, weight: integer? }  `append` adds `weight` times "+" to its text, and
----  a machine one more for each version after the first
+---  has_library: boolean?, has_plugin: boolean?, shares: string?, weight: integer? }  `append` adds `weight` times "+"
+---  to its text, and a machine one more for each version after the first
 ---@return table<string, string> files  by path
 function M.files(kind, app)
   local label = app.has_library and LABEL_OF_LIBRARY or app.has_plugin and LABEL_OF_PLUGIN or LABEL
   local module = "return " .. app.number
+  label = app.shares and label_of_shared(kind, app) or label
   return {
     [M.SCRIPT] = HEAD:format(app.number, app.weight or 0, label) .. script_of(kind, app)
       .. (app.flaw == "syntax" and " end" or ""),
-    ["./part.lua"] = app.flaw ~= "module" and module or nil,
+    ["./part.lua"] = module,
     ["./lib/unlogged.lua"] = app.has_library and module or nil,
     ["./fee.lua"] = app.has_library and module or nil,
     [("./plugins/p%d.lua"):format(app.number)] = app.has_plugin and module or nil,

@@ -143,12 +143,13 @@ function methods:replace(index, is_bare)
   return { { "cluster", "wait", self.members[index].id, through }, { "cluster", "remove", lost.id, through } }
 end
 
-local KV_NAMES = { append = "MARK" }
+local KV_NAMES, TIMEOUTS = { append = "MARK" }, { late_get = 20 }
 
 ---Calls an operation on a new connection, in a task of a client. Returns nil after any error.
 function methods:call(member, name, ...)
   if self.kind.family ~= "kv" then
-    local peer <close> = require("lunode.rpc").peer(("%s:%d"):format(member.host, PORT), { timeout = 1 })
+    local address = ("%s:%d"):format(member.host, PORT)
+    local peer <close> = require("lunode.rpc").peer(address, { timeout = TIMEOUTS[name] or 1 })
     return peer:call(name, { ... })
   end
   local connection = connections.connect { host = member.host, port = PORT, patience = 1 }

@@ -7,6 +7,8 @@ local operators = require "spec.workloads.releases.operator"
 
 local M = {}
 
+local HELD = 5 -- seconds for which a deploy may hold writes
+
 -- The groups of a sharded deployment have one member each.
 M.KINDS = {}
 for _, kind in ipairs(apps.KINDS) do
@@ -72,6 +74,7 @@ end
 local COMMANDS = {
   { "an edit", always, function(run) return run:new_app() end },
   { "a higher version", has_versions, function(run) return run:new_app { version = 2, step = "migrate" } end },
+  { "a dry run", always, function(run) return run:new_app { is_dry_run = true } end },
   { "a rollback", always, function() end },
   { "the plain files", always, function(run) return run.first end },
   { "an objection", always, function(run)
@@ -89,6 +92,7 @@ local COMMANDS = {
 local POINTS = {
   ["an edit"] = { "stage first", "prepare last", "try first", "commit first" },
   ["a higher version"] = { "try first", "try last", "commit first" },
+  ["a dry run"] = { "prepare last" },
   ["a rollback"] = { "status last", "try last", "commit first" },
   ["the plain files"] = { "commit first" },
   ["an objection"] = { "try first" },
@@ -99,6 +103,34 @@ local OF_SERVICES = { ["try first"] = "reload first", ["try last"] = "prepare la
 local function crash(run, member)
   run.world:crash(member.node)
   run.world:restart(member.node)
+end
+
+-- The members have no reason to abandon the deploy, but must take writes again.
+local function hang(run)
+  local began = run.world.now
+  run:ask("append", { run.cluster.members[1], last_member(run) }, " ")
+  assert(run.world.now < began + HELD, "a command that hangs holds the writes")
+  run:write()
+end
+
+local function change_leader(run)
+  for i, member in ipairs(run.cluster.members) do
+    local driver = run.runtimes[member.node].driver
+    if member.node.state == "up" and driver:is_leader() then
+      member.node.loop:call(driver.transfer, driver, "n" .. i % 3 + 1, function() end)
+    end
+  end
+  run:write()
+end
+
+-- It still answers the command.
+local function slow_down(run)
+  local nodes = run.cluster:nodes()
+  run.world:fault { kind = "disk_latency", nodes = { nodes[3] }, seconds = 0.7, duration = 5 }
+  for _ = 1, 3 do
+    run:start_calls()
+    run.world:run(0.1)
+  end
 end
 
 -- Each acts while the command waits.
@@ -112,6 +144,9 @@ local CUTS = {
     run.world:kill(command)
     run:cut_power()
   end },
+  { "the command hangs", is_machine, hang },
+  { "the leader changes", is_machine, change_leader },
+  { "the last member lags", is_machine, slow_down },
   { "another deploy", always, function(run) run:deploy(run:new_app(), { is_disturbed = true }) end },
   { "a backup is restored", function(kind) return kind.size == 1 or has_followers(kind) end,
     function(run, _, states) run:check_backup(states) end },
@@ -152,7 +187,7 @@ local function deploy_until_sync(run, app, n, is_total)
       run.world:at(member.node.loop:time(), cut, member)
     end
   end)
-  run:deploy(app, { is_disturbed = true, is_quiet = true, on_start = function(node) command = node end })
+  run:deploy(app, { is_disturbed = true, on_start = function(node) command = node end })
   unwatch()
   return count >= n
 end
@@ -186,11 +221,10 @@ local function roll_back_stopped(run)
   return refusals
 end
 
--- The new `apply` has the same version, which is safe only because no write is in flight.
 local function change_apply(run, flaw)
-  for _, fields in ipairs { {}, { weight = 1, flaw = flaw } } do
+  for _, fields in ipairs { { weight = 0 }, { weight = 1, flaw = flaw } } do
     run:check()
-    run:deploy(run:new_app(fields), { is_quiet = true })
+    run:deploy(run:new_app(fields))
   end
   run:check()
   run:write()
@@ -206,6 +240,43 @@ local function leave_behind(run)
   run:write()
   return member
 end
+
+-- The member starts with its old release, because nobody can give it the new one yet.
+local function read_across_switch(run)
+  run:check()
+  local member = leave_behind(run)
+  run:deploy(run:new_app())
+  run:write()
+  run:stop { run.cluster.members[1], run.cluster.members[2] }
+  run.world:restart(member.node)
+  run:running { member }
+  run:start_read(member, 0)
+end
+
+local function deploy_without_quorum(run)
+  run:check()
+  run:deploy(run:new_app()) -- the log names no release for the plain files
+  run:write()
+  local survivor = run.random:pick(run.cluster.members)
+  for _, member in ipairs(run.cluster.members) do
+    if member ~= survivor then
+      run.world:kill(member.node)
+    end
+  end
+  run.world:run(3)
+  assert(run:deploy(run:new_app(), { is_disturbed = true }) == 0, "a deploy without a quorum fails")
+  run:start_all()
+  for _ = 1, 8 do
+    run:start_calls()
+    run.world:run(0.3)
+  end
+end
+
+-- The log names no boundary for a deploy to stopped members, so the machines of these histories keep their `apply`.
+local KEEPS_APPLY = {
+  ["a stopped deploy and a rollback"] = true,
+  ["a deploy to one member, to which another objects"] = true,
+}
 
 local SEQUELS = {
   { "a rollback", always, roll_back },
@@ -235,6 +306,8 @@ local SEQUELS = {
     run:replace(run.random:integer(1, 3))
     roll_back(run)
   end },
+  { "a read that waits on a member that has missed a deploy", is_machine, read_across_switch },
+  { "a deploy without a quorum", is_machine, deploy_without_quorum },
   { "another apply, a power failure and a stopped rollback", is_machine, function(run)
     change_apply(run)
     run:cut_power()
@@ -331,13 +404,14 @@ end
 
 local function play(run, history)
   local syncs = 0
-  run:deploy(run:new_app(), { is_quiet = true })
+  run.keeps_apply = KEEPS_APPLY[history.sequel]
+  run:deploy(run:new_app())
   if history.is_absent then
     run.world:kill(run.cluster.members[2].node)
     run:ask("get", { run.cluster.members[1], last_member(run) })
   end
   local unwatch = watch_syncs(run, function() syncs = syncs + 1 end)
-  run:deploy(run:new_app(), { is_quiet = true })
+  run:deploy(run:new_app())
   unwatch()
   run:write()
   local app = find(COMMANDS, history.command)(run)

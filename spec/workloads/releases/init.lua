@@ -16,7 +16,8 @@ local COMMAND_SECONDS = 900 -- it waits two minutes for each member that does no
 local FAULTS = { "crash", "crash", "kill", "kill", "pause", "split", "isolate", "one_way", "reset", "half_open",
   "disk_eio", "disk_enospc", "disk_stall", "disk_torn" }
 local REFUSALS = {
-  syntax = "expected", module = "the module part", objection = "an objection", botched = "botched", stuck = "get stuck",
+  syntax = "expected", module = "module 'absent' not found", objection = "an objection",
+  botched = "botched", stuck = "get stuck",
 }
 local NOTICE_SECONDS = 40 -- until a member notices that the command's machine is gone
 
@@ -218,6 +219,7 @@ end
 local function new_app(run, fields)
   run.last = run.last + 1
   local app = { number = run.last, version = run.app.version, is_sharded = run.app.is_sharded, has_plugin = true }
+  app.weight = run.last % 3
   return collections.merge(app, fields)
 end
 
@@ -411,14 +413,15 @@ local function miss_deploy(run, number, is_replaced)
   local index = run.random:integer(1, #cluster.members)
   local others = { table.unpack(cluster.members) }
   local absent = table.remove(others, index)
-  world:kill(absent.node) -- before the writes, or it would apply its own copies until the snapshot arrives
+  ask_each(run, others, "append", "a", "x")
+  world:kill(absent.node)
   ask_each(run, others, "append", "a", "x")
   local value = ask_each(run, others, "get", "a")[1]
   for _, member in ipairs(others) do -- the cut of the log is then slower than a member's start
     world:fault { kind = "disk_latency", nodes = { member.node }, seconds = 0.1, duration = 10 }
   end
   local code, output = deploy(run, { number = number, version = 1, weight = number })
-  assert(code == 0 and not output:find "earlier entries", output)
+  assert(code == 0, output)
   if is_replaced then
     cluster:replace(index, true)
   else
@@ -440,17 +443,14 @@ local function start_idle(world, kind)
 end
 
 ---At the second missed deploy, the leader may still have the snapshot that it has sent after the first.
-function M.start_after_deploy(world, kind, is_replaced)
+---@param is_first boolean  the first missed deploy replaces the plain files, to which no member can return
+function M.start_after_deploy(world, kind, is_replaced, is_first)
   local run = start_idle(world, kind)
-  insist(run, { number = 1, version = 1 })
-  miss_deploy(run, 2, false)
+  if not is_first then
+    insist(run, { number = 1, version = 1 })
+  end
+  miss_deploy(run, 2, is_first and is_replaced)
   miss_deploy(run, 3, is_replaced)
-end
-
----Deploys a machine whose `snapshot` fails, so that no member can drop the earlier entries.
----@return integer code, string output
-function M.deploy_failing_snapshot(world, kind)
-  return deploy(start_idle(world, kind), { number = 1, version = 1, flaw = "snapshot" })
 end
 
 return M

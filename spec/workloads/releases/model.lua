@@ -70,16 +70,18 @@ end
 
 ---@param place string  which value the write has extended
 ---@param length integer  of that value, as the reply has it
-function methods:acknowledge(place, token, length)
-  table.insert(self.writes, { place = place, token = token, length = length })
+---@param time number  of the reply
+function methods:acknowledge(place, token, length, time)
+  table.insert(self.writes, { place = place, token = token, length = length, time = time })
 end
 
 ---Another `apply` adds another number of "+", which moves the end of this write and of all later ones.
-function methods:check_value(place, value)
+---@param began number  when the read of the value began
+function methods:check_value(place, value, began)
   for _, write in ipairs(self.writes) do
-    if write.place == place then
+    if write.place == place and write.time < began then
       local first, last = value:find(" " .. write.token .. "%f[%D]%+*")
-      assert(first, "an acknowledged write was lost")
+      assert(first, "a read lacks an acknowledged write")
       assert(last == write.length, "an acknowledged write has changed")
       assert(not value:find(" " .. write.token .. "%f[%D]", last), "a write was applied twice")
     end

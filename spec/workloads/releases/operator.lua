@@ -12,7 +12,6 @@ local methods = {}
 local TICKS = 1.2 -- seconds in which a member ends a lost deploy, and follows its log
 local DEADLINE = 60 -- seconds
 local COMMAND_SECONDS = 900 -- it waits two minutes for each member that does not answer
-local MAX_WRITES = 8 -- during a command, and again after it has waited
 
 -- ---------------------------------------------------------------- clients
 
@@ -29,7 +28,7 @@ local function append(self, member)
   local token, key = self.tokens, clusters.KEYS[member.shard]
   local length = self.cluster:call(member, "append", key, " " .. token)
   if length then
-    self.model:acknowledge(place_of(self, member, key), token, length)
+    self.model:acknowledge(place_of(self, member, key), token, length, self.world.now)
   end
 end
 
@@ -50,24 +49,49 @@ function methods:write()
   self:on_each(function(member) append(self, member) end)
 end
 
-local function write_during(self, command)
+local function number_in(label)
+  return tonumber(label:match "^(%d+) %1$" or error "a module is from another release")
+end
+
+---Starts a read whose handler first waits for so many seconds, if the member is a machine.
+function methods:start_read(member, seconds)
+  local key = clusters.KEYS[member.shard]
+  seconds = self.kind.is_machine and seconds or nil
   spawn(self, function()
-    for i = 1, MAX_WRITES do
-      self.client:require("lunode.task").sleep(self.random:between(0, 0.02))
-      if command.state == "up" then
-        append(self, self.cluster.members[i % #self.cluster.members + 1])
-      end
+    local began = self.world.now + (seconds or 0)
+    local value, err = self.cluster:call(member, seconds and "late_get" or "get", key, seconds)
+    if value then
+      self.model:check_value(place_of(self, member, key), value, began)
+    elseif seconds and err then
+      assert(not err.message:find "map%.lua", "a read fails in its handler: " .. err.message)
     end
+  end)
+end
+
+---Starts a write, and a read or a look at the code, each through some member.
+function methods:start_calls()
+  local random, members = self.random, self.cluster.members
+  local writer, reader, delay = random:pick(members), random:pick(members), random:between(0, 0.005)
+  spawn(self, function()
+    self.client:require("lunode.task").sleep(delay)
+    append(self, writer)
+  end)
+  if not self.shares or random:chance(0.5) then
+    return self:start_read(reader, random:pick { 0, random:spread(0.001, 0.5) })
+  end
+  spawn(self, function()
+    local label = self.cluster:call(reader, "label", clusters.KEYS[reader.shard])
+    return label and number_in(label)
   end)
 end
 
 ---Calls an operation on each member until it succeeds.
 ---@return table results  by member
-function methods:ask(name, members)
+function methods:ask(name, members, text)
   local results = {}
   local has_answered = self:on_each(function(member)
     repeat
-      results[member] = self.cluster:call(member, name, clusters.KEYS[member.shard])
+      results[member] = self.cluster:call(member, name, clusters.KEYS[member.shard], text)
     until results[member] or member.node.exit_code or self.client:require("lunode.task").sleep(0.2)
   end, members)
   for _, member in ipairs(members or self.cluster.members) do
@@ -81,7 +105,7 @@ end
 function methods:running(members)
   local labels, numbers = self:ask("label", members), {}
   for i, member in ipairs(members or self.cluster.members) do
-    numbers[i] = tonumber(labels[member]:match "^(%d+) %1$" or error "a module is from another release")
+    numbers[i] = number_in(labels[member])
   end
   return numbers
 end
@@ -131,9 +155,11 @@ function methods:check()
     self.world:run(TICKS)
     numbers = self:running()
   until is_uniform(self, numbers) and self.model:narrow(numbers)
-  local values = self:ask "get"
+  local began, values = self.world.now, self:ask "get"
   for _, member in ipairs(self.cluster.members) do
-    self.model:check_value(place_of(self, member, clusters.KEYS[member.shard]), values[member])
+    self.model:check_value(place_of(self, member, clusters.KEYS[member.shard]), values[member], began)
+    local report = self.runtimes[member.node].code()
+    assert(report.deploy ~= "mixed" or self.is_warned, ("a member is mixed: %s"):format(report.reason))
   end
 end
 
@@ -169,13 +195,13 @@ end
 
 -- ---------------------------------------------------------------- commands
 
----A new release. A machine keeps its `apply` unless `fields` has a weight; other kinds may always change their writes.
+---A new release with other writes. While `keeps_apply` is set, a machine has them only if `fields` has a weight.
 function methods:new_app(fields)
   local newest = self.model:newest()
   self.last = self.last + 1
   return collections.merge({
     number = self.last, version = newest.version, step = newest.step, is_sharded = newest.is_sharded,
-    weight = self.kind.is_machine and newest.weight or self.last % 3,
+    weight = self.kind.is_machine and self.keeps_apply and newest.weight or self.last % 3, shares = self.shares,
   }, fields or {})
 end
 
@@ -183,10 +209,11 @@ local function words_for(app)
   if not app then
     return { "deploy", "--rollback" }, {}
   end
-  return { "deploy", app.number == 0 and "--plain-files" or apps.SCRIPT }
+  return { "deploy", app.number == 0 and "--plain-files" or apps.SCRIPT, app.is_dry_run and "--dry-run" or nil }
 end
 
--- Lets a history act after the reply to a step, and notes whether the command has asked for a commit.
+-- Has clients call during each step, lets a history act after the reply to one, and notes whether the command has asked
+-- for a commit.
 local function watch_calls(self, node, rpc)
   local open = rpc.peer
   function rpc.peer(address, ...)
@@ -194,6 +221,9 @@ local function watch_calls(self, node, rpc)
     local function call(_, method, args, ...)
       local step = method == "release" and args[1] or method
       command.may_commit = command.may_commit or step == "commit" or step == "reload"
+      if not (command.is_quiet or step == "progress") then
+        self.world:at(self.world.now, self.start_calls, self)
+      end
       local result, err = peer:call(method, args, ...)
       if command.point == step .. " " .. address:match "^[^:]*" then
         command.point, command.is_stalled = nil, true
@@ -222,7 +252,8 @@ local function conclude(self, app, command, is_disturbed)
     and (output:find "the old code stays" or output:find "nothing was committed")
   local is_bad = app and (app.flaw == "objection" or app.flaw == "worker")
   assert(code ~= 2 and (is_disturbed or code == 0 or code == 1), "a command fails without a fault: " .. output)
-  if code == 0 then
+  self.is_warned = self.is_warned or output:find "acknowledged writes" ~= nil
+  if code == 0 and not (app and app.is_dry_run) then
     assert(not is_bad, "a bad release was accepted")
     self.model:commit(self.model:after(app), true)
     self.is_unfinished = false
@@ -254,13 +285,10 @@ function methods:deploy(app, plan)
     words[#words + 1] = "/" .. member.id
   end
   local node = self.cluster:command(words, files or apps.files(self.kind, app))
-  local command = { node = node, point = plan.point }
+  local command = { node = node, point = plan.point, is_quiet = plan.is_quiet }
   self.commands[node] = command
   if plan.on_start then
     plan.on_start(node)
-  end
-  if not plan.is_quiet then
-    write_during(self, node)
   end
   self.world:run_until(function() return command.is_stalled or node.state ~= "up" end, COMMAND_SECONDS)
   if command.is_stalled then
@@ -268,7 +296,6 @@ function methods:deploy(app, plan)
     plan.act(node, table.move(self.model.states, 1, #self.model.states, #states + 1, states))
     command.is_stalled = false
     self.world:run_until(function() return command.has_resumed or node.state ~= "up" end)
-    write_during(self, node)
   end
   assert(self.world:run_until(function() return node.state ~= "up" end, COMMAND_SECONDS), "a command hangs")
   return conclude(self, app, command, plan.is_disturbed or plan.point ~= nil)
@@ -281,7 +308,9 @@ end
 function methods:deploy_on(member, app, to)
   local words, files = words_for(app)
   words[3], words[4] = "/" .. member.id, to and "--to=" .. to
-  return self.cluster:command_on(member, words, files or apps.files(self.kind, app))
+  local code, output = self.cluster:command_on(member, words, files or apps.files(self.kind, app))
+  self.is_warned = self.is_warned or output:find "acknowledged writes" ~= nil
+  return code, output
 end
 
 ---The same for each member. REQUIRES: all are down, and none lags.
@@ -315,6 +344,7 @@ function M.start(world, kind)
     world = world, kind = kind, first = first, model = models.new(first), random = world:stream "operator",
     last = 0, tokens = 0, commands = {}, runtimes = {},
   }, { __index = methods })
+  self.shares = self.random:chance(0.6) and self.random:pick(apps.SHARED) or nil
   world:on_load(function(node, name, module)
     if name == "lunode.rpc" and self.commands[node] then
       watch_calls(self, node, module)

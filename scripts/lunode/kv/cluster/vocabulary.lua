@@ -12,6 +12,7 @@ local log_commands = require "lunode.kv.log_commands"
 local logger = require "lunode.logger"
 local msgpack = require "lunode.msgpack"
 local resp = require "lunode.resp"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
@@ -117,6 +118,18 @@ function methods:refusal(entry)
     end
   end
   self.known[entry] = true
+end
+
+---Why a custom command of this member cannot be written to the log yet. Tells the others of new ones at once.
+---@param commands table<string, lunode.kv.entry>
+---@return string?
+function methods:unknown(commands)
+  self:tick()
+  for _, name in ipairs(sorted.keys(commands)) do
+    if self:refusal(commands[name]) then
+      return ("another member has not reported the command %s"):format(name)
+    end
+  end
 end
 
 ---Why ACL rules cannot be written to the log: a member rejects or drops a rule for a command that it does not know.

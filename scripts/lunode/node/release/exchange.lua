@@ -1,10 +1,11 @@
 -- Passes releases between the members of a cluster, because a log has only their names. A service needs this only for a
 -- process that starts: its log has the whole release.
 --
---   "release" generation name [bytes previous [false replaced]]      `replaced`: the bytes of `previous`
---   "release" generation name false previous outline                 over a link that is not authenticated
+--   "release" generation name [bytes previous [has_boundary replaced]]   `replaced`: the bytes of `previous`
+--   "release" generation name false previous outline                     over a link that is not authenticated
 
 local auth = require "lunode.raft.links.auth"
+local collections = require "lunode.collections"
 local loop = require "lunode.loop"
 local outlines = require "lunode.node.release.outline"
 local releases = require "lunode.node.release"
@@ -72,7 +73,7 @@ local function receive(member, record, bytes, replaced)
     err = member:switch(release) -- first, because no deploy may have checked it here, and the old code can still serve
   end
   local earlier = type(replaced) == "string" and releases.decode(replaced) or nil
-  return err or member:commit(release, record.generation, record.previous, earlier)
+  return err or member:commit(release, record, earlier)
 end
 
 -- The sender is not trusted, so the log must name the release, and its contents come from this member's own files.
@@ -84,7 +85,7 @@ local function receive_outline(member, record, outline)
   local scripts = member.settings.load or { member.deployer.script }
   local bytes = #scripts == 1 and outlines.fill(outline, scripts[1], logged.name)
   if bytes then
-    return receive(member, { generation = logged.generation, name = logged.name, previous = record.previous }, bytes)
+    return receive(member, collections.merge({ previous = record.previous }, logged), bytes)
   end
 end
 
@@ -107,7 +108,8 @@ local function send(self, to)
   self.sent[to] = { generation = own.generation, at = loop.now() }
   if self:passes_bytes() then
     local bytes = own.current and own.current.bytes or ""
-    self.peers.tell(to, own.generation, own.name, bytes, own.previous or false, false, replaced_bytes(self, #bytes))
+    self.peers.tell(to, own.generation, own.name, bytes, own.previous or false, own.has_boundary or false,
+      replaced_bytes(self, #bytes))
   elseif own.current and self.member.log then
     self.peers.tell(to, own.generation, own.name, false, own.previous or false, outlines.of(own.current))
   end
@@ -137,7 +139,7 @@ local function on_message(self, from, generation, name, bytes, previous, outline
     return
   end
   self.announced[from] = name
-  local own, theirs = member.store, { generation = generation, name = name }
+  local own, theirs = member.store, { generation = generation, name = name, has_boundary = outline == true or nil }
   theirs.previous = type(previous) == "string" and previous or nil
   if self.ahead then
     self.ahead[from] = is_newer(theirs, own) and theirs or nil

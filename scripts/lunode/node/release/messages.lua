@@ -21,6 +21,15 @@ function M.catch_up(name, data)
   return ("lunode deploy %s %s"):format(option, data or "DATA…")
 end
 
+---The warning for a custom machine whose members change their code at different entries.
+---@param cause string
+---@param remedy string  besides a higher version
+---@return string
+function M.no_boundary(cause, remedy)
+  return ("%s, so the log cannot say which code applies an entry; if `apply` differs and its `version` does not, "
+    .. "acknowledged writes may change. Raise `version`, or %s"):format(cause, remedy)
+end
+
 ---@param old string[]  the commands of the running code
 ---@param new string[]
 ---@return string? warning

@@ -21,14 +21,16 @@
 -- form of a removed server, which all earlier versions of lunode keep through their own changes:
 --
 --   "removed lunode.release.1" SP generation ":" name LF
+--   "removed lunode.boundary.1" SP generation LF             that deploy takes effect at the entry which first names it
 
 local M = {}
 
-local RELEASE = "lunode.release.1"
+local RELEASE, BOUNDARY = "lunode.release.1", "lunode.boundary.1"
 
 ---@class lunode.raft.release
 ---@field generation integer  rises with each deploy
 ---@field name string
+---@field has_boundary boolean?  the commands before its entry belong to the earlier release: see node/custom/boundary
 
 ---@class lunode.raft.member
 ---@field id string
@@ -81,7 +83,7 @@ end
 ---@return string? err
 function M.new(list)
   local members, removed, ids, voters = {}, {}, {}, {}
-  local release
+  local release, boundary
   for _, member in ipairs(list) do
     if not M.is_id(member.id) then
       return nil, ("%q is not an id: use at most 64 letters, digits, _ . and -"):format(tostring(member.id))
@@ -95,6 +97,8 @@ function M.new(list)
     local generation, name = (member.address or ""):match "^(%d+):(%w+)$"
     if member.removed and member.id == RELEASE and math.tointeger(generation) then
       release = { generation = math.tointeger(generation), name = name }
+    elseif member.removed and member.id == BOUNDARY then
+      boundary = math.tointeger(member.address)
     elseif member.removed then
       removed[member.id] = { id = member.id, address = member.address, removed = true }
     else
@@ -103,6 +107,9 @@ function M.new(list)
       }
       ids[#ids + 1] = member.id
     end
+  end
+  if release and release.generation == boundary then -- a leader of 0.8.0 keeps the line of an earlier deploy
+    release.has_boundary = true
   end
   table.sort(ids)
   for _, id in ipairs(ids) do
@@ -120,6 +127,7 @@ local function all(self, release)
   release = release or self.release
   if release then
     list[1] = { id = RELEASE, removed = true, address = ("%d:%s"):format(release.generation, release.name) }
+    list[2] = release.has_boundary and { id = BOUNDARY, removed = true, address = tostring(release.generation) } or nil
   end
   for _, id in ipairs(self.ids) do
     list[#list + 1] = self.members[id]
@@ -208,25 +216,27 @@ local changes = {
   end,
 }
 
-local function with_release(self, generation, name)
+local function with_release(self, change)
+  local generation, name = change.generation, change.id
   if math.type(generation) ~= "integer" or not (name and is_disk(name)) then
     return nil, "the release is malformed"
   elseif generation <= (self.release and self.release.generation or 0) then
     return nil, "the log has this deploy already, or a later one"
   end
-  return M.new(all(self, { generation = generation, name = name }))
+  return M.new(all(self, { generation = generation, name = name, has_boundary = change.has_boundary }))
 end
 
 ---The configuration after a change of one server, so that any majority of the old and of the new one have a server in
 ---common (4.1).
----@param change { kind: string, id: string, address?: string, disk?: string, generation?: integer }  kind: "add", as
----  a learner; "promote", "demote", "remove"; or "release", whose name is the id
+---@param change { kind: string, id: string, address?: string, disk?: string, generation?: integer,
+---  has_boundary?: boolean }  kind: "add", as a learner; "promote", "demote", "remove"; or "release", whose name is the
+---  id
 ---@return lunode.raft.config?
 ---@return string? reason
 function methods:with(change)
   local make = changes[change.kind]
   if change.kind == "release" then
-    return with_release(self, change.generation, change.id)
+    return with_release(self, change)
   elseif not make then
     return nil, ("unknown change %s; expected add, promote, demote or remove"):format(tostring(change.kind))
   elseif not M.is_id(change.id) then

@@ -11,12 +11,29 @@ local METHODS = {
   "read", "room", "status", "tell", "transfer",
 }
 
+local function read(driver, owned, refuse_read, fn)
+  local function check(ok, err)
+    local refusal = ok and refuse_read()
+    if refusal or err then
+      return nil, refusal or err
+    end
+    return ok
+  end
+  if not fn then
+    return check(driver:read())
+  end
+  return driver:read(owned(type(fn) ~= "function" and fn or function(ok, err)
+    return fn(check(ok, err))
+  end))
+end
+
 ---@param driver lunode.raft.driver
 ---@param owned? fun(fn: function?): function?  replaces each callback that the script passes
+---@param refuse_read? fun(): lunode.rpc.error?  with `owned`: why the caller would not see the current state
 ---@return lunode.raft.driver
-function M.new(driver, owned)
+function M.new(driver, owned, refuse_read)
   local facade = owned and {
-    read = function(_, fn) return driver:read(owned(fn)) end,
+    read = function(_, fn) return read(driver, owned, refuse_read, fn) end,
     change = function(_, change, fn) return driver:change(change, owned(fn)) end,
     transfer = function(_, to, fn) return driver:transfer(to, owned(fn)) end,
   } or {}

@@ -12,6 +12,7 @@ local M = {}
 
 local CHANGE_HANDS = 2 -- election timeouts in which a transfer must come to an end
 local BACK = 1000 -- milliseconds that a clock may be behind an earlier entry's without a word
+local MAX_WAITING, REQUEST = 16 << 20, 256 -- bytes of the proposals that a leader holds, and of the record of each
 local HEAD, MIN_SEED, MAX_SEED = core.HEAD, math.mininteger, math.maxinteger
 local pack = string.pack
 
@@ -207,6 +208,12 @@ local function announce(self)
     self.control.step { type = "announce", bytes = bytes }
   end
   return self.announced
+end
+
+---Whether the proposals that have gathered are few enough to stay in memory for longer.
+---@return boolean
+function methods:can_wait()
+  return self.space.in_flight + #self.payloads * REQUEST <= MAX_WAITING
 end
 
 ---Steps core with what was asked in this turn.

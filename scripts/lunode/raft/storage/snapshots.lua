@@ -9,7 +9,6 @@
 
 local buggify = require "lunode.buggify"
 local collections = require "lunode.collections"
-local configs = require "lunode.raft.core.config"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -222,7 +221,7 @@ function methods:on_offer(from, frame, reply)
     return logger.debug("raft: %s offered an invalid snapshot", from)
   elseif self.core.installing or self.core.leader and self.core.leader ~= from then
     return -- a leader that is new may offer one before it has said that it leads
-  elseif self.applier.gate and not self.applier.gate(configs.decode(meta.config)) then
+  elseif self.applier.gate and not self.applier.gate(meta) then
     return -- the leader offers it again
   elseif (meta.data ~= nil) ~= (self.applier.machine.attach ~= nil) then
     return logger.warn("raft: %s offered a snapshot of another kind of state machine", from)

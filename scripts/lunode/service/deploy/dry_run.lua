@@ -108,6 +108,7 @@ local function open(self)
     and { number = live.groups.number, ownership = { served = collections.merge({}, live.groups.ownership.served) } }
   self.machine, self.executor = machine, executors.new(machine, member.limits, function() self.body() end)
   self.executor.op.now, self.executor.op.ids = live:now() / 1000, live.ids
+  self.executor.globals = self.code.resources.globals
 end
 
 local function close(self)

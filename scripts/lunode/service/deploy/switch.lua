@@ -66,6 +66,22 @@ local function plan(switch, machine, pending)
   return refusal, migrate, is_resharded, gives_up
 end
 
+-- The old code serves reads between two time slices, so the new code's globals come and go.
+local function run_migrate(switch, executor, migrate)
+  local globals, outer = switch.code.resources.globals, executor.globals
+  local is_hidden = globals.is_undone
+  if is_hidden then
+    executor.globals = globals
+    globals:redo()
+  end
+  local _, _, err = executor:run(migrate, { n = 1, executor.op.machine.version }, true)
+  if is_hidden then
+    executor.globals = outer
+    globals:undo()
+  end
+  return err
+end
+
 ---Runs `migrate`, and writes the rows that make the code take over. REQUIRES: called in the executor's body.
 ---@param switch lunode.service.switch
 ---@param executor lunode.service.executor
@@ -84,7 +100,7 @@ function M.run(switch, executor, pending)
     rows.enter(op)
     executor:scale(FOR_MIGRATION, FOR_INSTRUCTIONS)
     migrate = is_resharded and deferred.resharding(op, migrate) or migrate
-    local _, _, err = executor:run(migrate, { n = 1, machine.version }, true)
+    local err = run_migrate(switch, executor, migrate)
     executor:scale(1)
     op.rows, op.is_resharding, op.definition, op.filling, op.unmigrated = pending, false, nil, nil, nil
     rows.enter(op)

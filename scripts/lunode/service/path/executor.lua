@@ -53,6 +53,7 @@ local EXCEEDED = {
 ---@field runner lunode.runner_object
 ---@field rejection lunode.rpc.error?  the last error that a handler gave on purpose; any other is a crash
 ---@field args table|false  of the handler that is running, or has run last in this time slice
+---@field globals lunode.node.global_changes?  of code that has not taken over: in effect only during its time slices
 ---@field private measuring any[]?  the arguments of `measure`
 ---@field private failures integer  of the store, before this time slice
 ---@field private body fun()
@@ -101,7 +102,13 @@ function methods:resume()
   self.slices, self.failures = self.slices + 1, self.op.machine.store:failures()
   contexts.enter(self.op)
   scheduler.forbid_waiting(CANNOT_WAIT)
+  if self.globals then
+    self.globals:redo()
+  end
   local ok, result = pcall(self.runner.resume, self.runner)
+  if self.globals then
+    self.globals:undo()
+  end
   scheduler.forbid_waiting(nil)
   contexts.enter()
   self.is_suspended = not (ok and result) -- a runner that has raised has to be aborted, too
@@ -115,7 +122,7 @@ end
 function methods:abort()
   if self.is_suspended then
     self.runner:close()
-    self.copying = nil
+    self.copying, self.globals = nil, nil
     self.runner, self.is_suspended, self.op = runners.new(self.body, loop.clock), false, contexts.new(self.op.machine)
     self:scale(1)
     if self.measuring then

@@ -106,6 +106,7 @@ local function load_code(self)
   self.code, self.code_id, self.code_failure = nil, packed and hash.of(0, packed), nil
   if packed and not self.options.is_copy then
     self.code, self.code_failure = (self.options.load_code or codes.unpack)(packed)
+    codes.use(self.code)
     self.unconfigured = not self.code and codes.unpack(packed) or nil
     if self.unconfigured and not self.unconfigured.settings then
       self.unconfigured.resources:discard()

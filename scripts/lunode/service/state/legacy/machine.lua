@@ -59,6 +59,7 @@ end
 
 local function use_code(self, code)
   local machine, definition = self.machine, code.definition
+  codes.use(code)
   machine.code, machine.code_id, machine.version, machine.is_spread = code, code.id, definition.version,
     definition.spread
   self.ctx.machine = definition.spread and machine or nil

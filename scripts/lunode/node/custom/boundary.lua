@@ -1,0 +1,252 @@
+-- Makes the log entry that names a release the boundary between two codes of a custom machine: on every member, the old
+-- `apply` gets the commands before that entry, and the new one gets those after it (docs/internals/deploys.md).
+--
+--   log    … command  command │ release B │ command …
+--   code       release A      │ (trial)   │   release B
+--
+-- A member applies no command with other code than the log names. If it runs a later release, it waits for a snapshot,
+-- or runs the earlier release up to the boundary. That alone is correct. The leader also holds proposals during a
+-- trial, so that a member normally switches once.
+
+local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+local messages = require "lunode.node.release.messages"
+local stores = require "lunode.node.release.store"
+local task = require "lunode.task"
+
+local M = {}
+
+local HOLD = 4 -- seconds for which a leader holds proposals, unless the command asks again
+local MIN_POLL, MAX_POLL = 0.001, 0.05 -- seconds
+
+local is_newer, name_of = stores.is_newer, stores.name_of
+
+---@class lunode.node.custom.boundary
+---@field package member lunode.node.release_member
+---@field package replicated lunode.node.custom.replicated
+---@field package driver lunode.raft.driver
+---@field package is_back boolean  the member runs an earlier release than the one that it has committed
+---@field package is_blocked boolean  the next command belongs to other code than the running one
+---@field package is_due boolean  a task is about to call `follow`
+---@field package offered integer  the index of the last snapshot that a leader has offered
+---@field package waived integer?  the generation whose commands this member applies with other code; 0: the plain files
+---@field package rebuilt integer?  the applied index at which it has asked for a snapshot
+---@field package unlogged { generation: integer, deadline: number }?  see `holds_proposals`
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.node.custom.boundary" }
+
+local function generation_of(release)
+  return release and release.generation or 0
+end
+
+local function schedule(self)
+  if not self.is_due then
+    self.is_due = true
+    task.spawn(function()
+      self.member:in_background(function() return self:follow() end)
+      self.is_due = false
+    end)
+  end
+end
+
+-- Without a boundary, the new code gets the earlier commands too: it may correct an `apply` that has failed at one.
+local function has_right_code(self)
+  local member, logged = self.member, self.driver:applied_release()
+  local staged = member.staged
+  if staged and staged.undo then
+    return not staged.has_boundary or name_of(logged) == staged.name
+  end
+  local newest = assert(stores.newest(member.store, logged))
+  return member:running() == name_of(logged) or not newest.has_boundary or self.waived == generation_of(logged)
+end
+
+---Whether the running code may apply the next command. If not, the member switches in the background.
+---@return boolean
+function methods:may_apply()
+  local was_blocked = self.is_blocked
+  self.is_blocked = not has_right_code(self)
+  if self.is_blocked and not was_blocked then
+    schedule(self)
+  end
+  return not self.is_blocked
+end
+
+---Whether this member, which leads, keeps proposals out of the log until that names the new release.
+---@return boolean
+function methods:holds_proposals()
+  local staged, store, logged = self.member.staged, self.member.store, self.driver:config().release
+  if staged and staged.holds_until then
+    local is_logged = logged ~= nil and logged.name == staged.name
+    return loop.now() < staged.holds_until and not (is_logged or staged.conn.closed)
+  elseif not (store.has_boundary and logged and is_newer(store, logged)) then
+    return false
+  end
+  -- After a deploy without a leader, the release is logged as soon as a majority have announced it.
+  if not self.unlogged or self.unlogged.generation ~= store.generation then
+    self.unlogged = { generation = store.generation, deadline = loop.now() + HOLD }
+  end
+  return loop.now() < self.unlogged.deadline
+end
+
+---Holds proposals for a few seconds from now, while this member leads.
+---@param staged lunode.node.staged_release
+---@return integer? index  of the last entry, if this member leads
+function methods:hold(staged)
+  staged.holds_until = loop.now() + HOLD
+  return self.driver:is_leader() and self.driver:last_index() or nil
+end
+
+---Why a deploy cannot have a boundary now.
+---@return string?
+function methods:obstacle()
+  local store, driver = self.member.store, self.driver
+  if not store.has_boundary and is_newer(store, driver:applied_release()) then
+    return "has not applied the log up to its last deploy"
+  elseif not (driver:config().release or driver:leader()) then
+    return "runs its plain files, and has no leader"
+  end
+end
+
+-- ---------------------------------------------------------------- switching, in a task with the member's lock
+
+local function return_to_committed(self)
+  self.is_back = false
+  self.member.active = self.member:running() -- if the switch fails, the member lacks its release
+  return (self.member:activate())
+end
+
+---A leader offers a snapshot, which an earlier release may be unable to restore.
+---@param index integer
+---@param release lunode.raft.release?  that the snapshot names
+---@return boolean is_acceptable  otherwise the member switches for the next offer
+function methods:accepts_snapshot(index, release)
+  self.offered = index
+  if not self.is_back or name_of(release) == self.member:running() then
+    return true
+  end
+  task.spawn(self.member.in_background, self.member, function()
+    return self.is_back and return_to_committed(self) or nil
+  end)
+  return false
+end
+
+-- The plain files are not kept, and may have been edited since they ran.
+local function switch_back(self, logged)
+  local release = logged and stores.find(self.member.store, logged.name)
+  if not release then
+    return "this member does not keep that code"
+  elseif self.replicated:has_failed_at_next() then
+    return "its `apply` has failed there"
+  end
+  return (self.member:switch(release))
+end
+
+-- The leader can only send the outcome of these commands once the cluster has passed them.
+local function ask_for_snapshot(self, logged)
+  local driver = self.driver
+  if self.rebuilt == driver.applied or not is_newer(driver:committed_config().release, logged) then
+    return false
+  end
+  self.rebuilt = driver.applied
+  return driver:rebuild()
+end
+
+-- The member has committed a later release than the one that the next command needs.
+local function finish_earlier(self, logged)
+  local driver, label = self.driver, messages.label(name_of(logged))
+  local err = switch_back(self, logged)
+  if not err then
+    self.is_back = true
+    logger.info("deploy: %s runs until its entries are applied", label)
+  elseif self.replicated:has_failed_at_next() or not ask_for_snapshot(self, logged) then
+    self.waived = generation_of(logged)
+    if driver:config().release then -- a restored cluster has none
+      logger.warn("deploy: the entries after %d belong to %s, but %s applies them, because %s", driver.applied, label,
+        messages.label(self.member:running()), err:match "[^\n]*")
+    end
+  end
+end
+
+-- The leader has cut its log at the boundary, or is about to, so a member that lacks that entry may get a snapshot.
+local function expects_snapshot(self, logged)
+  local driver = self.driver
+  local commit = driver:commit_index()
+  if commit < self.offered or driver:holds_writes() then
+    return true
+  end
+  return commit < driver:reported_commit() and not is_newer(driver:committed_config().release, logged)
+end
+
+local function unblock(self)
+  local member, logged = self.member, self.driver:applied_release()
+  if member.staged and member.staged.undo then
+    return member:undo_trial()
+  elseif is_newer(logged, member.store) then
+    return member:follow()
+  elseif is_newer(member.store, logged) and not expects_snapshot(self, logged) then
+    finish_earlier(self, logged)
+  end
+end
+
+---Switches to the code that the next command needs.
+---@return string? err
+function methods:follow()
+  local member, driver, err = self.member, self.driver, nil
+  if driver.closed then
+    return nil
+  end
+  self.is_back = self.is_back and member:running() ~= member.store.name
+  local is_on_trial = member.staged and member.staged.undo
+  if self.is_back and not (is_on_trial or is_newer(member.store, driver:applied_release())) then
+    err = return_to_committed(self)
+  elseif self.is_blocked and not has_right_code(self) then
+    err = unblock(self)
+  end
+  if self.is_blocked and has_right_code(self) then
+    driver:go_on()
+  end
+  return err
+end
+
+---Whether this member runs an earlier release than it has committed, or has entries for which it will.
+---@return boolean
+function methods:is_behind()
+  local driver, logged = self.driver, self.driver:applied_release()
+  if self.is_back or driver.closed then
+    return self.is_back
+  end
+  local will_apply = driver:leader() ~= nil and not (driver:refusal() or expects_snapshot(self, logged))
+  return will_apply and is_newer(driver:committed_config().release, logged) and not has_right_code(self)
+end
+
+---Waits until this member has applied an entry, while it has a leader and makes progress.
+---@param index integer?  (default: the last one that the leader has reported as committed)
+---@param seconds number  at most
+---@param patience number  seconds without progress
+function methods:catch_up(index, seconds, patience)
+  local driver, began = self.driver, loop.now()
+  local applied, moved_at = driver.applied, loop.now()
+  index = index or driver:reported_commit()
+  while not self:follow() and driver.applied < index and driver:leader() and not (driver.closed or driver:refusal()) do
+    if driver.applied > applied then
+      applied, moved_at = driver.applied, loop.now()
+    end
+    if loop.now() > math.min(began + seconds, moved_at + patience) then
+      return
+    end
+    task.sleep(math.min(MIN_POLL + (loop.now() - began) / 4, MAX_POLL))
+  end
+end
+
+---@param member lunode.node.release_member  of a custom node with a machine
+---@return lunode.node.custom.boundary
+function M.open(member)
+  local replicated = member.node.replicated
+  replicated.boundary = setmetatable({
+    member = member, replicated = replicated, driver = replicated.driver, is_back = false, is_blocked = false,
+    is_due = false, offered = 0, waived = nil, rebuilt = nil, unlogged = nil,
+  }, metatable)
+  return replicated.boundary
+end
+
+return M

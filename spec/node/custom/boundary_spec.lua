@@ -1,0 +1,180 @@
+-- The switch of a custom machine at one log entry. spec/workloads/releases_model_spec.lua has the generated histories.
+local apps = require "spec.workloads.releases.apps"
+local histories = require "spec.workloads.releases.histories"
+local operators = require "spec.workloads.releases.operator"
+local sim = require "lunode.sim"
+
+local QUIET, DISTURBED = { is_quiet = true }, { is_disturbed = true }
+
+local world, run, members
+
+local function start(kind)
+  world = sim.new { seed = 1 }
+  run = operators.start(world, histories.kind(kind or "table machine"))
+  members = run.cluster.members
+end
+
+local function lunode(files, ...)
+  local words = { "deploy", ... }
+  table.move({ "/n1", "/n2", "/n3" }, 1, 3, #words + 1, words)
+  local command = run.cluster:command(words, files)
+  assert(world:run_until(function() return command.exit_code end, 120))
+  return command.exit_code, command:output "stderr"
+end
+
+local function driver_of(member)
+  return run.runtimes[member.node].driver
+end
+
+local function find_leader()
+  for _, member in ipairs(members) do
+    if driver_of(member):is_leader() then
+      return member
+    end
+  end
+end
+
+local function count_switches(member)
+  local releases, counter = run.runtimes[member.node].releases, { n = 0 }
+  local switch = releases.deployer.switch
+  function releases.deployer.switch(...)
+    counter.n = counter.n + 1
+    return switch(...)
+  end
+  return counter
+end
+
+describe("a deploy of a machine", function()
+  before_each(function() start() end)
+
+  it("runs `start` once on each member, although clients write", function()
+    local counters = { count_switches(members[1]), count_switches(members[2]), count_switches(members[3]) }
+    world:fault { kind = "disk_latency", nodes = { members[3].node }, seconds = 0.05, duration = 60 }
+    assert.equal(0, run:deploy(run:new_app()))
+    assert.equal(0, run:deploy(run:new_app()))
+    run:check()
+    assert.same({ { n = 2 }, { n = 2 }, { n = 2 } }, counters)
+  end)
+
+  it("holds no write after its commit", function()
+    run:deploy(run:new_app(), { point = "commit n1", act = function()
+      local began = world.now
+      run:ask("append", nil, " ")
+      assert.is_true(world.now < began + 0.5)
+    end })
+  end)
+
+  it("holds at most 16 MiB of proposals", function()
+    run:deploy(run:new_app(), { point = "try n3", is_quiet = true, act = function()
+      local leader, done = find_leader(), 0
+      local driver, command = driver_of(leader), require("lunode.msgpack").encode { "touch", ("x"):rep(6 << 20) }
+      for _, expected in ipairs { 0, 0, 3 } do
+        leader.node.loop:call(driver.propose, driver, command, function() done = done + 1 end)
+        world:run(1)
+        assert.equal(expected, done)
+      end
+    end })
+    run:check()
+  end)
+
+  it("exits with 3 while a member still applies entries with the old code", function()
+    run:deploy(run:new_app(), QUIET)
+    local applier = driver_of(members[3]).applier
+    local has_room = applier.state.has_room
+    function applier.state.has_room() return false end
+    run:write()
+    local app = run:new_app()
+    local code, output = lunode(apps.files(run.kind, app), apps.SCRIPT)
+    assert.equal(3, code)
+    assert.matches("does not serve yet on n3", output)
+    applier.state.has_room = has_room
+    members[3].node.loop:call(applier.control.resume)
+    run.model:commit(run.model:after(app), true)
+    run:check()
+  end)
+
+  it("corrects an `apply` that has stopped the majority, through the member that still runs", function()
+    run:deploy(run:new_app { flaw = "entry" }, QUIET)
+    local survivor = find_leader() == members[3] and members[2] or members[3]
+    world:fault { kind = "pause", nodes = { survivor.node }, duration = 3 }
+    run:on_each(function(member) run.cluster:call(member, "touch", "") end, { find_leader() })
+    world:kill(survivor.node)
+    world:run(3)
+    for _, member in ipairs(members) do
+      world:kill(member.node)
+    end
+    world:restart(survivor.node)
+    run:running { survivor }
+    assert.equal(0, run:deploy(run:new_app(), DISTURBED))
+    run.cluster:supervise()
+    world:run(15)
+    run:check()
+  end)
+
+  it("leaves a member without service if it cannot start the old code again", function()
+    local old = run:new_app()
+    run:deploy(old, QUIET)
+    local app = run:new_app { flaw = "objection" }
+    members[1].env.OBJECTS_TO, members[3].env.OBJECTS_TO = tostring(old.number), tostring(app.number)
+    assert.equal(3, (lunode(apps.files(run.kind, app), apps.SCRIPT)))
+    world:run(3)
+    local applied = driver_of(members[1]).applied
+    run:ask("append", { members[2] }, " ")
+    assert.equal(applied, driver_of(members[1]).applied)
+    assert.matches("not committed.*restart it", run.runtimes[members[1].node].health:problem())
+    assert.equal(0, run:deploy(run:new_app()))
+    run:check()
+  end)
+
+  describe("warns that acknowledged writes may change, also in a dry run,", function()
+    local function expect_warning(cause, files, ...)
+      for _, words in ipairs { { "--dry-run", ... }, { ... } } do
+        local code, output = lunode(files, table.unpack(words))
+        assert.equal(0, code, output)
+        assert.matches(cause .. ".*acknowledged writes may change%. Raise `version`, or", output)
+      end
+    end
+
+    it("if it returns to the plain files", function()
+      assert.same({ 0, "" }, { lunode(apps.files(run.kind, run:new_app()), apps.SCRIPT) })
+      expect_warning("plain files", nil, "--plain-files")
+    end)
+
+    it("if it replaces the plain files without a leader", function()
+      world:kill(members[2].node)
+      world:kill(members[3].node)
+      world:run(3)
+      expect_warning("n1 runs its plain files, and has no leader", apps.files(run.kind, run:new_app()), apps.SCRIPT)
+    end)
+  end)
+end)
+
+describe("exit code 0 of a deploy to kv", function()
+  it("means that every member accepts a new command", function()
+    start "kv cluster"
+    local files = apps.files(run.kind, run:new_app())
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("MARK", "FRESH")
+    world:fault { kind = "latency", nodes = { members[3].node }, latency = 0.05, duration = 60 }
+    assert.equal(0, (lunode(files, apps.SCRIPT)))
+    run:on_each(function(member)
+      assert.is_number(select(2, run.cluster:call(member, "FRESH", "a", "x")))
+    end)
+  end)
+end)
+
+describe("the status of a member", function()
+  for _, kind in ipairs { "table machine", "service cluster" } do
+    it("offers no rollback to a lower version, also after a restart: " .. kind, function()
+      start(kind)
+      run:deploy(run:new_app(), QUIET)
+      run:deploy(run:new_app(), QUIET)
+      assert.is_nil(run.runtimes[members[1].node].code().rollback_obstacle)
+      run:deploy(run:new_app { version = 2, step = "migrate" }, QUIET)
+      run:stop()
+      run:check()
+      assert.matches("lower `version`", run.runtimes[members[1].node].code().rollback_obstacle)
+      run:deploy(run:new_app(), QUIET)
+      assert.is_nil(run.runtimes[members[1].node].code().rollback_obstacle)
+    end)
+  end
+end)
