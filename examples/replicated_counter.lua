@@ -10,7 +10,7 @@ local function start(self)
   local counters = {}
 
   local raft = self:replicate {
-    version = 1, -- raise it when `apply` changes, and keep the old behaviour for a lower `entry.version`
+    version = 1, -- raise it if a reload changes `apply`, and keep the old behaviour for a lower `entry.version`
     state = counters, -- lunode saves and restores this table; only `apply` may change it
     apply = function(state, add) -- `add` was validated before it was proposed, so this cannot raise
       state[add.name] = (state[add.name] or 0) + add.n
