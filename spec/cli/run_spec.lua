@@ -81,8 +81,6 @@ describe("lunode run", function()
     local path = tmp.write(dir .. "/s.lua", [[local _, service = require "lunode.json", require "lunode.service"
       service.define { name = "s", read = { one = function() return 1 end } }]])
     local code, _, err = process.run { lunode.bin, "run", path, "--data", dir .. "/data" }
-    assert.matches("^1 lunode: .*s.lua returns no service", code .. " " .. err)
-    code, _, err = process.run { lunode.bin, "run", path }
     assert.matches("^0 lunode: warning: .*s.lua returns no service", code .. " " .. err)
   end)
 

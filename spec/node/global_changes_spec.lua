@@ -9,7 +9,7 @@ describe("the changes of the globals", function()
   local shared, changes
 
   local function change(fn, data)
-    local _ <close> = changes:watch(data)
+    local _ <close> = changes:watch({ modules = {}, resources = { opened = {} } }, data)
     fn()
   end
 
@@ -40,6 +40,26 @@ describe("the changes of the globals", function()
     changes:keep()
     changes:undo()
     assert.is_false(shared.old)
+  end)
+
+  it("are made again for the next code only if a flag outside of the globals may guard them", function()
+    local state = {}
+    change(function() shared.plain = true end, state)
+    change(function() shared.guarded, state.is_done = true, true end, state)
+    changes:undo()
+    assert.is_nil(shared.guarded)
+    changes = global_changes.new()
+    change(function() assert.same({ true }, { shared.guarded, shared.plain }) end)
+    changes:undo()
+    assert.is_nil(shared.guarded)
+    changes:keep()
+  end)
+
+  it("stay where they have replaced a file", function()
+    shared.file = io.stdout
+    change(function() shared.file = io.stderr end)
+    changes:undo()
+    assert.equal(io.stderr, shared.file)
   end)
 
   it("stay in the given data, in a large table, and in lunode's objects", function()
@@ -96,6 +116,20 @@ describe("on a real member,", function()
     write('_G.require "once" assert(ONCE)', NODE)
     run(0, "reload", "--dry-run", "data")
     run(0, "reload", "data")
+  end)
+
+  it("a deploy keeps what the check has set up only once", function()
+    local NODE = 'require("lunode.node").define { name = "s", start = function(self) self:serve {} end }'
+    write("", NODE)
+    start()
+    write("", NODE, [[
+      if not package.loaded.patched then package.loaded.patched = true function string.trim() end end
+      package.loaded.timers = (package.loaded.timers or 0) + (_G.timer and 0 or 1)
+      _G.timer = _G.timer or _G.require("lunode.loop").timer(3600, print)]])
+    run(0, "deploy", "--dry-run", "--directory", "s.lua", "data")
+    assert.equal("nil\n", run(0, "attach", "data", "-e", "string.trim"))
+    run(0, "deploy", "--directory", "s.lua", "data")
+    assert.equal('"function", 1\n', run(0, "attach", "data", "-e", "type(string.trim), package.loaded.timers"))
   end)
 
   it("a service's migration, `serve` and top-level tasks have the new globals, and its old code has not", function()

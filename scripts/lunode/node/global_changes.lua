@@ -2,8 +2,15 @@
 -- versions share those, so the changes of code that is only checked, or is refused, must be undone.
 --
 -- The changes are found by comparing copies of the tables that `_G` leads to. Upvalues are not compared.
+--
+-- Some effects of a top level cannot be undone: a module that the process has loaded, an open socket, a flag in
+-- `package.loaded`. A script that guards its changes with these would not make them a second time. So the changes of
+-- such code are only hidden from the running code, and are made again for the next code that loads.
 
 -- luacheck: read globals _G debug.getmetatable debug.setmetatable package.loaded
+local collections = require "lunode.collections"
+local loop = require "lunode.loop"
+
 local M = {}
 
 local MAX_ENTRIES, MAX_TOTAL = 10000, 200000 -- of one table and of all; anything larger is data, and not code
@@ -14,15 +21,12 @@ local METATABLE = {} -- the key under which a copy has the metatable
 ---@field key any
 ---@field old any
 ---@field new any
+---@field is_lasting boolean  it was made together with an effect that cannot be undone
 
 ---@class lunode.node.table_copy
 ---@field target table
 ---@field keys any[]
 ---@field values table
-
----@class lunode.node.global_watch
----@field copies lunode.node.table_copy[]
----@field keeps_additions boolean?
 
 ---@class lunode.node.global_changes
 ---@field package list lunode.node.global_change[]
@@ -31,7 +35,8 @@ local METATABLE = {} -- the key under which a copy has the metatable
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.global_changes" }
 
-local watch ---@type lunode.node.global_watch?
+local watched ---@type lunode.node.table_copy[]?  while code loads
+local hidden ---@type lunode.node.global_changes?  that are undone, and have lasting changes
 
 ---@return lunode.node.global_changes
 function M.new()
@@ -45,13 +50,11 @@ local function get(target, key)
   return rawget(target, key)
 end
 
-local function replace(change, from, to)
-  if not rawequal(get(change.target, change.key), from) then -- other code has assigned to it since
-    return
-  elseif change.key == METATABLE then
-    debug.setmetatable(change.target, to)
+local function set(change, value)
+  if change.key == METATABLE then
+    debug.setmetatable(change.target, value)
   else
-    rawset(change.target, change.key, to)
+    rawset(change.target, change.key, value)
   end
 end
 
@@ -74,10 +77,14 @@ local function is_lunode_object(value)
   return type(name) == "string" and name:find "^lunode" ~= nil
 end
 
+local function is_lunode_module(name)
+  return type(name) == "string" and name:find "^lunode%f[.%z]" ~= nil
+end
+
 local function process_tables()
   local tables = { [package] = true }
   for name, module in next, package.loaded do -- into a set
-    if type(name) == "string" and name:find "^lunode%f[.%z]" then
+    if is_lunode_module(name) then
       tables[module] = true
     end
   end
@@ -111,37 +118,80 @@ local function copy_reachable(is_seen)
   return copies
 end
 
-local function note_differences(self, copy, keeps_additions)
-  local target = copy.target
-  local function note(key)
-    local old, new = copy.values[key], get(target, key)
+-- Calls `fn(key, old, new)` for each key whose value differs from the copy's.
+local function each_difference(copy, fn)
+  local function compare(key)
+    local old, new = copy.values[key], get(copy.target, key)
     local is_nan = old ~= old and new ~= new
-    if not (rawequal(old, new) or is_nan or old == nil and keeps_additions) then
-      self.list[#self.list + 1] = { target = target, key = key, old = old, new = new }
+    if not (rawequal(old, new) or is_nan) then
+      fn(key, old, new)
     end
   end
   for _, key in ipairs(copy.keys) do
-    note(key)
+    compare(key)
   end
-  for key in next, target do -- the changes are independent of each other
+  for key in next, copy.target do -- the changes are independent of each other
     if copy.values[key] == nil then
-      note(key)
+      compare(key)
     end
   end
 end
 
+-- Code that replaces a file or a socket has probably closed the old one, so the running code needs the new one.
+local function note_differences(self, copy, is_lasting)
+  each_difference(copy, function(key, old, new)
+    if not (type(old) == "userdata" or type(old) == "table" and is_lunode_object(old)) then
+      self.list[#self.list + 1] = { target = copy.target, key = key, old = old, new = new, is_lasting = is_lasting }
+    end
+  end)
+end
+
+-- Returns a function that tells whether the code has had an effect outside of the globals since this call.
+local function watch_effects(script, state)
+  local function count_unowned()
+    return #loop.handles() - #script.resources.opened
+  end
+  local unowned, loaded, data = count_unowned(), copy_of(package.loaded), state and copy_of(state)
+  return function()
+    local has_effect = count_unowned() > unowned
+    for _, copy in ipairs { loaded, data } do
+      each_difference(copy, function(key)
+        local is_module = copy == loaded and (is_lunode_module(key) or script.modules[key] ~= nil)
+        has_effect = has_effect or not is_module
+      end)
+    end
+    return has_effect
+  end
+end
+
+local function adopt_hidden(self, list)
+  for _, change in ipairs(list) do
+    if change.is_lasting then
+      local own = collections.merge({}, change)
+      own.old, self.list[#self.list + 1] = get(own.target, own.key), own
+      set(own, own.new)
+    end
+  end
+  hidden = nil
+end
+
 ---Adds the changes that are made until the result is closed. REQUIRES: no other code runs meanwhile.
----@param data table?  that keeps its changes, even if a global leads to it
+---@param script lunode.node.script  the version that loads
+---@param state table?  that keeps its changes, even if a global leads to it
 ---@return table
-function methods:watch(data)
-  local ignored, outer = process_tables(), watch
-  ignored[data or package] = true
-  local own = { copies = copy_reachable(ignored) }
-  watch = own
+function methods:watch(script, state)
+  local ignored, outer = process_tables(), watched
+  ignored[state or package] = true
+  if hidden then
+    adopt_hidden(self, hidden.list)
+  end
+  local copies, has_effect = copy_reachable(ignored), watch_effects(script, state)
+  watched = copies
   return setmetatable({}, { __close = function()
-    watch = outer
-    for _, copy in ipairs(own.copies) do
-      note_differences(self, copy, own.keeps_additions)
+    watched = outer
+    local is_lasting = has_effect()
+    for _, copy in ipairs(copies) do
+      note_differences(self, copy, is_lasting)
     end
   end })
 end
@@ -149,47 +199,53 @@ end
 ---The code that is being watched has got a module that belongs to the process, and may add to it.
 ---@param module any
 function M.watch_module(module)
-  if watch and type(module) == "table" and module ~= package then
-    watch.copies[#watch.copies + 1] = copy_of(module)
+  if watched and type(module) == "table" and module ~= package then
+    watched[#watched + 1] = copy_of(module)
   end
 end
 
----The process is about to load a module. That runs only once, so the globals that it defines have to stay.
-function M.keep_additions()
-  if watch then
-    watch.keeps_additions = true
-  end
-end
-
-function methods:undo()
+---@param is_needed boolean?  by timers or tasks that still run, so the next code that loads gets all of them
+function methods:undo(is_needed)
   if self.is_undone or self.is_kept then
     return
   end
   for i = #self.list, 1, -1 do
-    replace(self.list[i], self.list[i].new, self.list[i].old)
+    local change = self.list[i]
+    if rawequal(get(change.target, change.key), change.new) then -- otherwise other code has assigned to it since
+      set(change, change.old)
+    end
+    change.is_lasting = change.is_lasting or is_needed == true
+    hidden = change.is_lasting and self or hidden
   end
   self.is_undone = true
 end
 
 function methods:redo()
-  for _, change in ipairs(self.is_undone and self.list or {}) do
+  if not self.is_undone then
+    return
+  end
+  for _, change in ipairs(self.list) do
     change.old = get(change.target, change.key)
-    replace(change, change.old, change.new)
+    set(change, change.new)
   end
   self.is_undone = false
+  if hidden == self then
+    hidden = nil
+  end
 end
 
 ---The code takes over: its changes take effect, and cannot be undone any more.
----@param replaced lunode.node.global_changes?  of the code that ran. They stay, and are made again if it returns
-function methods:keep(replaced)
+function methods:keep()
   self:redo()
-  self.is_kept = true
+  self.is_kept, hidden = true, nil
   for _, change in ipairs(self.list) do
     change.old = nil -- it would keep all earlier versions in memory
   end
-  if replaced then
-    replaced.is_undone, replaced.is_kept = true, false
-  end
+end
+
+---Other code takes over. These changes stay, and are made again if their code takes over after that.
+function methods:supersede()
+  self.is_undone, self.is_kept = true, false
 end
 
 return M

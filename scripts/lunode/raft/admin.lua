@@ -32,7 +32,7 @@ local CHANGE_PATIENCE = 10
 ---@field running? fun(): lunode.raft.machine, string  for the simulator: a script's current machine, and its code's id
 ---@field on_apply_failure? fun(save_earlier: fun(machine: lunode.raft.machine))  called before the member stops. The
 ---  argument saves the state before that entry, or raises an error
----@field may_apply? fun(): boolean  whether the machine's code is the right one for the next command
+---@field may_apply? fun(version: integer): boolean  whether the machine's code is right for the next command
 ---@field holds_proposals? fun(): boolean?  whether a leader keeps proposals out of its log for now
 ---@field before_role? fun()  called when the role changes, before any pending request ends
 

@@ -111,6 +111,31 @@ describe("a deploy of a machine", function()
     run:check()
   end)
 
+  for _, version in ipairs { 1, 2 } do
+    it("gives the old code no snapshot of the new code, whose version is " .. version, function()
+      start "snapshot machine"
+      run.keeps_apply = true
+      run:deploy(run:new_app(), QUIET)
+      run:write()
+      run:deploy(run:new_app { version = version, has_new_snapshot = true }, { point = "try n2", act = function()
+        world:run(5)
+        run:write()
+      end })
+      run:check()
+    end)
+  end
+
+  it("advises no rollback while the members that lack it are down", function()
+    run:deploy(run:new_app(), QUIET)
+    world:run(2)
+    world:kill(members[2].node)
+    world:kill(members[3].node)
+    world:run(3)
+    run:deploy(run:new_app(), DISTURBED)
+    world:run(3)
+    assert.is_nil(run.runtimes[members[1].node].health:problem())
+  end)
+
   it("leaves a member without service if it cannot start the old code again", function()
     local old = run:new_app()
     run:deploy(old, QUIET)

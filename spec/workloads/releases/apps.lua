@@ -97,6 +97,10 @@ local function custom_script(script, app)
   script = script:gsub("self:serve", "methods.label = label guard() " .. worker .. LATE_GET .. "%0")
   script = script:gsub("machine.forward =", ("machine.version = %d %%0"):format(app.version))
   script = script:gsub("local function apply%(entry%)", "%0 version = entry.version")
+  if app.has_new_snapshot then -- it reads both formats
+    script = script:gsub("msgpack.encode%(map%)", "msgpack.encode { map }")
+    script = script:gsub("map = msgpack.decode[^\n]*", "%0 map = map[1] or map")
+  end
   return app.flaw == "entry" and script:gsub("touch = function%(%)", '%0 error "a failing entry"') or script
 end
 
@@ -119,8 +123,8 @@ end
 
 ---@param kind table  of spec/guarantees/kinds
 ---@param app { number: integer, version: integer, is_sharded: boolean?, step: string?, flaw: string?,
----  has_library: boolean?, has_plugin: boolean?, shares: string?, weight: integer? }  `append` adds `weight` times "+"
----  to its text, and a machine one more for each version after the first
+---  has_library: boolean?, has_plugin: boolean?, shares: string?, has_new_snapshot: boolean?, weight: integer? }
+---  `append` adds `weight` times "+" to its text, and a machine one more for each version after the first
 ---@return table<string, string> files  by path
 function M.files(kind, app)
   local label = app.has_library and LABEL_OF_LIBRARY or app.has_plugin and LABEL_OF_PLUGIN or LABEL

@@ -7,6 +7,9 @@
 -- A member applies no command with other code than the log names. If it runs a later release, it waits for a snapshot,
 -- or runs the earlier release up to the boundary. That alone is correct. The leader also holds proposals during a
 -- trial, so that a member normally switches once.
+--
+-- A member never returns to a lower `version` for this. The new code has promised to apply the older commands as
+-- before, and may have converted the state.
 
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -27,6 +30,7 @@ local is_newer, name_of = stores.is_newer, stores.name_of
 ---@field package driver lunode.raft.driver
 ---@field package is_back boolean  the member runs an earlier release than the one that it has committed
 ---@field package is_blocked boolean  the next command belongs to other code than the running one
+---@field package version integer  of that command
 ---@field package is_due boolean  a task is about to call `follow`
 ---@field package offered integer  the index of the last snapshot that a leader has offered
 ---@field package waived integer?  the generation whose commands this member applies with other code; 0: the plain files
@@ -49,22 +53,26 @@ local function schedule(self)
   end
 end
 
--- Without a boundary, the new code gets the earlier commands too: it may correct an `apply` that has failed at one.
-local function has_right_code(self)
+---Whether the next command is for the running code. Without a boundary, new code gets the earlier commands too, because
+---it may correct an `apply` that has failed at one.
+---@return boolean
+function methods:has_right_code()
   local member, logged = self.member, self.driver:applied_release()
   local staged = member.staged
   if staged and staged.undo then
-    return not staged.has_boundary or name_of(logged) == staged.name
+    return not staged.has_boundary or staged.raises_version or name_of(logged) == staged.name
   end
   local newest = assert(stores.newest(member.store, logged))
   return member:running() == name_of(logged) or not newest.has_boundary or self.waived == generation_of(logged)
 end
 
 ---Whether the running code may apply the next command. If not, the member switches in the background.
+---@param version integer  of that command
 ---@return boolean
-function methods:may_apply()
+function methods:may_apply(version)
   local was_blocked = self.is_blocked
-  self.is_blocked = not has_right_code(self)
+  self.version = version
+  self.is_blocked = not self:has_right_code()
   if self.is_blocked and not was_blocked then
     schedule(self)
   end
@@ -138,7 +146,7 @@ local function switch_back(self, logged)
   elseif self.replicated:has_failed_at_next() then
     return "its `apply` has failed there"
   end
-  return (self.member:switch(release))
+  return (self.member:switch(release, false, true))
 end
 
 -- The leader can only send the outcome of these commands once the cluster has passed them.
@@ -154,6 +162,10 @@ end
 -- The member has committed a later release than the one that the next command needs.
 local function finish_earlier(self, logged)
   local driver, label = self.driver, messages.label(name_of(logged))
+  if self.replicated:version() > self.version then
+    self.waived = generation_of(logged)
+    return
+  end
   local err = switch_back(self, logged)
   if not err then
     self.is_back = true
@@ -199,10 +211,10 @@ function methods:follow()
   local is_on_trial = member.staged and member.staged.undo
   if self.is_back and not (is_on_trial or is_newer(member.store, driver:applied_release())) then
     err = return_to_committed(self)
-  elseif self.is_blocked and not has_right_code(self) then
+  elseif self.is_blocked and not self:has_right_code() then
     err = unblock(self)
   end
-  if self.is_blocked and has_right_code(self) then
+  if self.is_blocked and self:has_right_code() then
     driver:go_on()
   end
   return err
@@ -216,7 +228,7 @@ function methods:is_behind()
     return self.is_back
   end
   local will_apply = driver:leader() ~= nil and not (driver:refusal() or expects_snapshot(self, logged))
-  return will_apply and is_newer(driver:committed_config().release, logged) and not has_right_code(self)
+  return will_apply and is_newer(driver:committed_config().release, logged) and not self:has_right_code()
 end
 
 ---Waits until this member has applied an entry, while it has a leader and makes progress.
@@ -244,7 +256,7 @@ function M.open(member)
   local replicated = member.node.replicated
   replicated.boundary = setmetatable({
     member = member, replicated = replicated, driver = replicated.driver, is_back = false, is_blocked = false,
-    is_due = false, offered = 0, waived = nil, rebuilt = nil, unlogged = nil,
+    version = 1, is_due = false, offered = 0, waived = nil, rebuilt = nil, unlogged = nil,
   }, metatable)
   return replicated.boundary
 end
