@@ -106,6 +106,26 @@ function M.unknown_key(given, known)
   return first, first and M.hint(first, M.names(known))
 end
 
+local LIBRARY = debug.getinfo(1, "S").source:match "^(.*)options/suggest%.lua$" or "\0"
+
+---The start of an error message: the line of the script that has called lunode, however many of lunode's functions are
+---in between.
+---@param level integer  as for `error`: the search starts there, and that function counts if no script is on the stack
+---@return string  "FILE:LINE: ", or ""
+function M.where(level)
+  local first = debug.getinfo(level + 1, "Sl")
+  if level == 0 or not first or first.currentline <= 0 then -- as with `error`, a direct `pcall` gets no position
+    return ""
+  end
+  local frame = first
+  while frame and (frame.currentline <= 0 or frame.source:sub(1, #LIBRARY) == LIBRARY) do
+    level = level + 1
+    frame = debug.getinfo(level + 1, "Sl")
+  end
+  frame = frame or first
+  return ("%s:%d: "):format(frame.short_src, frame.currentline)
+end
+
 ---Raises if a table of options has an unknown key.
 ---@param what string?     who was called, for the error
 ---@param given table
@@ -114,7 +134,7 @@ end
 function M.check(what, given, known, level)
   what, level = what and what .. ": " or "", level > 0 and level + 1 or 0
   if type(given) ~= "table" then
-    error(("%soptions must be a table, got a %s"):format(what, type(given)), level)
+    error(("%s%soptions must be a table, got a %s"):format(M.where(level), what, type(given)), 0)
   end
   local is_known = {}
   for _, name in ipairs(known) do
@@ -122,7 +142,7 @@ function M.check(what, given, known, level)
   end
   local first = M.unknown_key(given, is_known)
   if first then
-    error(what .. M.unknown(first, known), level)
+    error(M.where(level) .. what .. M.unknown(first, known), 0)
   end
 end
 
