@@ -52,6 +52,8 @@ M.settings = settings.view(function() end)
 ---@field tables? table<string, lunode.service.table_definition>  validated records with indexes, for `ctx.tables`
 ---@field public private? table<string, fun(ctx: lunode.service.context, ...): any>  write operations that no client can
 ---  call: for timers, `ctx:after`, `ctx:send`, `done`, `failed`, `node:call` and `protocol`
+---@field private_read? table<string, fun(ctx: lunode.service.context, ...): any>  read operations that no client can
+---  call: for `node:call` and `protocol`
 ---@field timers? table<string, number|lunode.service.schedule>  the write operations that run periodically, once for
 ---  the whole cluster: at an interval in seconds, or by a schedule, with the scheduled time as their argument
 ---@field effects? table<string, fun(id: string, ...): any>  functions that `ctx:effect` queues. They run on the leader
@@ -82,6 +84,7 @@ M.settings = settings.view(function() end)
 ---@field read table<string, function>
 ---@field tables lunode.service.schema?
 ---@field deferrable table<string, function>  `write` and `private`
+---@field readable table<string, function>  `read` and `private_read`
 ---@field timers table<string, number|lunode.service.calendar>
 ---@field effects table<string, function>
 ---@field migrate? function
@@ -109,8 +112,8 @@ local CLUSTER_OPTIONS = {
 }
 local FIELDS = {
   "arguments", "check", "effects", "figures", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels",
-  "private", "protocol", "read", "serve", "settings", "sharded", "spread", "stop", "tables", "tags", "timers",
-  "version", "watch", "write",
+  "private", "private_read", "protocol", "read", "serve", "settings", "sharded", "spread", "stop", "tables", "tags",
+  "timers", "version", "watch", "write",
 }
 local PROTOCOL_FIELDS = { "connect", "decoder", "failure", "leave", "max_message", "port", "push", "request" }
 local DECODERS = { line = true, resp = true, msgpack = true }
@@ -142,7 +145,8 @@ local function fault_of_head(given)
     end
   end
   for _, kind in ipairs {
-    "write", "read", "private", "effects", "timers", "frees", "keys", "panels", "watch", "arguments", "protocol",
+    "write", "read", "private", "private_read", "effects", "timers", "frees", "keys", "panels", "watch", "arguments",
+    "protocol",
   } do
     if given[kind] ~= nil and type(given[kind]) ~= "table" then
       return ("%s must be a table, got a %s"):format(kind, type(given[kind]))
@@ -184,16 +188,21 @@ local function timers_of(given, write)
   return timers
 end
 
--- The write operations with the private ones; or what is wrong.
-local function deferrable_of(write, read, private)
-  local all = {}
-  for _, name in ipairs(suggest.names(private)) do
-    if write[name] or read[name] then
-      return nil, ("%s is defined in both `private` and `%s`"):format(name, write[name] and "write" or "read")
+local function fault_of_kinds(definition)
+  local kind_of = {}
+  for _, kind in ipairs { "read", "write", "private", "private_read" } do
+    local operations = definition[kind] or {}
+    local fault = fault_of_operations(operations, kind)
+    if fault then
+      return fault
     end
-    all[name] = private[name]
+    for _, name in ipairs(suggest.names(operations)) do
+      if kind_of[name] then
+        return ("%s is defined in both `%s` and `%s`"):format(name, kind, kind_of[name])
+      end
+      kind_of[name] = kind
+    end
   end
-  return collections.merge(all, write)
 end
 
 local function fault_of_names(definition, field, kind)
@@ -256,17 +265,8 @@ local function keys_of(keys, write, read, has_tags)
   return lists
 end
 
--- The names of both, sorted.
-local function union(write, read)
-  local names = suggest.names(write)
-  for _, name in ipairs(suggest.names(read)) do
-    if write[name] then
-      return nil, name .. " is defined in both `write` and `read`"
-    end
-    names[#names + 1] = name
-  end
-  table.sort(names)
-  return names
+local function union(one, other)
+  return collections.merge(collections.merge({}, one), other)
 end
 
 ---Defines a service. A script returns the result to be run by `lunode run`.
@@ -274,30 +274,23 @@ end
 ---@return lunode.service
 function M.define(definition)
   suggest.check("service.define", definition, FIELDS, 2)
-  local fault, operations = fault_of_head(definition), nil
-  local write, read, private = definition.write or {}, definition.read or {}, definition.private or {}
-  fault = fault or fault_of_operations(write, "write") or fault_of_operations(read, "read")
-    or fault_of_operations(definition.effects or {}, "effects")
-    or fault_of_operations(private, "private") or fault_of_names(definition, "frees", "write")
-    or fault_of_names(definition, "panels", "read") or fault_of_watch(definition.watch or {}, write, read)
-  local argument_rules
+  local fault = fault_of_head(definition) or fault_of_kinds(definition)
+    or fault_of_operations(definition.effects or {}, "effects") or fault_of_names(definition, "frees", "write")
+    or fault_of_names(definition, "panels", "read")
+    or fault_of_watch(definition.watch or {}, definition.write or {}, definition.read or {})
+  local checked, argument_rules = definition, nil
   if not fault and definition.arguments then
     local ok, copy, rules = pcall(require("lunode.service.tables.arguments").apply, definition)
-    fault, write, read, private = not ok and copy or nil, copy.write, copy.read, copy.private
-    argument_rules = rules
+    fault, checked, argument_rules = not ok and copy or nil, copy, rules
   end
-  local keys, deferrable, timers
+  local write, read = checked.write or {}, checked.read or {}
+  local keys, deferrable, readable, timers
   if not fault then
-    deferrable, fault = deferrable_of(write, read, private)
-  end
-  if not fault then
+    deferrable, readable = union(write, checked.private), union(read, checked.private_read)
     timers, fault = timers_of(definition.timers or {}, deferrable)
   end
   if not fault then
-    keys, fault = keys_of(definition.keys or {}, deferrable, read, definition.tags ~= false)
-  end
-  if not fault then
-    operations, fault = union(write, read)
+    keys, fault = keys_of(definition.keys or {}, deferrable, readable, definition.tags ~= false)
   end
   local declared
   if not fault then
@@ -316,12 +309,13 @@ function M.define(definition)
     name = definition.name, version = definition.version or 1, write = write, read = read, timers = timers,
     figures = definition.metrics or definition.figures, check = check,
     tables = tables, tags = definition.tags ~= false, argument_rules = argument_rules,
-    effects = definition.effects or {}, deferrable = deferrable,
+    effects = definition.effects or {}, deferrable = deferrable, readable = readable,
     serve = definition.serve or definition.protocol and function() end, protocol = definition.protocol,
     stop = definition.stop, settings = declared,
     frees = collections.set_of(definition.frees or {}), panels = definition.panels or {},
     watch = definition.watch and definition.watch[1] and definition.watch or nil,
-    keys = keys, spread = definition.sharded == true or definition.spread == true, operations = operations,
+    keys = keys, spread = definition.sharded == true or definition.spread == true,
+    operations = suggest.names(union(write, read)),
   }, metatable)
   fault = steps.compile(service, definition)
   if fault then

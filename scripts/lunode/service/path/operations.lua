@@ -129,7 +129,8 @@ function M.prepare_read(call, reads)
     key, refusal = admit(reads, call)
     reads.executor.op.prefix = machine:prefix(key)
   end
-  local handler = not refusal and code and code.definition.read[call.name] or nil
+  local kind = call.request.caller == access.CONSOLE and "readable" or "read"
+  local handler = not refusal and code and code.definition[kind][call.name] or nil
   call.refusal = not handler and (refusal or removed(call.name)) or call.refusal
   return handler, key
 end

@@ -85,7 +85,7 @@ local function queue_of(member, name, caller)
     return nil, member:without_code()
   elseif (caller == access.CONSOLE and definition.deferrable or definition.write)[name] then
     return member.calls
-  elseif definition.read[name] or name == sessions.READS then
+  elseif (caller == access.CONSOLE and definition.readable or definition.read)[name] or name == sessions.READS then
     return member.reads
   elseif not BUILT_IN[name] then
     return nil, unknown(member, name)

@@ -32,15 +32,17 @@ local metatable = { __index = methods, __name = "lunode.service.usage" }
 local function index_handlers(self, definition)
   local names = {}
   local all = table.move(definition.operations, 1, #definition.operations, 1, {})
-  for _, name in ipairs(sorted.keys(definition.deferrable)) do
-    all[#all + 1] = not definition.write[name] and name or nil
+  for _, operations in ipairs { definition.deferrable, definition.readable } do
+    for _, name in ipairs(sorted.keys(operations)) do
+      all[#all + 1] = not (definition.write[name] or definition.read[name]) and name or nil
+    end
   end
   for _, name in ipairs(all) do
-    local handler = definition.deferrable[name] or definition.read[name]
+    local handler = definition.deferrable[name] or definition.readable[name]
     names[handler] = names[handler] and names[handler] .. "," .. name or name
   end
   for _, operation in ipairs(all) do
-    local handler = definition.deferrable[operation] or definition.read[operation]
+    local handler = definition.deferrable[operation] or definition.readable[operation]
     local name = names[handler]
     self.by_name[name] = self.by_name[name] or { 0, 0, 0, 0, name = name }
     self.by_handler[handler] = self.by_name[name]

@@ -43,8 +43,10 @@ end
 function M.names(definition)
   local known = collections.merge({ [M.WATCH] = true }, ADMIN)
   local names = table.move(definition.operations, 1, #definition.operations, 1, {})
-  for name in pairs(definition.protocol and definition.deferrable or {}) do -- into a set: the order does not show
-    names[#names + 1] = name
+  for _, operations in ipairs(definition.protocol and { definition.deferrable, definition.readable } or {}) do
+    for name in pairs(operations) do -- into a set: the order does not show
+      names[#names + 1] = name
+    end
   end
   for _, name in ipairs(names) do
     known[name:lower()], known[(definition.name .. "." .. name):lower()] = true, true
@@ -122,7 +124,7 @@ function M.fault(user, definition, name, args)
       keys = name == M.WATCH and WATCH_KEYS or definition.keys[name],
       category = ADMIN[name] and "admin" or definition.deferrable[name] and "write" or "read",
     }
-    asked_of[definition], known[name] = known, (definition.deferrable[name] or definition.read[name]) and asked
+    asked_of[definition], known[name] = known, (definition.deferrable[name] or definition.readable[name]) and asked
   end
   return check.fault(user, fault_of, asked, args)
 end

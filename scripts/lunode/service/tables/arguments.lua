@@ -117,12 +117,13 @@ end
 ---@return table<string, table[]> rules  by operation
 function M.apply(definition)
   local copy, rules = collections.merge({}, definition), {}
-  for _, kind in ipairs { "write", "read", "private" } do
+  for _, kind in ipairs { "write", "read", "private", "private_read" } do
     copy[kind] = collections.merge({}, definition[kind])
   end
   for _, name in ipairs(suggest.names(definition.arguments)) do
     local path = "arguments." .. tostring(name)
-    local set = copy.write[name] and copy.write or copy.read[name] and copy.read or copy.private
+    local set = copy.write[name] and copy.write or copy.read[name] and copy.read
+      or copy.private[name] and copy.private or copy.private_read
     rules[name] = compile(path, definition.arguments[name])
     set[name] = checked(name, rules[name], set[name] or error(path .. ": there is no such operation", 0))
   end
