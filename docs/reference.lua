@@ -155,7 +155,7 @@ local function entries_of(module)
   own = own or C_CLASSES[module.name] or { item = { name = module.name, text = {}, fields = {} }, members = {} }
   local entries = { select_listed(own, module) }
   for i, listed in ipairs(module.types) do
-    entries[i + 1] = select_listed((classes or C_CLASSES)[listed.name], listed)
+    entries[i + 1] = select_listed(classes and classes[listed.name] or C_CLASSES[listed.name], listed)
   end
   return entries
 end

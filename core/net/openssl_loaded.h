@@ -4,9 +4,8 @@
 #ifndef LUNODE_OPENSSL_LOADED_H
 #define LUNODE_OPENSSL_LOADED_H
 
-#include "status.h"
+#include "openssl_library.h"
 
-#include <dlfcn.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
@@ -46,19 +45,9 @@ static struct {
 static int load_openssl(struct ln_detail *detail) {
     if (openssl.SSL_new)
         return LN_OK;
-    /* It finds libcrypto, which it is linked to. */
-    void *library = dlopen(LUNODE_LIBSSL, RTLD_NOW | RTLD_LOCAL);
-    if (!library) {
-        int status = ln_detail_set(
-            detail, -ENOSYS,
-            "TLS needs OpenSSL, which cannot be loaded: %s; install OpenSSL's shared library",
-            dlerror());
-        /* The relocatable archive has a copy. The system's is preferred, because it gets security
-         * updates and knows where the trusted certificates are. */
-        library = dlopen("$ORIGIN/../lib/lunode/openssl/" LUNODE_LIBSSL, RTLD_NOW | RTLD_LOCAL);
-        if (!library)
-            return status;
-    }
+    void *library = open_openssl("TLS", detail);
+    if (!library)
+        return -ENOSYS;
 #define OPENSSL_LOAD(name)                                                                         \
     *(void **)&openssl.name = dlsym(library, #name);                                               \
     if (!openssl.name)                                                                             \

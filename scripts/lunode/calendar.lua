@@ -1,6 +1,8 @@
--- Converts a UTC date to a Unix time. os.time cannot, because it knows only the local time zone.
+-- Converts between UTC dates and Unix times. os.time cannot, because it knows only the local time zone.
 
 local M = {}
+
+local DAY = 86400
 
 ---Does not check that the date exists.
 ---@param fields string  "YYYYMMDDhhmmss"
@@ -12,7 +14,42 @@ function M.seconds(fields)
   local month = field(5, 6)
   local year = field(1, 4) - (month < 3 and 1 or 0) -- counted from March, so that the leap day ends the year
   local days = year * 365 + year // 4 - year // 100 + year // 400 + (153 * ((month + 9) % 12) + 2) // 5 + field(7, 8)
-  return (days - 719469) * 86400 + field(9, 10) * 3600 + field(11, 12) * 60 + field(13, 14)
+  return (days - 719469) * DAY + field(9, 10) * 3600 + field(11, 12) * 60 + field(13, 14)
+end
+
+---The day is found as in "chrono-Compatible Low-Level Date Algorithms" (Hinnant, 2013): years begin in March there.
+---@param second integer
+---@return integer year, integer month, integer day, integer hour, integer minute, integer second
+function M.split(second)
+  local shifted = second // DAY + 719468
+  local era = shifted // 146097
+  local of_era = shifted % 146097
+  local year = (of_era - of_era // 1460 + of_era // 36524 - of_era // 146096) // 365
+  local of_year = of_era - (365 * year + year // 4 - year // 100)
+  local month = (5 * of_year + 2) // 153
+  local day = of_year - (153 * month + 2) // 5 + 1
+  month = month < 10 and month + 3 or month - 9
+  year = year + era * 400 + (month <= 2 and 1 or 0)
+  return year, month, day, second // 3600 % 24, second // 60 % 60, second % 60
+end
+
+---Converts a date, if it exists. A leap second counts as the second after it.
+---@param day string  "YYYY-MM-DD"
+---@param clock string  "hh:mm:ss"
+---@param offset integer  seconds east of UTC
+---@return integer? time
+---@return string? err, lunode.code? code
+function M.time_of(day, clock, offset)
+  local midnight = M.seconds(day:gsub("%-", "") .. "000000")
+  if ("%04d-%02d-%02d"):format(M.split(midnight)) ~= day then
+    return nil, ("the day %s does not exist"):format(day), "EINVAL"
+  end
+  local time = M.seconds(((day .. clock):gsub("%D", ""))) - offset
+  local is_leap_second = clock:find ":[0-5]%d:60$" and time % DAY == 0
+  if tonumber(clock:sub(1, 2)) > 23 or not (clock:find ":[0-5]%d:[0-5]%d$" or is_leap_second) then
+    return nil, ("the time of day %s does not exist"):format(clock), "EINVAL"
+  end
+  return time
 end
 
 return M

@@ -1,10 +1,12 @@
--- Cryptography for applications, from libsodium: password hashes, random tokens, HMAC and signatures. It does not
--- encrypt. In the simulator, all results follow from the seed. Guide: docs/guide/crypto.md.
+-- Cryptography for applications, from libsodium and OpenSSL: password hashes, random tokens, UUIDs, digests, HMAC and
+-- signatures. It does not encrypt. Guide: docs/guide/crypto.md.
 
 local base64 = require "lunode.base64"
+local determinism = require "lunode.determinism"
 local ignored = require "lunode.ignored"
 local loop = require "lunode.loop"
 local mac = require "lunode.mac"
+local openssl = require "lunode.openssl"
 local password_io = require "lunode.password_io"
 local scheduler = require "lunode.task.scheduler"
 local task = require "lunode.task"
@@ -15,8 +17,11 @@ local MAX_RANDOM, MAX_PASSWORD, MAX_HASH = 1024, 4096, 127 -- bytes
 local MAX_QUEUED = 64 -- about six seconds of work
 local MAX_KIB, MAX_PASSES = 256 << 10, 16 -- the cost that a stored hash may ask for
 local URL_LETTERS = { ["+"] = "-", ["/"] = "_", ["="] = "" }
+local DIGESTS = { md5 = "MD5", sha1 = "SHA1", sha256 = "SHA256", sha512 = "SHA512" } -- with OpenSSL's names
+local DIGEST_NAMES = '"md5", "sha1", "sha256" or "sha512"'
 
 local queued = 0
+local last_ticks = 0 -- of the latest UUID of version 7
 
 -- The message never shows the value, which may be a secret.
 local function check(value, what, name, size)
@@ -26,6 +31,15 @@ local function check(value, what, name, size)
     error(("crypto.%s: the %s must have %d bytes, got %d"):format(what, name, size, #value), 3)
   end
   return value
+end
+
+local function check_digest(name, what)
+  local digest = DIGESTS[name] or type(name) == "string" and #name < 8 and DIGESTS[name:lower():gsub("^sha%-", "sha")]
+  if not digest then -- a longer string may be data or a key, in the wrong position
+    local given = type(name) == "string" and #name <= 10 and ("%q"):format(name) or "a " .. type(name)
+    error(("crypto.%s: the digest must be %s, got %s"):format(what, DIGEST_NAMES, given), 3)
+  end
+  return digest
 end
 
 ---Encodes bytes as lowercase hexadecimal digits.
@@ -61,6 +75,7 @@ local function random(count, what)
   if math.type(count) ~= "integer" or count < 1 or count > MAX_RANDOM then
     error(("crypto.%s: the size must be an integer from 1 to %d, got %s"):format(what, MAX_RANDOM, tostring(count)), 3)
   end
+  determinism.varies("crypto." .. what, "entry.seed, or a value that the proposer puts into the entry")
   local words = {}
   for i = 1, (count + 7) // 8 do
     words[i] = ("<i8"):pack(loop.random(math.mininteger, math.maxinteger))
@@ -82,6 +97,48 @@ function M.token(bytes)
   return M.base64url(random(bytes or 32, "token"))
 end
 
+---Returns a UUID (RFC 9562) in lower case. Version 4 is random. Version 7 starts with the time, and those of one
+---process sort in the order of the calls.
+---@param version? 4|7  (default 4)
+---@return string uuid  36 characters
+function M.uuid(version)
+  version = version or 4
+  if version ~= 4 and version ~= 7 then
+    error(("crypto.uuid: the version must be 4 or 7, got %s"):format(version), 2)
+  end
+  local high, low = (">i8i8"):unpack(random(16, "uuid"))
+  if version == 7 then -- a tick is 1/4096 ms: section 6.2, method 3
+    last_ticks = math.max(math.floor(loop.time() * 1000 * 4096), last_ticks + 1)
+    high = last_ticks >> 12 << 16 | last_ticks & 0xfff
+  end
+  return ("%08x-%04x-%x%03x-%04x-%012x"):format(high >> 32, high >> 16 & 0xffff, version, high & 0xfff,
+    0x8000 | low >> 50, low & 0xffffffffffff)
+end
+
+---The name of a digest, in either case and with or without a hyphen. MD5 and SHA-1 are only for protocols that require
+---them, because collisions can be constructed.
+---@alias lunode.crypto.digest_name "md5"|"sha1"|"sha256"|"sha512"
+
+---Computes a digest. `hex` makes it printable.
+---@param name lunode.crypto.digest_name
+---@param bytes string
+---@return string digest  16, 20, 32 or 64 bytes
+function M.digest(name, bytes, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("crypto.digest", "concatenate the strings", excess or excess2)
+  end
+  return openssl.hasher(check_digest(name, "digest")):update(check(bytes, "digest", "input")):finish()
+end
+
+---Starts a digest, or with a key an HMAC, of input that arrives in chunks.
+---@param name lunode.crypto.digest_name
+---@param ... string  the key, of any length. An explicit nil is an error, so a missing secret cannot disable a check
+---@return lunode.crypto.hasher
+function M.hasher(name, ...)
+  local key = select("#", ...) > 0 and check((...), "hasher", "key") or nil
+  return openssl.hasher(check_digest(name, "hasher"), key)
+end
+
 ---Computes SHA-256. Use it to store tokens, and `hash_password` for passwords.
 ---@param message string
 ---@return string digest  32 bytes
@@ -92,15 +149,24 @@ function M.sha256(message, excess, excess2)
   return mac.from_hex(mac.sha256(check(message, "sha256", "message"))) --[[@as string]]
 end
 
----Computes HMAC-SHA-256 (RFC 2104).
+---Computes an HMAC (RFC 2104).
 ---@param key string  of any length
 ---@param message string
----@return string mac  32 bytes
-function M.hmac(key, message, excess, excess2)
-  if excess or excess2 then
-    ignored.argument("crypto.hmac", "concatenate the strings", excess or excess2)
+---@param name? lunode.crypto.digest_name  (default "sha256")
+---@return string mac  as long as the digest
+function M.hmac(key, message, name, excess)
+  check(key, "hmac", "key")
+  check(message, "hmac", "message")
+  -- Released programs may pass any other value here, such as the count of a `gsub`.
+  local is_name = type(name) == "string" and #name <= 10 and (name:find "^[Ss][Hh][Aa]%-?%d" or name:find "^[Mm][Dd]%d")
+  local extra = not is_name and name or excess
+  if extra then
+    ignored.argument("crypto.hmac", ("name a digest (%s), concatenate the strings"):format(DIGEST_NAMES), extra)
   end
-  return mac.of(check(key, "hmac", "key"), check(message, "hmac", "message"))
+  if is_name then
+    return openssl.hasher(check_digest(name, "hmac"), key):update(message):finish()
+  end
+  return mac.of(key, message)
 end
 
 ---Compares two strings in constant time. The timing may reveal their lengths.
@@ -116,29 +182,68 @@ end
 ---@return string public_key  32 bytes
 ---@return string private_key  32 bytes
 function M.keypair(private_key)
-  private_key = check(private_key or M.random_bytes(32), "keypair", "private key", 32)
+  private_key = check(private_key or random(32, "keypair"), "keypair", "private key", 32)
   return (mac.sign(private_key, "")), private_key
 end
 
----Signs a message with Ed25519.
----@param private_key string  32 bytes
----@param message string
----@return string signature  64 bytes
-function M.sign(private_key, message, excess, excess2)
-  if excess or excess2 then
-    ignored.argument("crypto.sign", "concatenate the strings", excess or excess2)
+---Reads an RSA, ECDSA or Ed25519 key, for `sign`, `verify` and lunode.jwt.
+---@param source string|table  PEM with a private key, a public key or a certificate; or a JWK, as a table or as JSON
+---@return lunode.crypto.key? key
+---@return string? err, lunode.code? code  "EINVAL"
+function M.key(source)
+  local key, err = require("lunode.crypto.keys").read(source)
+  if not key then
+    return nil, err, "EINVAL"
   end
-  return (select(2, mac.sign(check(private_key, "sign", "private key", 32), check(message, "sign", "message"))))
+  return key
 end
 
----Checks an Ed25519 signature.
----@param public_key string  32 bytes
+local function refuse_unread(key, what)
+  if type(key) == "table" or type(key) == "string" and key:find("-----BEGIN ", 1, true) then
+    error(("crypto.%s: read a PEM key or a JWK with crypto.key first"):format(what), 3)
+  end
+end
+
+---Signs a message: with Ed25519, with RSA and the padding of PKCS #1 v1.5, or with ECDSA.
+---@param private_key string|lunode.crypto.key  the 32 bytes from `keypair`, or a result of `key`
+---@param message string
+---@param name? lunode.crypto.digest_name  only for RSA and ECDSA (default "sha256")
+---@return string signature  64 bytes for Ed25519; DER for ECDSA
+function M.sign(private_key, message, name, excess)
+  local about = openssl.describe(private_key)
+  local has_digest = about and about.type ~= "ED25519"
+  local extra = not has_digest and name or excess
+  if extra then
+    ignored.argument("crypto.sign", "concatenate the strings", extra)
+  end
+  check(message, "sign", "message")
+  if not about then
+    refuse_unread(private_key, "sign")
+    return (select(2, mac.sign(check(private_key, "sign", "private key", 32), message)))
+  elseif not about.is_private then
+    error("crypto.sign: signing needs a private key, got a public one", 2)
+  elseif about.type == "EC" then
+    determinism.never_repeats("an ECDSA signature", "an Ed25519 or RSA key, or a signature that was made beforehand")
+  end
+  return openssl.sign(private_key, has_digest and check_digest(name or "sha256", "sign") or nil, message)
+end
+
+---Checks a signature of the kind that `sign` makes with such a key.
+---@param public_key string|lunode.crypto.key  the 32 bytes from `keypair`, or a result of `key`
 ---@param message string
 ---@param signature string?  a missing or malformed one is invalid
+---@param name? lunode.crypto.digest_name  only for RSA and ECDSA (default "sha256")
 ---@return boolean
-function M.verify(public_key, message, signature)
-  return mac.verify(check(public_key, "verify", "public key", 32), check(message, "verify", "message"),
-    check(signature or "", "verify", "signature"))
+function M.verify(public_key, message, signature, name)
+  local about = openssl.describe(public_key)
+  check(message, "verify", "message")
+  signature = check(signature or "", "verify", "signature")
+  if not about then
+    refuse_unread(public_key, "verify")
+    return mac.verify(check(public_key, "verify", "public key", 32), message, signature)
+  end
+  local digest = about.type ~= "ED25519" and check_digest(name or "sha256", "verify") or nil
+  return openssl.verify(public_key, digest, message, signature)
 end
 
 local function run(password, hash)

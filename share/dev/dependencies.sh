@@ -2,14 +2,14 @@
 
 # Of "a|b", either will do, and the first that apt offers is installed.
 build_packages='gcc libc6-dev cmake ninja-build pkgconf liblua5.1-0-dev liblua5.4-dev lua-bitop-dev lua-cjson-dev libedit-dev
-libleveldb-dev libmimalloc-dev libmpack-dev libsodium-dev libssl-dev libxxhash-dev make patch xz-utils zlib1g-dev
+libleveldb-dev libmimalloc-dev libmpack-dev libsnappy-dev libsodium-dev libssl-dev libxxhash-dev make patch xz-utils zlib1g-dev
 libyyjson-dev|libyajl-dev libllhttp-dev|node-llhttp'
 lint_packages='clang-format clang-tidy libraft-dev libuv1-dev lua-check shellcheck'
 test_packages='curl git libcmocka-dev lua-busted lua5.4 openssl redis-server redis-tools strace tmux tzdata'
 peer_packages="chromium dnsmasq-base e2fsprogs etcd-server g++ iproute2 libhiredis-dev librocksdb-dev lua-cjson lua-lpeg lua-penlight lua-redis
 lua-argparse lua-basexx lua-binaryheap lua-fifo lua-inspect lua-logging
 lua-sec lua-socket lua-sql-sqlite3 luarocks neovim nginx openssh-server prometheus-redis-exporter python3-msgpack python3-redis python3-rq
-postgresql python3-aiosmtpd python3-websockets ruby-beaneater ruby-sidekiq systemd xfsprogs zsh promtool|prometheus"
+postgresql python3-aiosmtpd python3-cryptography python3-jwt python3-snappy python3-websockets ruby-beaneater ruby-sidekiq systemd xfsprogs zsh promtool|prometheus"
 fuzz_packages='clang libclang-rt-dev'
 package_packages='debhelper dpkg-dev fakeroot libcmocka-dev lintian lua-busted patchelf'
 bench_packages='curl dnsmasq-base erlang-base etcd-client etcd-server libnginx-mod-http-lua lua5.4 lua-cjson lua-luv neovim nghttp2-client nginx nodejs

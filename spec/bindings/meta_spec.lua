@@ -71,6 +71,7 @@ describe("lunode.meta.lua", function()
     "base64",
     "bits",
     "budget",
+    "compress",
     "decoder",
     "edit",
     "hash",
@@ -91,6 +92,7 @@ describe("lunode.meta.lua", function()
     "mac",
     "msgpack",
     "nearby",
+    "openssl",
     "password_io",
     "dns_io",
     "posix",
@@ -113,6 +115,8 @@ describe("lunode.meta.lua", function()
   }
   local types = {
     program_object = "lunode.program",
+    compress_stream = "lunode.compress.stream",
+    hasher = "lunode.crypto.hasher",
     gzip_decoder = "lunode.gzip.decoder",
     http_parser_object = "lunode.http_parser",
     runner_object = "lunode.runner",

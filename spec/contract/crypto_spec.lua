@@ -1,6 +1,7 @@
 -- lunode.crypto, alike in both worlds. The expected values come from other implementations, which each test names.
 
 local sim = require "lunode.sim"
+local tmp = require "lunode.test.tmp"
 
 local MESSAGE = "pay 10\0"
 
@@ -100,6 +101,17 @@ describe_both("lunode.crypto", function(world)
     end)
   end)
 
+  it("takes the usual spellings of a digest, and no unknown one", function()
+    assert.equal("900150983cd24fb0d6963f7d28e17f72", crypto.hex(crypto.digest("MD5", "abc"))) -- RFC 1321
+    assert.equal(crypto.hmac("k", "m"), crypto.hmac("k", "m", "SHA-256"))
+    assert.error_matches(function() crypto.hmac("k", "m", "sha384") end, 'the digest must be .* got "sha384"')
+    assert.error_matches(function() crypto.digest("a long secret", "md5") end, "got a string$")
+    local hasher = crypto.hasher("sha256"):update "a"
+    assert.same({ crypto.sha256 "a", crypto.sha256 "a" }, { hasher:finish(), hasher:finish() })
+    assert.error_matches(function() hasher:update "b" end, "the hasher is finished")
+    assert.error_matches(function() crypto.hasher("sha256", nil) end, "the key must be a string, got nil")
+  end)
+
   it("refuses input past its limits, and names what is wrong", function()
     world:await(function()
       assert.equal("EMSGSIZE", select(3, crypto.hash_password(("x"):rep(4097))))
@@ -132,13 +144,22 @@ describe("lunode.crypto in a service's operation", function()
   end)
 end)
 
+describe_both("a worker", function(world)
+  it("has digests, tokens, compression and dates", function()
+    world:await(function()
+      local pool <close> = world:require("lunode.workers").start "spec.contract.codecs_worker"
+      assert.same({ "1970-01-01T00:00:05Z", 20, 36 }, (assert(pool:call("round_trip", { 5 }))))
+    end)
+  end)
+end)
+
 describe("lunode.crypto in the simulator", function()
   local function results(seed)
     local world, list = sim.new { seed = seed }, nil
     world:node("a", function()
       local crypto = require "lunode.crypto"
       require("lunode.task").spawn(function()
-        list = { crypto.token(), crypto.keypair(), (crypto.hash_password "secret") }
+        list = { crypto.token(), crypto.keypair(), crypto.hash_password "secret", crypto.uuid(), crypto.uuid(7) }
       end)
     end)
     world:eventually("the password is hashed", function() return list end, 1)
@@ -148,8 +169,20 @@ describe("lunode.crypto in the simulator", function()
   it("is a function of the seed", function()
     local first, other = results(1), results(2)
     assert.same(first, results(1))
-    for i = 1, 3 do
+    for i = 1, 5 do
       assert.not_equal(first[i], other[i])
     end
+  end)
+
+  it("reports an ECDSA signature, which is not", function()
+    local pem = assert(tmp.read(require("spec.support.certificate").make "a"))
+    local world = sim.new { seed = 1 }
+    world:node("a", function()
+      local crypto = require "lunode.crypto"
+      crypto.sign(crypto.key(pem), "m")
+    end)
+    world:run(1)
+    local _, warning = next(world.warnings)
+    assert.matches("crypto_spec.lua:%d+: an ECDSA signature does not follow from the seed", warning)
   end)
 end)

@@ -80,7 +80,7 @@ local SENDERS = set [[conn:write conn:close conn:shutdown task.stream:close task
 local PAST_NIL = set [[task.stream:write task.stream:send task.channel:try_send node.peers:write node.store:put
   node.store:delete crypto.sha256 crypto.hmac crypto.sign rpc.context:send rpc.peer:notify rpc.connection:notify
   rpc.stream:send service.table:insert service.table:put service.table:delete service.context:after kv.db:delete
-  kv.db:set redis.client:pipeline]]
+  crypto.digest kv.db:set redis.client:pipeline]]
 
 it("an extra argument is reported once, wherever it could be data", function()
   local cases = {}

@@ -9,6 +9,7 @@ local ARGUMENTS = {
   position = "1", private_key = '("k"):rep(32)', record = '{ id = "k" }', routes = "{}", seconds = "1", source = "nil",
   target = '"/"', ttl = "5", url = "url", world = "sim.new()", ready = "nil",
   delay = "3600", interval = "nil", expiry = "nil", kind = "nil", given = "nil", options = "nil", n = "1", max = "nil",
+  claims = "{}", ["crypto.digest name"] = '"md5"', ["crypto.hmac name"] = false, ["crypto.sign name"] = false,
   callbacks = "{}", machine = "{}", ["loop.signal name"] = '"WINCH"',
   ["http.websocket url"] = '"ws" .. url:sub(5)', ["node.peers:call id"] = "self.id",
   ["node.peers:write id"] = "self.id", ["service.table:page name"] = "nil", ["sim.world:node name"] = '"new"',

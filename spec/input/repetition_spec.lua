@@ -55,6 +55,13 @@ local TRIED = {
   { "repl.listen", twice '@repl.listen "console.sock"', "^raised.*EADDRINUSE" },
   { "metrics.listen", "return @metrics.listen(address)", IN_USE },
   { "udp.bind", "return @udp.bind(host, select(2, objects.udp_socket:sock()), { on_message = nothing })", IN_USE },
+  { "crypto.hasher:update", 'assert(@crypto.hasher "sha256":update "a":update "b":finish() == @crypto.sha256 "ab")',
+    SILENT },
+  { "crypto.hasher:finish", 'local h = @crypto.hasher "md5" assert(h:finish() == h:finish())', SILENT },
+  { "compress.stream:update", 'local s = @compress.gzip_stream() '
+    .. 'assert(@compress.gunzip(s:update "a" .. s:update "b" .. s:finish()) == "ab")', SILENT },
+  { "compress.stream:flush", 'local s = @compress.gzip_stream() s:flush() assert(s:flush() == "")', SILENT },
+  { "compress.stream:finish", "local s = @compress.gzip_stream() s:finish() s:finish()", "^raised.*is finished" },
   { "http.listen", "return http.listen(address, {})", IN_USE },
   { "http.listen", 'http.listen(host .. ":0", { ["GET /:id/a/:id"] = nothing })', SILENT },
   { "http.listen", 'http.listen(host .. ":0", { ["GET /:_/a/:_"] = nothing })', SILENT },

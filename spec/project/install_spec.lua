@@ -84,6 +84,7 @@ describe("an installation", function()
     local loop = require "lunode.loop"
     require "lunode.tcp_server"
     assert(#require("lunode.mac").of("a secret", "a text") == 32)
+    assert(#require("lunode.crypto").digest("md5", require("lunode.compress").snappy "a text") == 16)
     loop.timer(0.001, function() print("a timer") end)
     loop.run()
     print(require("lunode.task").run(function() return "a task" end))

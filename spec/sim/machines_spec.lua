@@ -28,6 +28,13 @@ describe("a custom node's machine", function()
     end)
   end
 
+  for _, name in ipairs { "crypto.uuid", "crypto.token", "crypto.keypair", "jwt.verify" } do
+    it("fails the run if apply calls " .. name, function()
+      local call = name:gsub("^(%a+)", "require('lunode.%1')") .. "()"
+      assert.error_matches(function() run { kind = "table", apply = call } end, name .. " in `apply` differs")
+    end)
+  end
+
   for kind, stray in pairs { table = "d.n = 5", bytes = "d.n = 5", store = "rows:put('n', '5')" } do
     it("fails the test if a " .. kind .. " machine changes after its last entry", function()
       local spec = tmp.write(tmp.dir() .. "/a_spec.lua", ([[sim_it("t", { seeds = 1 }, function(world)

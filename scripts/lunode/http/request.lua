@@ -2,6 +2,7 @@
 -- off or went too far, ends the handler: it is raised as a refusal.
 
 local collections = require "lunode.collections"
+local compress = require "lunode.compress"
 local handshake = require "lunode.http.handshake"
 local ignored = require "lunode.ignored"
 local json = require "lunode.json"
@@ -60,6 +61,8 @@ end
 ---@field path string      as the client sent it: not decoded, and without the query
 ---@field query table<string, string>  decoded parameters; the last value of a repeated one
 ---@field query_lists table<string, string[]>  all values of each query parameter, in order
+---@field raw_query string  the query as the client sent it, without the "?"; "" if there is none
+---@field route string?  the route that matches, such as "GET /jobs/:id"; set only if the server has middleware
 ---@field params table<string, string>   the parameters of the route, decoded
 ---@field headers table<string, string>  by lower-case name; repeated headers are joined with ", "
 ---@field peer string      the client's address
@@ -95,6 +98,9 @@ end
 local LAZY = {
   query = decode_query,
   query_lists = decode_query,
+  raw_query = function(self)
+    return self.query_text or ""
+  end,
   params = function(self)
     self.params = {}
     return self.params
@@ -219,6 +225,7 @@ local function read_all(self)
 end
 
 ---Returns the whole body, except what `read` has consumed. Every call returns the same string. Fails as `read` does.
+---It does not decompress.
 ---@return string
 function methods:body()
   local unread = self.unread
@@ -238,8 +245,37 @@ function methods:body()
   return self.content
 end
 
+local GZIP = { gzip = true, ["x-gzip"] = true }
+
+---The body without its Content-Encoding; or nil, and the status and the text of a refusal.
+---@param request lunode.http.request
+---@return string? body
+---@return integer? status, string? text
+function M.decoded_body(request)
+  local body, coding = methods.body(request), (request.headers["content-encoding"] or ""):lower()
+  -- Some clients put their character set into this header. Compressed data does not start with UTF-8.
+  if coding == "" or coding == "identity" or utf8.len(body, 1, math.min(#body, 16)) then
+    return body
+  elseif not GZIP[coding] then
+    return nil, 415, "the only supported Content-Encoding is gzip"
+  end
+  local plain, err, code = compress.gunzip(body, { max_bytes = request.max_body })
+  if code == "EMSGSIZE" then
+    return nil, 413, "after decompression, " .. wire.too_long(request)
+  elseif not plain then
+    return nil, 400, "the body cannot be decompressed: " .. err
+  end
+  return plain
+end
+
+local function decoded_body(self)
+  local body, status, text = M.decoded_body(self)
+  return body or refuse(status, text)
+end
+
 ---Decodes the body as an HTML form, URL-encoded or multipart. For another content type the client receives 415, for a
----malformed form 400, and for more than `max_fields` fields 413; the handler is aborted in these cases.
+---malformed form 400, and for more than `max_fields` fields 413; the handler is aborted in these cases. It decompresses
+---gzip, as `json` does.
 ---@return table<string, string> values  the last value of each field
 ---@return table<string, string[]> lists  all values of each field, in order
 ---@return table<string, lunode.http.upload[]> files  uploads by field name
@@ -248,9 +284,9 @@ function methods:form()
   local kind = content_type:match("^[^;%s]*"):lower()
   local values, lists, files
   if kind == "application/x-www-form-urlencoded" then
-    values, lists = urls.decode_query(self:body(), self.max_fields)
+    values, lists = urls.decode_query(decoded_body(self), self.max_fields)
   elseif kind == "multipart/form-data" then
-    values, lists, files = multipart.parse(self:body(), content_type, self.max_fields)
+    values, lists, files = multipart.parse(decoded_body(self), content_type, self.max_fields)
   else
     refuse(415, "the Content-Type of a form must be application/x-www-form-urlencoded or multipart/form-data")
   end
@@ -274,9 +310,10 @@ end
 
 ---Decodes the body as JSON. If it is not valid JSON, the handler is aborted and the client receives 400; if it has more
 ---than 1,048,576 arrays and objects or 262,144 keys in large objects, 413. Both grow with `max_body` above 8 MiB.
+---A body with `Content-Encoding: gzip` is decompressed, up to `max_body` bytes; another compression gets 415.
 ---@return any
 function methods:json()
-  local body = methods.body(self)
+  local body = decoded_body(self)
   local value, err, code = json.decode(body, M.json_limits(self, body))
   if code == "EMSGSIZE" then
     refuse(413, ("the body has %s (the limit grows with max_body)"):format(err))

@@ -1,5 +1,7 @@
 -- Which function answers a request: "GET /jobs/:id" → handler. Knows no connections.
 
+local http_parser = require "lunode.http_parser"
+local ignored = require "lunode.ignored"
 local logger = require "lunode.logger"
 local suggest = require "lunode.options.suggest"
 local urls = require "lunode.http.url"
@@ -7,9 +9,8 @@ local urls = require "lunode.http.url"
 local M = {}
 
 ---@class lunode.http.routes
----@field private exact table<string, table<string, function>>  path → method → handler
+---@field private exact table<string, table<string, any>>  path → method → handler
 ---@field private patterns table[]  those with names in them, the more definite ones first
----@field private names table<function, string>  the routes of each handler
 local methods = {}
 local metatable = { __index = methods }
 
@@ -28,11 +29,18 @@ local function compile(path)
   return "^" .. pattern .. "$", names, path:gsub(":[%w_]+", "\xfe"):gsub("%*[%w_]*", "\xff") .. "\xfd"
 end
 
+-- Whether a request with this method can reach a handler. The server refuses CONNECT.
+local function is_possible(method)
+  local parser <close> = http_parser.new "request"
+  parser:feed(method .. " / HTTP/1.1\r\n\r\n")
+  return method == "ANY" or method ~= "CONNECT" and parser:next() == "head"
+end
+
 ---@param given table<string, function>
 ---@param what string  for errors
 ---@return lunode.http.routes
 function M.new(given, what)
-  local self = setmetatable({ exact = {}, patterns = {}, names = {} }, metatable)
+  local self = setmetatable({ exact = {}, patterns = {} }, metatable)
   local by_path, shapes = {}, {}
   for _, route in ipairs(suggest.names(given)) do
     local method, path = tostring(route):match "^(%u+) (/%S*)$"
@@ -41,18 +49,21 @@ function M.new(given, what)
         3)
     elseif type(given[route]) ~= "function" then
       error(("%s: the handler of %s must be a function, got a %s"):format(what, route, type(given[route])), 3)
+    elseif not is_possible(method) then
+      ignored.warn(what, "the route %s is never called, because the server refuses the method %s; ANY matches all "
+        .. "methods", route, method)
     end
     local has_names = path:find "/[:*]"
     local entries, key = has_names and by_path or self.exact, has_names and path or urls.normalize_path(path)
     if not entries[key] then
-      entries[key] = { path = path }
+      entries[key] = { path = path, routes = {} }
       if has_names then
         entries[key].pattern, entries[key].names, entries[key].rank = compile(path)
         self.patterns[#self.patterns + 1] = entries[key]
       end
     end
     entries[key][method] = given[route]
-    self.names[given[route]] = self.names[given[route]] and self.names[given[route]] .. " or " .. route or route
+    entries[key].routes[method] = route
     local shape = method .. " " .. (entries[key].pattern or key)
     if shapes[shape] then
       logger.warn("%s: the routes %s and %s match the same requests, so only one of them is ever called", what,
@@ -66,8 +77,16 @@ function M.new(given, what)
   return self
 end
 
-local function handler_of(entry, method)
-  return entry and (entry[method] or method == "HEAD" and entry.GET)
+-- The method under which an entry has the handler for a request, if it has one.
+local function method_in(entry, method)
+  if not entry then
+    return nil
+  elseif entry[method] then
+    return method
+  elseif method == "HEAD" and entry.GET then
+    return "GET"
+  end
+  return entry.ANY and "ANY"
 end
 
 -- The methods of all routes that match the path, or nil.
@@ -90,7 +109,7 @@ end
 ---@param path string
 ---@return string?
 function methods:name(method, path)
-  return self.names[self:find(method, path) or false]
+  return (select(3, self:find(method, path)))
 end
 
 ---Finds the most specific of the routes that have the method.
@@ -98,26 +117,28 @@ end
 ---@param path string
 ---@return function? handler
 ---@return table<string, string>|string|nil params  if it has any; or the path's methods if only the method is wrong
+---@return string? route
 function methods:find(method, path)
   local exact = self.exact[path] -- its keys are normalized, so a path that is found needs no normalizing
   local handler = exact and exact[method]
   if handler then
-    return handler
+    return handler, nil, exact.routes[method]
   end
   path = urls.normalize_path(path)
-  handler = handler_of(self.exact[path], method)
-  if handler then
-    return handler
+  exact = self.exact[path]
+  local key = method_in(exact, method)
+  if key then
+    return exact[key], nil, exact.routes[key]
   end
   for _, entry in ipairs(self.patterns) do
-    handler = handler_of(entry, method)
-    local found = handler and { path:match(entry.pattern) }
+    key = method_in(entry, method)
+    local found = key and { path:match(entry.pattern) }
     if found and found[1] then
       local params, names = {}, entry.names
       for i = 1, #names do
         params[names[i]] = urls.unescape(found[i])
       end
-      return handler, params
+      return entry[key], params, entry.routes[key]
     end
   end
   return nil, allowed(self, path)

@@ -96,40 +96,33 @@ end
 local DAYS = { "Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed" } -- from the 1st of January 1970
 local MONTHS = { "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec" }
 
----A time as HTTP writes it. The day is found as in "chrono-Compatible Low-Level Date Algorithms" (Hinnant, 2013):
----years begin in March there.
+---A time as HTTP writes it.
 ---@param time number  seconds since the Unix epoch
 ---@return string
 function M.date(time)
   local second = math.floor(time)
-  local days = second // 86400
-  local shifted = days + 719468
-  local era = shifted // 146097
-  local of_era = shifted % 146097
-  local year = (of_era - of_era // 1460 + of_era // 36524 - of_era // 146096) // 365
-  local of_year = of_era - (365 * year + year // 4 - year // 100)
-  local month = (5 * of_year + 2) // 153
-  local day = of_year - (153 * month + 2) // 5 + 1
-  month = month < 10 and month + 3 or month - 9
-  year = year + era * 400 + (month <= 2 and 1 or 0)
-  return ("%s, %02d %s %04d %02d:%02d:%02d GMT"):format(DAYS[days % 7 + 1], day, MONTHS[month], year,
-    second // 3600 % 24, second // 60 % 60, second % 60)
+  local year, month, day, hour, minute = calendar.split(second)
+  return ("%s, %02d %s %04d %02d:%02d:%02d GMT"):format(DAYS[second // 86400 % 7 + 1], day, MONTHS[month], year, hour,
+    minute, second % 60)
 end
 
 ---Reads a date in any of the three forms of RFC 9110, section 5.6.7. A year of two digits is from 1970 to 2069.
----@param text string
----@return integer? time  seconds since the Unix epoch
+---@param text any
+---@return integer? time
+---@return string? err, lunode.code? code
 function M.parse_date(text)
-  local day, name, year, time = text:match "^%a+, (%d%d)[ -](%a+)[ -](%d%d%d?%d?) (%d%d:%d%d:%d%d) GMT$"
+  text = type(text) == "string" and text or ""
+  local day, name, year, clock = text:match "^%a+, (%d%d)[ -](%a+)[ -](%d%d%d?%d?) (%d%d:%d%d:%d%d) GMT$"
   if not day then
-    name, day, time, year = text:match "^%a+ (%a+) +(%d%d?) (%d%d:%d%d:%d%d) (%d%d%d%d)$"
+    name, day, clock, year = text:match "^%a+ (%a+) +(%d%d?) (%d%d:%d%d:%d%d) (%d%d%d%d)$"
   end
   for month = 1, #MONTHS do
-    if MONTHS[month] == name then
-      year = #year == 2 and (year < "70" and "20" or "19") .. year or year
-      return calendar.seconds(("%04d%02d%02d%s"):format(year, month, day, (time:gsub(":", ""))))
+    if MONTHS[month] == name and #year ~= 3 then
+      year = #year == 2 and (tonumber(year) < 70 and "20" or "19") .. year or year
+      return calendar.time_of(("%04d-%02d-%02d"):format(year, month, day), clock, 0)
     end
   end
+  return nil, "expected an HTTP date, such as Sun, 06 Nov 1994 08:49:37 GMT", "EINVAL"
 end
 
 M.TOKEN = "^[%w!#$%%&'*+.^_`|~-]+$" -- RFC 9110, section 5.6.2

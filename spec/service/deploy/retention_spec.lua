@@ -31,7 +31,8 @@ protocol = {
 },
 serve = mark("serve", function(node)
   loop.timer(0.5, mark "loop.timer", 0.5)
-  assert(http.listen("0.0.0.0:84", { ["GET /"] = mark("http.listen", function() return node:call "get" end) }))
+  assert(http.listen("0.0.0.0:84", { ["GET /"] = mark("http.listen", function() return node:call "get" end) },
+    { middleware = { mark("middleware", function(_, proceed) return proceed() end) } }))
   task.spawn(mark("node:watch", function()
     for _ in node:watch "k" do end
   end))

@@ -171,13 +171,17 @@ local function routes_of(member, allowed)
         return refuse(errors.definite("EINVAL",
           "a web page may POST only if its origin is in --http-origins, even if that is this server's own"), 403)
       end
-      local length = request.headers["transfer-encoding"] and math.huge or tonumber(request.headers["content-length"])
+      local may_grow = request.headers["transfer-encoding"] or request.headers["content-encoding"]
+      local length = may_grow and math.huge or tonumber(request.headers["content-length"])
       local refusal = length and length > access.MAX_ANONYMOUS
         and (member.gate:wait() or access.refusal(member, caller_of(request)))
       if refusal then
         return refuse(refusal, codes.of[refusal.code].http or 503)
       end
-      local body = request:body()
+      local body, status, text = requests.decoded_body(request)
+      if not body then
+        return refuse(errors.definite(status == 413 and "EMSGSIZE" or "EINVAL", text), status)
+      end
       local args, err, code = json.decode(body == "" and "[]" or body, requests.json_limits(request, body))
       if code == "EMSGSIZE" then
         return refuse(errors.definite(code, ("the body has %s (the limit grows with --http-max-body)"):format(err)),

@@ -1,0 +1,89 @@
+-- Compresses the responses of a server that has the option `compress` (RFC 9110, sections 8.4 and 12.5.3).
+
+local collections = require "lunode.collections"
+local compress = require "lunode.compress"
+local wire = require "lunode.http.wire"
+
+local M = {}
+
+local MIN_BYTES = 1024 -- a shorter body fits into one packet anyway
+local NOT_WHOLE = { [204] = true, [205] = true, [206] = true, [304] = true } -- no body, or a part of one
+local FASTEST = { level = 1 } -- compression blocks the event loop
+
+-- An event stream is left out: each of its idle clients would hold a compressor of 256 KiB.
+local function is_text(content_type)
+  local kind = content_type:match("^[^;%s]*"):lower()
+  return kind ~= "text/event-stream" and (kind:find "^text/" or kind:find "[/+]json$" or kind:find "[/+]xml$"
+    or kind:find "[/-]ndjson$" or kind:find "/javascript$" or kind:find "[/-]text$") ~= nil
+end
+
+local function accepts_gzip(header)
+  local weights = {}
+  for item in (header or ""):lower():gmatch "[^,]+" do
+    weights[item:match "^%s*([^;%s]*)"] = tonumber(item:match ";%s*q=([%d.]+)" or "1")
+  end
+  return (weights.gzip or weights["x-gzip"] or weights["*"] or 0) > 0
+end
+
+-- Each write is flushed, so the client can decode it as soon as it would have received it uncompressed.
+local function compressing(produce)
+  return function(write)
+    local stream <close> = compress.gzip_stream(FASTEST)
+    local is_open = true
+    produce(function(piece, ...)
+      if type(piece) ~= "string" or piece == "" or not is_open then -- `write` reports the mistakes
+        return write(piece, ...)
+      end
+      return write(stream:update(piece) .. stream:flush(), ...)
+    end)
+    is_open = false
+    write(stream:finish())
+  end
+end
+
+---@param given table<string, string>  the response's headers, by lower-case name
+local function may_transform(status, given)
+  return not NOT_WHOLE[status] and not given["content-range"] and not given["content-encoding"]
+    and not wire.has_token(given["cache-control"], "no-transform")
+end
+
+---Takes and returns a response as a handler returns it.
+---@param request lunode.http.request
+---@param body any
+---@param status integer?
+---@param headers table?
+---@return any body, integer? status, table? headers
+function M.apply(request, body, status, headers)
+  local given, streams = wire.add_headers({}, headers or {}), type(body) == "function"
+  local bytes, kind
+  if not streams then
+    bytes, kind = wire.encode_body(body, "http")
+  end
+  local own = collections.merge({}, headers)
+  if kind and not given["content-type"] then
+    own["Content-Type"] = kind
+  end
+  local is_worthwhile = streams and not given["content-length"] or bytes and #bytes >= MIN_BYTES
+  if not (is_worthwhile and is_text(given["content-type"] or kind or "") and may_transform(status, given)) then
+    return bytes or body, status, own
+  end
+  local function replace(name, value)
+    for other in pairs(headers or {}) do -- removes each: the order does not show
+      if other:lower() == name:lower() then
+        own[other] = nil
+      end
+    end
+    own[name] = value
+  end
+  replace("Vary", given.vary and given.vary .. ", Accept-Encoding" or "Accept-Encoding")
+  if not accepts_gzip(request.headers["accept-encoding"]) then
+    return bytes or body, status, own
+  end
+  own["Content-Encoding"] = "gzip"
+  if given.etag and not given.etag:find "^W/" then -- a strong one promises the same bytes
+    replace("ETag", "W/" .. given.etag)
+  end
+  return bytes and compress.gzip(bytes, FASTEST) or compressing(body), status, own
+end
+
+return M

@@ -1,0 +1,73 @@
+-- Runs a server's middleware around a handler. Each function sees a complete response, also after an inner failure.
+
+local collections = require "lunode.collections"
+local handshake = require "lunode.http.handshake"
+local scheduler = require "lunode.task.scheduler"
+local suggest = require "lunode.options.suggest"
+
+local M = {}
+
+-- A gap in the list is refused, because it would silently drop an access check.
+---@param given table
+---@return lunode.http.middleware[]
+local function check(given)
+  local list = {}
+  for at, key in ipairs(suggest.names(given)) do
+    list[at] = given[at]
+    if math.type(key) ~= "integer" or type(list[at]) ~= "function" then
+      error(("%shttp.listen: middleware must be a list of functions, got %s at position %d"):format(suggest.where(2),
+        type(list[at]), at), 0)
+    end
+  end
+  return list
+end
+
+local function default_status(body)
+  if handshake.is_upgrade(body) then
+    return 101
+  end
+  return body == nil and 204 or 200
+end
+
+-- Returns a handler for one request.
+---@param list lunode.http.middleware[]
+---@param handler lunode.http.handler
+---@param rescue function
+---@param server table
+---@return lunode.http.handler
+local function wrap(list, handler, rescue, server)
+  local function run(request, at)
+    if not list[at] then
+      return handler(request)
+    end
+    local has_proceeded = false
+    local body, status, headers = list[at](request, function()
+      has_proceeded = true
+      local ok, body, status, headers = xpcall(run, scheduler.on_raise, request, at + 1)
+      if not ok then
+        body, status = rescue(server, request, body)
+      end
+      -- The handler may return the same headers to every client, so middleware gets a copy to change.
+      return body, status or default_status(body), collections.merge({}, headers)
+    end)
+    if has_proceeded and body == nil and status == nil then
+      error(("middleware %d returned no response; end it with `return proceed()`, or return its results"):format(at), 0)
+    end
+    return body, status, headers
+  end
+  return function(request)
+    return run(request, 1)
+  end
+end
+
+---@param given table  the server's option
+---@param rescue fun(server: table, request: lunode.http.request, err: any): string, integer  may raise the error again
+---@return fun(handler: function, server: table): function
+function M.new(given, rescue)
+  local list = check(given)
+  return function(handler, server)
+    return wrap(list, handler, rescue, server)
+  end
+end
+
+return M

@@ -1,0 +1,307 @@
+-- Signs and verifies JSON Web Tokens (RFC 7519). The key decides the algorithm: a secret means HS256, an RSA key RS256,
+-- a P-256 key ES256, and an Ed25519 key EdDSA. It does not fetch keys or decrypt tokens. Guide: docs/guide/crypto.md.
+
+local collections = require "lunode.collections"
+local crypto = require "lunode.crypto"
+local determinism = require "lunode.determinism"
+local json = require "lunode.json"
+local keys = require "lunode.crypto.keys"
+local loop = require "lunode.loop"
+local openssl = require "lunode.openssl"
+local suggest = require "lunode.options.suggest"
+
+local M = {}
+
+local MIN_SECRET_BYTES, MIN_RSA_BITS = 32, 2048 -- RFC 7518, sections 3.2 and 3.3
+local MAX_HEADER = 64 << 10 -- bytes; it is decoded before the signature is checked
+
+---A key from `crypto.key`, or what that function takes; a secret of at least 32 bytes, as a string or a JWK; or, to
+---verify, a key set `{ keys = { … } }` of any of these, also as JSON. Text that is PEM or a JSON object is never taken
+---for a secret.
+---@alias lunode.jwt.key lunode.crypto.key|string|table
+
+---@class lunode.jwt.signer
+---@field algorithm string
+---@field secret? string
+---@field key? lunode.crypto.key
+
+-- ---------------------------------------------------------------- keys
+
+local function decoded(source)
+  return type(source) == "string" and keys.decode(source) or source
+end
+
+local function kid_of(source)
+  return type(source) == "table" and source.kid or nil
+end
+
+---@return lunode.jwt.signer? signer, string? err
+local function from_secret(secret)
+  if #secret < MIN_SECRET_BYTES then
+    return nil, ("a secret must have at least %d bytes, got %d"):format(MIN_SECRET_BYTES, #secret)
+  end
+  return { algorithm = "HS256", secret = secret }
+end
+
+---@return lunode.jwt.signer? signer, string? err
+local function from_key(key)
+  local about = assert(openssl.describe(key))
+  if about.type == "ED25519" then
+    return { algorithm = "EdDSA", key = key }
+  elseif about.type == "RSA" and about.bits >= MIN_RSA_BITS then
+    return { algorithm = "RS256", key = key }
+  elseif about.type == "RSA" then
+    return nil, ("an RSA key must have at least %d bits, got %d"):format(MIN_RSA_BITS, about.bits)
+  elseif about.curve == "prime256v1" then
+    return { algorithm = "ES256", key = key }
+  end
+  return nil, ("an EC key must have the curve P-256, got %s"):format(about.curve or "an unnamed one")
+end
+
+---@return lunode.jwt.signer? signer, string? err
+local function from_source(source)
+  if openssl.describe(source) then
+    return from_key(source)
+  elseif type(source) == "string" and source:find '"kty"' then -- a damaged public key must not become a secret
+    return nil, "the key looks like a JWK, but is not a valid JSON object"
+  elseif type(source) == "string" and not keys.is_pem(source) then
+    return from_secret(source)
+  elseif type(source) == "table" and source.kty == "oct" then
+    local secret, err = keys.member(source, "k")
+    if not secret then
+      return nil, err
+    end
+    return from_secret(secret)
+  end
+  local key, err = keys.read(source)
+  if not key then
+    return nil, err
+  end
+  return from_key(key)
+end
+
+---@param source any  one key, decoded
+---@param operation "sign"|"verify"
+---@return lunode.jwt.signer? signer, string? err
+local function signer_of(source, operation)
+  local jwk = type(source) == "table" and source or {}
+  if jwk.use and jwk.use ~= "sig" then
+    return nil, "the JWK is not for signatures (use)"
+  elseif type(jwk.key_ops) == "table" and not collections.index_of(jwk.key_ops, operation) then
+    return nil, ("the JWK may not %s (key_ops)"):format(operation)
+  end
+  local signer, err = from_source(source)
+  if signer and jwk.alg and jwk.alg ~= signer.algorithm then
+    return nil, ("the JWK is for %s, but such a key is supported only with %s"):format(jwk.alg, signer.algorithm)
+  end
+  return signer, err
+end
+
+-- ---------------------------------------------------------------- signing
+
+local function check_option(what, options, name, kind)
+  local value = options[name]
+  if value ~= nil and (type(value) ~= kind or value ~= value) then
+    error(("%s: option '%s' must be a %s, got %s"):format(what, name, kind, suggest.non_number(value)), 3)
+  end
+end
+
+---@param signer lunode.jwt.signer
+---@param text string
+---@return string
+local function signature_of(signer, text)
+  if signer.secret then
+    return crypto.hmac(signer.secret, text)
+  end
+  local signature = crypto.sign(signer.key, text)
+  return signer.algorithm == "ES256" and openssl.p256_from_der(signature) or signature
+end
+
+---@class lunode.jwt.sign_options
+---@field kid? string  the key's id in the token's header (default: that of a JWK)
+
+---Creates a token. It adds no claim, so set `exp` yourself.
+---@param claims table
+---@param key lunode.jwt.key  a secret or a private key
+---@param options? lunode.jwt.sign_options
+---@return string? token
+---@return string? err, lunode.code? code  "EINVAL": the key is unusable
+function M.sign(claims, key, options)
+  options = options or {}
+  suggest.check("jwt.sign", options, { "kid" }, 2)
+  check_option("jwt.sign", options, "kid", "string")
+  if type(claims) ~= "table" then
+    error(("jwt.sign: the claims must be a table, got %s"):format(type(claims)), 2)
+  end
+  local source = decoded(key)
+  local signer, err = signer_of(source, "sign")
+  if not signer then
+    return nil, err, "EINVAL"
+  elseif signer.key and not openssl.describe(signer.key).is_private then
+    return nil, "signing needs a private key, got a public one", "EINVAL"
+  end
+  local header = { alg = signer.algorithm, typ = "JWT", kid = options.kid or kid_of(source) }
+  local payload = json.object(collections.merge({}, claims))
+  local text = crypto.base64url(json.encode(header)) .. "." .. crypto.base64url(json.encode(payload))
+  return text .. "." .. crypto.base64url(signature_of(signer, text))
+end
+
+-- ---------------------------------------------------------------- verifying
+
+---@class lunode.jwt.parts
+---@field header table
+---@field payload string  not decoded
+---@field text string  the part that is signed
+---@field signature string
+
+local function object_of(encoded)
+  local text = crypto.from_base64url(encoded)
+  return text and keys.decode(text)
+end
+
+---@return lunode.jwt.parts? parts, string? err
+local function split(token)
+  if type(token) ~= "string" then
+    return nil, "there is no token"
+  end
+  local head, payload, tail = token:match "^([^.]*)%.([^.]*)%.([^.]*)$"
+  if not head then
+    return nil, "the token does not have three parts"
+  elseif #head > MAX_HEADER then
+    return nil, ("the token's header is longer than %d bytes"):format(MAX_HEADER)
+  end
+  local header, signature = object_of(head), crypto.from_base64url(tail)
+  if not header then
+    return nil, "the token's header is not a JSON object in base64url"
+  elseif not signature then
+    return nil, "the token's signature is not base64url"
+  elseif header.crit ~= nil then
+    return nil, "the token needs an extension that is not supported (crit)"
+  end
+  return { header = header, payload = payload, text = head .. "." .. payload, signature = signature }
+end
+
+---@param signer lunode.jwt.signer
+---@param parts lunode.jwt.parts
+---@return string? fault
+local function fault_of_signature(signer, parts)
+  local is_valid
+  if parts.header.alg ~= signer.algorithm then
+    return ("the token's algorithm is not %s, which the key requires"):format(signer.algorithm)
+  elseif signer.secret then
+    is_valid = crypto.equal(parts.signature, crypto.hmac(signer.secret, parts.text))
+  elseif signer.algorithm == "ES256" then
+    is_valid = crypto.verify(signer.key, parts.text, openssl.p256_to_der(parts.signature))
+  else
+    is_valid = crypto.verify(signer.key, parts.text, parts.signature)
+  end
+  return not is_valid and "the token's signature is invalid" or nil
+end
+
+-- A published set may have keys for other purposes, so an unusable one counts only if no other is tried (RFC 7517,
+-- section 5).
+---@param list any[]
+---@param parts lunode.jwt.parts
+---@param kid any  only the keys with this id, or with none, are tried
+---@return string? fault, lunode.code? code
+local function fault_of_keys(list, parts, kid)
+  local rejection, unusable
+  for _, entry in ipairs(list) do
+    local source = decoded(entry)
+    local own_kid = kid_of(source)
+    if kid == nil or own_kid == nil or own_kid == kid then
+      local signer, err = signer_of(source, "verify")
+      local fault = signer and fault_of_signature(signer, parts)
+      if not signer then
+        unusable = unusable or err
+      elseif not fault then
+        return nil
+      elseif not rejection or signer.algorithm == parts.header.alg then
+        rejection = fault
+      end
+    end
+  end
+  if unusable and not rejection then
+    return unusable, "EINVAL"
+  end
+  return rejection or "the key set has no key for the token (kid)", "EAUTH"
+end
+
+local function has_audience(aud, audience)
+  return aud == audience or type(aud) == "table" and collections.index_of(aud, audience) ~= nil
+end
+
+---@param claims table
+---@param options lunode.jwt.verify_options
+---@param now number
+---@return string? fault
+local function fault_of_claims(claims, options, now)
+  local leeway = options.leeway or 0
+  if claims.exp ~= nil and type(claims.exp) ~= "number" or claims.nbf ~= nil and type(claims.nbf) ~= "number" then
+    return "the token's exp or nbf is not a number"
+  elseif claims.exp and now - leeway >= claims.exp then
+    return "the token has expired (exp)"
+  elseif claims.nbf and now + leeway < claims.nbf then
+    return "the token is not valid yet (nbf)"
+  elseif options.issuer and claims.iss ~= options.issuer then
+    return "the token is not from the expected issuer (iss)"
+  elseif options.audience and not has_audience(claims.aud, options.audience) then
+    return "the token is not for the expected audience (aud)"
+  elseif not options.audience and claims.aud ~= nil then
+    return "the token names an audience (aud), but the option audience is not set"
+  end
+end
+
+---@class lunode.jwt.verify_options
+---@field audience? string  `aud` must be or contain it (default: a token with `aud` is rejected)
+---@field issuer? string  `iss` must equal it (default: any issuer)
+---@field leeway? number  seconds by which the issuer's clock may differ, for `exp` and `nbf` (default 0)
+---@field now? number  seconds since the Unix epoch (default: `loop.time()`)
+
+---Checks a token's signature, and then its `exp`, `nbf`, `aud` and `iss`. A token without `exp` never expires. In a key
+---set, the token's `kid` selects the key; keys without a `kid` are always tried.
+---@param token string?  nil is rejected, so a missing header needs no check of its own
+---@param key lunode.jwt.key
+---@param options? lunode.jwt.verify_options
+---@return table? claims
+---@return string? err, lunode.code? code  "EAUTH": the token is rejected; "EINVAL": the key is unusable. The message
+---  quotes nothing from the token
+function M.verify(token, key, options)
+  options = options or {}
+  suggest.check("jwt.verify", options, { "audience", "issuer", "leeway", "now" }, 2)
+  check_option("jwt.verify", options, "audience", "string")
+  check_option("jwt.verify", options, "issuer", "string")
+  check_option("jwt.verify", options, "leeway", "number")
+  check_option("jwt.verify", options, "now", "number")
+  if not options.now then
+    determinism.varies("jwt.verify", "the option now = entry.time / 1000")
+  end
+  if key == nil then
+    return nil, "there is no key", "EINVAL"
+  end
+  local parts, err = split(token)
+  if not parts then
+    return nil, err, "EAUTH"
+  end
+  local source = decoded(key)
+  local fault, code
+  if type(source) == "table" and type(source.keys) == "table" then
+    fault, code = fault_of_keys(source.keys, parts, parts.header.kid)
+  else
+    fault, code = fault_of_keys({ source }, parts, nil)
+  end
+  if fault then
+    return nil, fault, code
+  end
+  local claims = object_of(parts.payload)
+  if not claims then
+    return nil, "the token's claims are not a JSON object in base64url", "EAUTH"
+  end
+  fault = fault_of_claims(claims, options, options.now or loop.time())
+  if fault then
+    return nil, fault, "EAUTH"
+  end
+  return claims
+end
+
+return M

@@ -1,0 +1,206 @@
+-- Middleware, routes for all methods, and gzip in both directions, on real and simulated connections.
+
+local compress = require "lunode.compress"
+local misuse = require "spec.support.misuse"
+
+local TEXT = ("text "):rep(1000)
+
+describe_both("an HTTP server", function(world)
+  local http, task
+
+  before_each(function()
+    http, task = world:require "lunode.http", world:require "lunode.task"
+  end)
+
+  -- Runs `fn(client, address)` in a task, and returns the errors that the server has reported.
+  local function with_server(routes, options, fn)
+    local loop, reported = world:require "lunode.loop", {}
+    local original = loop.on_error(function(err) reported[#reported + 1] = err end)
+    local _ <close> = setmetatable({}, { __close = function() loop.on_error(original) end })
+    world:await(function()
+      local server <close> = assert(http.listen("127.0.0.1:0", routes, options))
+      local client <close> = http.client("http://" .. server:address())
+      fn(client, server:address())
+    end)
+    return reported
+  end
+
+  it("runs middleware in order around every response", function()
+    local shared, seen = { A = "1" }, {}
+    local function outer(request, proceed)
+      local body, status, headers = proceed()
+      seen[#seen + 1] = ("%s %d"):format(request.route, status)
+      headers.Seen = #seen
+      return status >= 400 and "page " .. status or body, status, headers
+    end
+    local function inner(request, proceed)
+      request.user = request.query.user or request.params.id
+      if request.query.deny then return "no", 401 end
+      if request.query.crash then error "in middleware" end
+      if request.query.slow then task.sleep(60) end
+      return proceed()
+    end
+    local reported = with_server({
+      ["GET /users/:id"] = function(request) return request.user, nil, shared end,
+      ["GET /empty"] = function() end,
+      ["GET /crash"] = function() error "in the route" end,
+      ["GET /slow"] = function() task.sleep(60) end,
+      ["POST /json"] = function(request) return request:json() end,
+    }, { middleware = { outer, inner }, handler_timeout = 0.05, max_body = 10 }, function(client)
+      for i, case in ipairs {
+        { "/%75sers/ann", "ann", "GET /users/:id 200" }, { "/empty", "", "GET /empty 204" },
+        { "/none", "page 404", "nil 404" }, { "/none?deny", "page 401", "nil 401" }, { "/json", "page 405", "nil 405" },
+        { "/crash", "page 500", "GET /crash 500" }, { "/empty?crash", "page 500", "GET /empty 500" },
+        { "/slow", "page 503", "GET /slow 503" }, { "/empty?slow", "page 503", "GET /empty 503" },
+        { "/json", "page 400", "POST /json 400", "{" }, { "/json", "page 413", "POST /json 413", TEXT },
+      } do
+        local response = assert(client:request(case[4] and "POST" or "GET", case[1], { body = case[4] }))
+        assert.same({ case[2], case[3], tostring(i) }, { response.body, seen[i], response.headers.seen })
+      end
+    end)
+    assert.same({ A = "1" }, shared)
+    assert.equal(2, #reported)
+    assert.matches("in the route %(in the route GET /crash%).*middleware_spec.lua", reported[1])
+  end)
+
+  it("passes WebSockets through middleware, and reports a response that middleware has lost", function()
+    local statuses = {}
+    local function forgetful(request, proceed)
+      local body, status, headers = proceed()
+      statuses[#statuses + 1] = status
+      if request.path == "/ws" then return body, status, headers end
+    end
+    local reported = with_server({
+      ["GET /ws"] = function(request) return request:websocket(function(socket) socket:send "hi" end) end,
+    }, { middleware = { forgetful }, compress = true }, function(client, address)
+      local socket <close> = assert(http.websocket("ws://" .. address .. "/ws"))
+      assert.equal("hi", (socket:receive()))
+      assert.equal(500, client:get("/").status)
+    end)
+    assert.same({ 101, 404 }, statuses)
+    assert.matches("middleware 1 returned no response", reported[1])
+  end)
+
+  it("prefers the more specific path to a method, and a method to ANY; and gives the raw query", function()
+    local routes = {}
+    for _, route in ipairs { "ANY /a", "GET /a", "ANY /b/:id", "PUT /*rest", "ANY /*rest" } do
+      routes[route] = function(request) return nil, 200, { Route = route, Query = "?" .. request.raw_query } end
+    end
+    with_server(routes, nil, function(client)
+      for asked, route in pairs {
+        ["GET /a"] = "GET /a", ["HEAD /a"] = "GET /a", ["PUT /a"] = "ANY /a", ["PUT /b/1"] = "ANY /b/:id",
+        ["PUT /c"] = "PUT /*rest", ["PROPFIND /c"] = "ANY /*rest",
+      } do
+        local headers = client:request(asked:match "(%S+) (%S+)").headers
+        assert.same({ route, "?" }, { headers.route, headers.query })
+      end
+      assert.equal("?b=%41+&a&b=?", client:get("/a?b=%41+&a&b=?").headers.query)
+      assert.equal("?x", client:post("/a?x", function(write) write "chunked" end).headers.query)
+    end)
+  end)
+
+  it("decompresses JSON and forms within max_body, and no other body", function()
+    local multipart = '--b\r\nContent-Disposition: form-data; name="a"\r\n\r\n2\r\n--b--\r\n'
+    with_server({
+      ["POST /json"] = function(request) return request:json() end,
+      ["POST /form"] = function(request) return (request:form()) end,
+      ["POST /body"] = function(request) return request:json() and request:body() end,
+    }, { max_body = 1000 }, function(client)
+      local function post(path, body, coding, kind)
+        local headers = { ["Content-Encoding"] = coding, ["Content-Type"] = kind }
+        local response = client:post(path, body, { headers = headers })
+        return response.status .. " " .. response.body
+      end
+      local packed = compress.gzip "[1]"
+      assert.equal("200 [1]", post("/json", packed, "GZip"))
+      assert.equal("200 " .. packed, post("/body", packed, "gzip"))
+      assert.equal('200 {"a":"1"}', post("/form", compress.gzip "a=1", "gzip", "application/x-www-form-urlencoded"))
+      assert.equal('200 {"a":"2"}', post("/form", compress.gzip(multipart), "gzip", "multipart/form-data; boundary=b"))
+      assert.matches("^400 .*truncated", post("/json", packed:sub(1, -2), "gzip"))
+      assert.matches("^413 after decompression.*max_body", post("/json", compress.gzip(TEXT), "gzip"))
+      assert.matches("^415 .*gzip", post("/json", compress.gzip(packed), "gzip, gzip"))
+      assert.matches("^415 .*gzip", post("/json", "\x28\xb5\x2f\xfd", "zstd"))
+      assert.equal("200 [1]", post("/json", "[1]", "UTF-8"))
+    end)
+  end)
+
+  it("compresses whole text for the clients that accept it", function()
+    with_server({
+      ["GET /"] = function(request)
+        local query = request.query
+        return query.body or query.json and { TEXT } or TEXT, math.tointeger(query.status), query.name and {
+          [query.name] = query.value,
+        }
+      end,
+    }, { compress = true }, function(client)
+      local function get(query, accepted, method)
+        return client:request(method or "GET", "/", { query = query, headers = { ["Accept-Encoding"] = accepted } })
+      end
+      for accepted, is_packed in pairs {
+        gzip = true, ["br, GZIP ; q=0.5"] = true, ["*"] = true, ["gzip;q=0, *"] = false, identity = false, [""] = false,
+      } do
+        local response = get({}, accepted)
+        assert.equal(TEXT, is_packed and compress.gunzip(response.body) or response.body)
+        assert.same({ is_packed and "gzip" or nil, "Accept-Encoding" },
+          { response.headers["content-encoding"], response.headers.vary })
+      end
+      for _, query in ipairs {
+        { body = "short" }, { status = 206 }, { name = "Content-Type", value = "image/png" },
+        { name = "cache-control", value = "no-transform" }, { name = "content-encoding", value = "br" },
+      } do
+        assert.equal(query.body or TEXT, get(query, "gzip").body)
+      end
+      local headers = get({ json = 1, name = "etag", value = '"1"' }, "gzip").headers
+      assert.same({ "application/json", 'W/"1"' }, { headers["content-type"], headers.etag })
+      assert.equal("Cookie, Accept-Encoding", get({ name = "vary", value = "Cookie" }, "gzip").headers.vary)
+      assert.equal(tostring(#get({}, "gzip").body), get({}, "gzip", "HEAD").headers["content-length"])
+    end)
+  end)
+
+  it("delays no write of a stream by compression", function()
+    local received
+    with_server({
+      ["GET /"] = function(request)
+        return function(write)
+          write "data: 1\n\n"
+          received:wait()
+          write "data: 2\n\n"
+        end, 200, { ["Content-Type"] = request.query.type }
+      end,
+    }, { compress = true }, function(client)
+      for kind, vary in pairs { ["text/event-stream"] = false, ["application/x-ndjson"] = "Accept-Encoding" } do
+        received = task.event()
+        local response <close> = client:get("/", { query = { type = kind }, stream = true })
+        assert.same({ "data: 1\n\n", vary }, { response:read(), response.headers.vary or false })
+        received:resolve()
+        assert.equal("data: 2\n\n", response:read())
+        assert.same({}, { response:read() })
+      end
+    end)
+  end)
+end)
+
+describe("lunode.http", function()
+  local http = require "lunode.http"
+
+  it("warns of a route with a method that no request can have", function()
+    local server <close> = assert(http.listen("127.0.0.1:0", { ["GTE /"] = print })) -- luacheck: ignore 211
+    local recent = require("lunode.logger").recent()
+    assert.matches("middleware_spec.lua:%d+: http.listen: the route GTE / is never called", recent[#recent].text)
+  end)
+
+  it("reports a wrong option at the caller's line", function()
+    local any, url, tls = "127.0.0.1:0", "://127.0.0.1:1", { tls = { zzz = 1 } }
+    misuse("got nil at position 1", function() http.listen(any, {}, { middleware = { nil, print } }) end)
+    misuse("a list of functions", function() http.listen(any, {}, { middleware = { print, log = print } }) end)
+    misuse("zzz", function() http.listen(any, {}, { cors = { zzz = 1 } }) end)
+    misuse("zzz", function() http.listen(any, {}, tls) end)
+    require "spec.support.in_task"(function()
+      misuse("zzz", function() http.get("http" .. url, { zzz = 1 }) end)
+      misuse("zzz", function() http.get("http" .. url, { zzz = 1, callback = print }) end)
+      misuse("zzz", function() http.get("https" .. url, tls) end)
+      misuse("zzz", function() http.websocket("ws" .. url, { zzz = 1 }) end)
+      misuse("zzz", function() http.websocket("wss" .. url, tls) end)
+    end)
+  end)
+end)

@@ -1,0 +1,153 @@
+-- lunode.jwt beside python3-jwt, on generated and damaged tokens; and its choice of keys.
+
+local collections = require "lunode.collections"
+local crypto = require "lunode.crypto"
+local json = require "lunode.json"
+local jwt = require "lunode.jwt"
+local keys = require "spec.crypto.keys"
+local misuse = require "spec.support.misuse"
+local prng = require "spec.support.prng"
+local python = require "spec.support.python"
+
+local COUNT = os.getenv "LUNODE_FULL" == "1" and 2000 or 100
+local SECRET = ("s"):rep(32)
+
+local SOURCE = [[
+import functools, jwt
+@functools.cache
+def prepare(algorithm, key):
+    return jwt.algorithms.get_default_algorithms()[algorithm].prepare_key(key)
+def answer(algorithm, key, given, options):
+    if not isinstance(given, str):
+        return jwt.encode(given, prepare(algorithm, key), algorithm)
+    try:
+        return jwt.decode(given, prepare(algorithm, key), [algorithm], **options)
+    except jwt.InvalidTokenError:
+        return False
+]]
+
+local function key_of(algorithm)
+  local jwk = { kty = "oct", k = crypto.base64url(SECRET) }
+  return algorithm == "HS256" and { private = SECRET, public = SECRET, private_jwk = jwk, public_jwk = jwk }
+    or keys.of(algorithm)
+end
+
+local function generate(chance)
+  local function maybe(list)
+    return chance:odds(0.5) and chance:pick(list) or nil
+  end
+  local now = os.time()
+  local claims = {
+    sub = "ü" .. chance:int(0, 1 << 40), exp = maybe { now - 2000, now + 2000, now + 2000.5, now + 9000, "soon" },
+    nbf = maybe { now - 9000, now - 2000, now + 2000 }, aud = maybe { "a", "ab", { "b", "a" } },
+    iss = maybe { "i", "j" },
+  }
+  return claims, json.object { audience = maybe { "a" }, issuer = maybe { "i" }, leeway = maybe { 5000 } }
+end
+
+local function with(base, fields)
+  return collections.merge(collections.merge({}, base), fields)
+end
+
+local function refusal(...)
+  local claims, err, code = jwt.verify(...)
+  assert.is_nil(claims)
+  return code .. " " .. err
+end
+
+describe("a token", function()
+  for _, algorithm in ipairs { "HS256", "RS256", "ES256", "EdDSA" } do
+    it("of " .. algorithm .. " is accepted exactly if Python accepts it, whoever has signed it", function()
+      local chance, key, requests, cases = prng.new(1), key_of(algorithm), {}, {}
+      for i = 1, COUNT do
+        requests[i] = { algorithm, key.private, generate(chance) }
+      end
+      for i, theirs in ipairs(python.answers(SOURCE, requests)) do
+        local claims, options = requests[i][3], requests[i][4]
+        local ours = assert(jwt.sign(claims, i % 2 == 0 and key.private or key.private_jwk))
+        for _, token in ipairs { theirs, ours, python.damage(chance, ours) } do
+          cases[#cases + 1] = { algorithm, key.public, token, options }
+        end
+      end
+      local accepted, verifiers = 0, { crypto.key(key.public) or SECRET, key.public_jwk }
+      for i, expected in ipairs(python.answers(SOURCE, cases)) do
+        local token = cases[i][3]
+        local claims, err, code = jwt.verify(token, verifiers[i % 2 + 1], cases[i][4])
+        local signature = token:match "[^.]*$"
+        if crypto.from_base64url(signature) then -- Python ignores stray characters and bits in it
+          assert.same(expected or "EAUTH", claims or code, ("%s: %s"):format(token, err))
+        end
+        assert.is_true(i % 3 ~= 0 or not claims)
+        accepted = accepted + (claims and 1 or 0)
+      end
+      assert.is_true(accepted > COUNT / 10)
+    end)
+  end
+
+  it("cannot choose its algorithm", function()
+    local rsa = keys.of "RS256"
+    for _, key in ipairs { rsa.public, json.encode(rsa.public_jwk), json.encode { keys = { rsa.public_jwk } } } do
+      for _, algorithm in ipairs { "HS256", "none", json.null } do
+        local text = crypto.base64url(json.encode { alg = algorithm }) .. "." .. crypto.base64url "{}"
+        for _, signature in ipairs { "", crypto.base64url(crypto.hmac(key, text)) } do
+          assert.equal("EAUTH the token's algorithm is not RS256, which the key requires",
+            refusal(text .. "." .. signature, key))
+        end
+      end
+    end
+  end)
+
+  it("is valid from nbf until just before exp", function()
+    local token = jwt.sign({ nbf = 10, exp = 20 }, SECRET)
+    assert.equal("EAUTH the token is not valid yet (nbf)", refusal(token, SECRET, { now = 9.9 }))
+    assert.equal(20, jwt.verify(token, SECRET, { now = 10 }).exp)
+    assert.equal("EAUTH the token has expired (exp)", refusal(token, SECRET, { now = 20 }))
+    assert.matches("not a number", refusal(jwt.sign({ exp = json.null }, SECRET), SECRET))
+  end)
+
+  it("is refused with the cause", function()
+    local function signed(header, payload)
+      local text = crypto.base64url(header) .. "." .. crypto.base64url(payload)
+      return text .. "." .. crypto.base64url(crypto.hmac(SECRET, text))
+    end
+    assert.equal("EAUTH there is no token", refusal(nil, SECRET))
+    assert.matches("three parts", refusal("a.b", SECRET))
+    assert.matches("header is longer", refusal(("A"):rep(70000) .. "..", SECRET))
+    assert.matches("header is not a JSON object", refusal(signed("[]", "{}"), SECRET))
+    assert.matches("claims are not a JSON object", refusal(signed('{"alg":"HS256"}', "[]"), SECRET))
+    assert.matches("crit", refusal(signed('{"alg":"HS256","crit":["b64"]}', "{}"), SECRET))
+    misuse("did you mean audience?", function() jwt.verify("", SECRET, { audiense = "a" }) end)
+    misuse("option 'leeway' must be a number", function() jwt.verify("", SECRET, { leeway = 0 / 0 }) end)
+  end)
+end)
+
+describe("a key for tokens", function()
+  it("is selected from a set by its id, past the keys for other purposes", function()
+    local rsa, ec = keys.of "RS256", keys.of "ES256"
+    local set = { keys = {
+      { kty = "other", kid = "x" }, with(rsa.public_jwk, { kid = "e", use = "enc" }),
+      with(rsa.public_jwk, { kid = "r", alg = "RS256" }), with(ec.public_jwk, { kid = "c" }),
+    } }
+    assert.same({}, jwt.verify(jwt.sign({}, rsa.private, { kid = "r" }), set))
+    assert.same({}, jwt.verify(jwt.sign({}, ec.private), json.encode(set)))
+    assert.matches("not RS256", refusal(jwt.sign({}, with(ec.private_jwk, { kid = "r" })), set))
+    assert.matches("^EINVAL .*not for signatures", refusal(jwt.sign({}, rsa.private, { kid = "e" }), set))
+    assert.matches("^EAUTH .*no key for the token", refusal(jwt.sign({}, rsa.private, { kid = "new" }), set))
+    assert.same({}, jwt.verify(jwt.sign({}, SECRET, { kid = "a" }), { keys = { SECRET .. "2", SECRET } }))
+  end)
+
+  it("is refused with the cause", function()
+    local rsa, token = keys.of "RS256", jwt.sign({}, SECRET)
+    for _, case in ipairs {
+      { "at least 32 bytes, got 0", "" }, { "got nil" }, { "curve P-256", keys.of("ES384").private },
+      { "at least 2048 bits", keys.openssl("genrsa", "1024") }, { "no valid key", rsa.public:sub(1, 99) },
+      { "is for PS256", with(rsa.public_jwk, { alg = "PS256", key_ops = false }) },
+      { "key_ops", with(rsa.private_jwk, { key_ops = {} }) },
+      { "looks like a JWK", json.encode(rsa.public_jwk):sub(2) },
+    } do
+      assert.matches("^EINVAL", refusal(token, case[2]))
+      assert.matches(case[1], select(2, jwt.sign({}, case[2])), 1, true)
+    end
+    assert.matches("needs a private key", (select(2, jwt.sign({}, rsa.public))))
+  end)
+end)
