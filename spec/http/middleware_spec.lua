@@ -124,6 +124,15 @@ describe_both("an HTTP server", function(world)
     end)
   end)
 
+  it("takes a form that is not compressed, whatever its Content-Encoding says", function()
+    with_server({ ["POST /"] = function(request) return request:form().name end }, nil, function(client)
+      for _, coding in ipairs { "ISO-8859-1", "binary", "gzip" } do
+        local headers = { ["Content-Encoding"] = coding, ["Content-Type"] = "application/x-www-form-urlencoded" }
+        assert.equal("J\xfcrgen", client:post("/", "name=J\xfcrgen", { headers = headers }).body)
+      end
+    end)
+  end)
+
   it("compresses whole text for the clients that accept it", function()
     with_server({
       ["GET /"] = function(request)
@@ -187,6 +196,18 @@ describe("lunode.http", function()
     local server <close> = assert(http.listen("127.0.0.1:0", { ["GTE /"] = print })) -- luacheck: ignore 211
     local recent = require("lunode.logger").recent()
     assert.matches("middleware_spec.lua:%d+: http.listen: the route GTE / is never called", recent[#recent].text)
+  end)
+
+  it("does not end the caller of a request with a callback for a bad URL or timeout", function()
+    local loop, reported = require "lunode.loop", {}
+    local original = loop.on_error(function(err) reported[#reported + 1] = err end)
+    local _ <close> = setmetatable({}, { __close = function() loop.on_error(original) end })
+    require "spec.support.in_task"(function()
+      http.get("a subscriber's typo", { callback = print })
+      http.get("http://127.0.0.1:1", { callback = print, timeout = -1, redirects = 1 })
+      require("lunode.task").sleep(0)
+    end)
+    assert.matches("a URL must be.*option 'timeout'", table.concat(reported))
   end)
 
   it("reports a wrong option at the caller's line", function()

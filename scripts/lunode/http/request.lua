@@ -246,6 +246,15 @@ function methods:body()
 end
 
 local GZIP = { gzip = true, ["x-gzip"] = true }
+local COMPRESSIONS = collections.set_of { "br", "compress", "deflate", "gzip", "snappy", "x-gzip", "zstd" }
+
+-- Some clients put their character set into Content-Encoding, or name a compression that they have not applied.
+local function is_compressed(body, coding)
+  if GZIP[coding] then
+    return body:find "^\x1f\x8b" ~= nil
+  end
+  return COMPRESSIONS[coding:match "^[^,%s]*"] and not utf8.len(body, 1, math.min(#body, 16))
+end
 
 ---The body without its Content-Encoding; or nil, and the status and the text of a refusal.
 ---@param request lunode.http.request
@@ -253,8 +262,7 @@ local GZIP = { gzip = true, ["x-gzip"] = true }
 ---@return integer? status, string? text
 function M.decoded_body(request)
   local body, coding = methods.body(request), (request.headers["content-encoding"] or ""):lower()
-  -- Some clients put their character set into this header. Compressed data does not start with UTF-8.
-  if coding == "" or coding == "identity" or utf8.len(body, 1, math.min(#body, 16)) then
+  if coding == "" or not is_compressed(body, coding) then
     return body
   elseif not GZIP[coding] then
     return nil, 415, "the only supported Content-Encoding is gzip"
