@@ -286,7 +286,9 @@ function M.define(definition)
   local write, read = checked.write or {}, checked.read or {}
   local keys, deferrable, readable, timers
   if not fault then
-    deferrable, readable = union(write, checked.private), union(read, checked.private_read)
+    deferrable = union(write, checked.private)
+    -- A released script may still change `read`, which a copy would miss.
+    readable = next(checked.private_read or {}) and union(read, checked.private_read) or read
     timers, fault = timers_of(definition.timers or {}, deferrable)
   end
   if not fault then

@@ -3,6 +3,7 @@
 local kit = require "spec.service.kit"
 local misuse = require "spec.support.misuse"
 local service = require "lunode.service"
+local tmp = require "lunode.test.tmp"
 
 local FIELDS = [[
   write = { put = function(ctx, key, value) ctx.store:put(key, value) end },
@@ -20,6 +21,20 @@ local FIELDS = [[
 ]]
 
 local ONCE = { seeds = 1, full = 20 }
+
+sim_it("node:call runs a read that a script has added or wrapped after service.define", { seeds = 1 }, function(world)
+  local cluster = kit.start(world, tmp.write(tmp.dir() .. "/script.lua", [[
+    local S = require("lunode.service").define { name = "s", read = { wrapped = print }, serve = function(node)
+      assert(require("lunode.http").listen("0.0.0.0:81", { ["POST /"] = function()
+        return { node:call("wrapped", {}), (node:call("added", {})) }
+      end }))
+    end }
+    function S.read.wrapped() return 1 end
+    function S.read.added() return 2 end
+    return S]]), { members = 1 })
+  cluster:roles()
+  assert.same({ 1, 2 }, (cluster:http("n1:81", "/", {})))
+end)
 
 describe("a private read", function()
   sim_it("runs for node:call and a protocol, and for no client", ONCE, function(world)
