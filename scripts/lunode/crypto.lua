@@ -75,7 +75,6 @@ local function random(count, what)
   if math.type(count) ~= "integer" or count < 1 or count > MAX_RANDOM then
     error(("crypto.%s: the size must be an integer from 1 to %d, got %s"):format(what, MAX_RANDOM, tostring(count)), 3)
   end
-  determinism.varies("crypto." .. what, "entry.seed, or a value that the proposer puts into the entry")
   local words = {}
   for i = 1, (count + 7) // 8 do
     words[i] = ("<i8"):pack(loop.random(math.mininteger, math.maxinteger))
@@ -106,6 +105,7 @@ function M.uuid(version)
   if version ~= 4 and version ~= 7 then
     error(("crypto.uuid: the version must be 4 or 7, got %s"):format(version), 2)
   end
+  determinism.varies("crypto.uuid", "entry.seed, or a value that the proposer puts into the entry")
   local high, low = (">i8i8"):unpack(random(16, "uuid"))
   if version == 7 then -- a tick is 1/4096 ms: section 6.2, method 3
     last_ticks = math.max(math.floor(loop.time() * 1000 * 4096), last_ticks + 1)
@@ -158,12 +158,13 @@ function M.hmac(key, message, name, excess)
   check(key, "hmac", "key")
   check(message, "hmac", "message")
   -- Released programs may pass any other value here, such as the count of a `gsub`.
-  local is_name = type(name) == "string" and #name <= 10 and (name:find "^[Ss][Hh][Aa]%-?%d" or name:find "^[Mm][Dd]%d")
+  local word = type(name) == "string" and #name <= 10 and name:lower() or ""
+  local is_name = word:find "^sha%-?%d" or word:find "^md%d"
   local extra = not is_name and name or excess
   if extra then
     ignored.argument("crypto.hmac", ("name a digest (%s), concatenate the strings"):format(DIGEST_NAMES), extra)
   end
-  if is_name then
+  if is_name and not word:find "^sha2?[-_]?256" then -- they may also name the default, in any spelling
     return openssl.hasher(check_digest(name, "hmac"), key):update(message):finish()
   end
   return mac.of(key, message)
@@ -182,7 +183,7 @@ end
 ---@return string public_key  32 bytes
 ---@return string private_key  32 bytes
 function M.keypair(private_key)
-  private_key = check(private_key or random(32, "keypair"), "keypair", "private key", 32)
+  private_key = check(private_key or M.random_bytes(32), "keypair", "private key", 32)
   return (mac.sign(private_key, "")), private_key
 end
 

@@ -28,12 +28,18 @@ describe("a custom node's machine", function()
     end)
   end
 
-  for _, name in ipairs { "crypto.uuid", "crypto.token", "crypto.keypair", "jwt.verify" } do
+  for _, name in ipairs { "crypto.uuid", "jwt.verify" } do
     it("fails the run if apply calls " .. name, function()
       local call = name:gsub("^(%a+)", "require('lunode.%1')") .. "()"
       assert.error_matches(function() run { kind = "table", apply = call } end, name .. " in `apply` differs")
     end)
   end
+
+  it("may draw a token in apply, unless it stores it", function()
+    local draw = "local token = require('lunode.crypto').token() "
+    run { kind = "table", apply = draw }
+    assert.error_matches(function() run { kind = "table", apply = draw .. "d.token = token" } end, "diverged")
+  end)
 
   for kind, stray in pairs { table = "d.n = 5", bytes = "d.n = 5", store = "rows:put('n', '5')" } do
     it("fails the test if a " .. kind .. " machine changes after its last entry", function()
