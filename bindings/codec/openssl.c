@@ -20,6 +20,7 @@ enum {
     MAX_SIGNATURE = 2048, /* bytes; that of the largest RSA key that OpenSSL verifies */
     MAX_NUMBERS = 8,      /* those of a private RSA key */
     P256_SIZE = 32,
+    ED25519_SIZE = 32,
 };
 
 /* clang-format off */
@@ -33,6 +34,7 @@ enum {
     X(EVP_MD_CTX_free) X(EVP_MD_CTX_new) X(EVP_PKEY_CTX_free) X(EVP_PKEY_CTX_new_from_name) \
     X(EVP_PKEY_CTX_new_from_pkey) X(EVP_PKEY_free) X(EVP_PKEY_fromdata) X(EVP_PKEY_fromdata_init) \
     X(EVP_PKEY_get0_type_name) X(EVP_PKEY_get_bits) X(EVP_PKEY_get_group_name) \
+    X(EVP_PKEY_get_raw_public_key) X(EVP_PKEY_get_size_t_param) \
     X(EVP_PKEY_pairwise_check) X(EVP_get_digestbyname) X(OSSL_PARAM_BLD_free) \
     X(OSSL_PARAM_BLD_new) X(OSSL_PARAM_BLD_push_BN) X(OSSL_PARAM_BLD_push_octet_string) \
     X(OSSL_PARAM_BLD_push_utf8_string) X(OSSL_PARAM_BLD_to_param) X(OSSL_PARAM_free) \
@@ -294,6 +296,25 @@ static int openssl_is_pair(lua_State *L) {
     return 1;
 }
 
+static int openssl_rsa_exponent(lua_State *L) {
+    struct key *key = check_key(L);
+    size_t exponent = 0;
+    bool fits = lib.EVP_PKEY_get_size_t_param(key->pkey, OSSL_PKEY_PARAM_RSA_E, &exponent);
+    lib.ERR_clear_error();
+    lua_pushinteger(L, (lua_Integer)exponent);
+    return fits ? 1 : 0;
+}
+
+static int openssl_ed25519_public(lua_State *L) {
+    struct key *key = check_key(L);
+    unsigned char bytes[ED25519_SIZE];
+    size_t len = sizeof bytes;
+    if (lib.EVP_PKEY_get_raw_public_key(key->pkey, bytes, &len) != 1)
+        return fail(L, "read the public key");
+    lua_pushlstring(L, (const char *)bytes, len);
+    return 1;
+}
+
 static int openssl_describe(lua_State *L) {
     if (!luaL_testudata(L, 1, KEY_TYPE))
         return 0;
@@ -333,7 +354,7 @@ static int openssl_sign(lua_State *L) {
 
 static int openssl_verify(lua_State *L) {
     struct key *key = check_key(L);
-    const char *digest = luaL_optstring(L, 2, NULL);
+    const char *digest = luaL_checkstring(L, 2);
     size_t len, size;
     const unsigned char *message = check_bytes(L, 3, &len), *signature = check_bytes(L, 4, &size);
     EVP_MD_CTX *context = lib.EVP_MD_CTX_new();
@@ -394,11 +415,18 @@ static const luaL_Reg hasher_methods[] = {
 };
 
 static const luaL_Reg openssl_functions[] = {
-    {"describe", openssl_describe},       {"from_params", openssl_from_params},
-    {"from_pem", openssl_from_pem},       {"hasher", openssl_hasher},
-    {"is_pair", openssl_is_pair},         {"p256_from_der", openssl_p256_from_der},
-    {"p256_to_der", openssl_p256_to_der}, {"sign", openssl_sign},
-    {"verify", openssl_verify},           {NULL, NULL},
+    {"describe", openssl_describe},
+    {"ed25519_public", openssl_ed25519_public},
+    {"from_params", openssl_from_params},
+    {"from_pem", openssl_from_pem},
+    {"hasher", openssl_hasher},
+    {"is_pair", openssl_is_pair},
+    {"p256_from_der", openssl_p256_from_der},
+    {"p256_to_der", openssl_p256_to_der},
+    {"rsa_exponent", openssl_rsa_exponent},
+    {"sign", openssl_sign},
+    {"verify", openssl_verify},
+    {NULL, NULL},
 };
 
 int luaopen_lunode_openssl(lua_State *L) {

@@ -242,9 +242,10 @@ function M.verify(public_key, message, signature, name)
   if not about then
     refuse_unread(public_key, "verify")
     return mac.verify(check(public_key, "verify", "public key", 32), message, signature)
+  elseif about.type == "ED25519" then -- OpenSSL accepts a key of small order, such as zeros, for which anyone can sign
+    return mac.verify(openssl.ed25519_public(public_key), message, signature)
   end
-  local digest = about.type ~= "ED25519" and check_digest(name or "sha256", "verify") or nil
-  return openssl.verify(public_key, digest, message, signature)
+  return openssl.verify(public_key, check_digest(name or "sha256", "verify"), message, signature)
 end
 
 local function run(password, hash)

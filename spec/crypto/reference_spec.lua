@@ -97,6 +97,12 @@ describe("a signature", function()
     assert.is_true(crypto.verify(crypto.key(key.public_jwk), "a message", signature))
     assert.is_false(crypto.verify(crypto.key(key.public), "a message", nil))
   end)
+
+  it("is invalid for an Ed25519 key of small order, for which anyone can compute one", function()
+    local identity = "\1" .. ("\0"):rep(31)
+    local key = assert(crypto.key { kty = "OKP", crv = "Ed25519", x = crypto.base64url(identity) })
+    assert.is_false(crypto.verify(key, "a message", identity .. ("\0"):rep(32)))
+  end)
 end)
 
 describe("a key", function()
@@ -119,6 +125,7 @@ describe("a key", function()
       { "got X25519", keys.openssl("genpkey", "-algorithm", "X25519") },
       { "member e of the JWK is missing", { kty = "RSA", n = "AQAB" } },
       { "1024 to 16384 bits, got 17", { kty = "RSA", n = "AQAB", e = "AQAB" } },
+      { "exponent", changed(keys.of("RS256").public_jwk, { e = "AQ" }) },
       { "not a valid key", changed(ec.public_jwk, { y = ec.public_jwk.x }) },
       { "must have 32 bytes, got 3", changed(ed.public_jwk, { x = "AQAB" }) },
       { "does not belong", changed(ec.private_jwk, { d = "AQAB" }) },

@@ -133,6 +133,8 @@ function M.read(source)
     return nil, ("the key must be an RSA, EC or Ed25519 key, got %s"):format(about.type)
   elseif about.type == "RSA" and (about.bits < MIN_RSA_BITS or about.bits > MAX_RSA_BITS) then
     return nil, ("an RSA key must have %d to %d bits, got %d"):format(MIN_RSA_BITS, MAX_RSA_BITS, about.bits)
+  elseif about.type == "RSA" and openssl.rsa_exponent(key) == 1 then
+    return nil, "the RSA key has the exponent 1, with which anyone can sign"
   end
   return key
 end
