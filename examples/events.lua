@@ -1,5 +1,5 @@
 -- Collects events over HTTP, for clients that have a JSON Web Token. Its spec: spec/examples/events_spec.lua
---   openssl rand -hex 32 > key                         or an issuer's public key, as PEM or as a key set
+--   openssl rand -hex 32 > key
 --   lunode run examples/events.lua --data events --key-file key
 --   TOKEN=$(lunode repl -e "print(require('lunode.jwt').sign({ sub = 'ann', aud = 'events' }, '$(cat key)'))")
 --   echo '[{"time": "2027-01-02T14:03:20+01:00", "text": "hello"}]' | gzip |

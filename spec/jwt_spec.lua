@@ -62,9 +62,10 @@ describe("a token", function()
       for i = 1, COUNT do
         requests[i] = { algorithm, key.private, generate(chance) }
       end
+      local signer = crypto.key(key.private) or SECRET
       for i, theirs in ipairs(python.answers(SOURCE, requests)) do
         local claims, options = requests[i][3], requests[i][4]
-        local ours = assert(jwt.sign(claims, i % 2 == 0 and key.private or key.private_jwk))
+        local ours = assert(jwt.sign(claims, i % 2 == 0 and signer or key.private_jwk))
         for _, token in ipairs { theirs, ours, python.damage(chance, ours) } do
           cases[#cases + 1] = { algorithm, key.public, token, options }
         end
@@ -86,10 +87,10 @@ describe("a token", function()
 
   it("cannot choose its algorithm", function()
     local rsa = keys.of "RS256"
-    for _, key in ipairs { rsa.public, json.encode(rsa.public_jwk), json.encode { keys = { rsa.public_jwk } } } do
+    for _, key in ipairs { crypto.key(rsa.public), rsa.public_jwk, { keys = { rsa.public_jwk } } } do
       for _, algorithm in ipairs { "HS256", "none", json.null } do
         local text = crypto.base64url(json.encode { alg = algorithm }) .. "." .. crypto.base64url "{}"
-        for _, signature in ipairs { "", crypto.base64url(crypto.hmac(key, text)) } do
+        for _, signature in ipairs { "", crypto.base64url(crypto.hmac(rsa.public, text)) } do
           assert.equal("EAUTH the token's algorithm is not RS256, which the key requires",
             refusal(text .. "." .. signature, key))
         end
@@ -128,26 +129,37 @@ describe("a key for tokens", function()
       { kty = "other", kid = "x" }, with(rsa.public_jwk, { kid = "e", use = "enc" }),
       with(rsa.public_jwk, { kid = "r", alg = "RS256" }), with(ec.public_jwk, { kid = "c" }),
     } }
-    assert.same({}, jwt.verify(jwt.sign({}, rsa.private, { kid = "r" }), set))
-    assert.same({}, jwt.verify(jwt.sign({}, ec.private), json.encode(set)))
+    assert.same({}, jwt.verify(jwt.sign({}, rsa.private_jwk, { kid = "r" }), set))
+    assert.same({}, jwt.verify(jwt.sign({}, ec.private_jwk), set))
     assert.matches("not RS256", refusal(jwt.sign({}, with(ec.private_jwk, { kid = "r" })), set))
-    assert.matches("^EINVAL .*not for signatures", refusal(jwt.sign({}, rsa.private, { kid = "e" }), set))
-    assert.matches("^EAUTH .*no key for the token", refusal(jwt.sign({}, rsa.private, { kid = "new" }), set))
+    assert.matches("^EINVAL .*not for signatures", refusal(jwt.sign({}, rsa.private_jwk, { kid = "e" }), set))
+    assert.matches("^EAUTH .*no key for the token", refusal(jwt.sign({}, rsa.private_jwk, { kid = "new" }), set))
     assert.same({}, jwt.verify(jwt.sign({}, SECRET, { kid = "a" }), { keys = { SECRET .. "2", SECRET } }))
+  end)
+
+  -- Otherwise a server would pass a response's body, and a known error page in its place would become the secret.
+  it("is never read from text, so that text is always meant as a secret", function()
+    local rsa = keys.of "RS256"
+    local token = jwt.sign({}, rsa.private_jwk)
+    for _, text in ipairs { rsa.public, json.encode(rsa.public_jwk), json.encode { keys = { rsa.public_jwk } } } do
+      assert.matches("^EINVAL .*not a secret", refusal(token, text))
+      assert.matches("^EINVAL .*not a secret", refusal(token, { keys = { text } }))
+    end
+    assert.matches("not a secret", (select(2, jwt.sign({}, rsa.private))))
   end)
 
   it("is refused with the cause", function()
     local rsa, token = keys.of "RS256", jwt.sign({}, SECRET)
     for _, case in ipairs {
-      { "at least 32 bytes, got 0", "" }, { "got nil" }, { "curve P-256", keys.of("ES384").private },
-      { "at least 2048 bits", keys.openssl("genrsa", "1024") }, { "no valid key", rsa.public:sub(1, 99) },
+      { "at least 32 bytes, got 0", "" }, { "got nil" }, { "curve P-256", keys.of("ES384").private_jwk },
+      { "at least 2048 bits", crypto.key(keys.openssl("genrsa", "1024")) }, { "not a secret", rsa.public:sub(1, 99) },
       { "is for PS256", with(rsa.public_jwk, { alg = "PS256", key_ops = false }) },
       { "key_ops", with(rsa.private_jwk, { key_ops = {} }) },
-      { "looks like a JWK", json.encode(rsa.public_jwk):sub(2) },
+      { "not a secret", json.encode(rsa.public_jwk):sub(2) },
     } do
       assert.matches("^EINVAL", refusal(token, case[2]))
       assert.matches(case[1], select(2, jwt.sign({}, case[2])), 1, true)
     end
-    assert.matches("needs a private key", (select(2, jwt.sign({}, rsa.public))))
+    assert.matches("needs a private key", (select(2, jwt.sign({}, crypto.key(rsa.public)))))
   end)
 end)

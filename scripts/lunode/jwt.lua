@@ -15,9 +15,8 @@ local M = {}
 local MIN_SECRET_BYTES, MIN_RSA_BITS = 32, 2048 -- RFC 7518, sections 3.2 and 3.3
 local MAX_HEADER = 64 << 10 -- bytes; it is decoded before the signature is checked
 
----A key from `crypto.key`, or what that function takes; a secret of at least 32 bytes, as a string or a JWK; or, to
----verify, a key set `{ keys = { … } }` of any of these, also as JSON. Text that is PEM or a JSON object is never taken
----for a secret.
+---A secret of at least 32 bytes, a key from `crypto.key` or a decoded JWK; or, to verify, a key set `{ keys = { … } }`
+---of any of these. A string is always a secret, so PEM and JSON text are refused.
 ---@alias lunode.jwt.key lunode.crypto.key|string|table
 
 ---@class lunode.jwt.signer
@@ -27,8 +26,9 @@ local MAX_HEADER = 64 << 10 -- bytes; it is decoded before the signature is chec
 
 -- ---------------------------------------------------------------- keys
 
-local function decoded(source)
-  return type(source) == "string" and keys.decode(source) or source
+-- If such text were read as a key, callers would pass what they have fetched, and an error page would become a secret.
+local function is_unread(text)
+  return keys.is_pem(text) or keys.decode(text) or text:find '"kty"'
 end
 
 local function kid_of(source)
@@ -62,9 +62,9 @@ end
 local function from_source(source)
   if openssl.describe(source) then
     return from_key(source)
-  elseif type(source) == "string" and source:find '"kty"' then -- a damaged public key must not become a secret
-    return nil, "the key looks like a JWK, but is not a valid JSON object"
-  elseif type(source) == "string" and not keys.is_pem(source) then
+  elseif type(source) == "string" and is_unread(source) then
+    return nil, "PEM or JSON text is not a secret; read a key with crypto.key, and a key set with json.decode"
+  elseif type(source) == "string" then
     return from_secret(source)
   elseif type(source) == "table" and source.kty == "oct" then
     local secret, err = keys.member(source, "k")
@@ -72,6 +72,8 @@ local function from_source(source)
       return nil, err
     end
     return from_secret(secret)
+  elseif type(source) ~= "table" then
+    return nil, ("a key must be a secret, a JWK or a result of crypto.key, got %s"):format(type(source))
   end
   local key, err = keys.read(source)
   if not key then
@@ -80,7 +82,7 @@ local function from_source(source)
   return from_key(key)
 end
 
----@param source any  one key, decoded
+---@param source any  one key
 ---@param operation "sign"|"verify"
 ---@return lunode.jwt.signer? signer, string? err
 local function signer_of(source, operation)
@@ -133,14 +135,13 @@ function M.sign(claims, key, options)
   if type(claims) ~= "table" then
     error(("jwt.sign: the claims must be a table, got %s"):format(type(claims)), 2)
   end
-  local source = decoded(key)
-  local signer, err = signer_of(source, "sign")
+  local signer, err = signer_of(key, "sign")
   if not signer then
     return nil, err, "EINVAL"
   elseif signer.key and not openssl.describe(signer.key).is_private then
     return nil, "signing needs a private key, got a public one", "EINVAL"
   end
-  local header = { alg = signer.algorithm, typ = "JWT", kid = options.kid or kid_of(source) }
+  local header = { alg = signer.algorithm, typ = "JWT", kid = options.kid or kid_of(key) }
   local payload = json.object(collections.merge({}, claims))
   local text = crypto.base64url(json.encode(header)) .. "." .. crypto.base64url(json.encode(payload))
   return text .. "." .. crypto.base64url(signature_of(signer, text))
@@ -206,8 +207,7 @@ end
 ---@return string? fault, lunode.code? code
 local function fault_of_keys(list, parts, kid)
   local rejection, unusable
-  for _, entry in ipairs(list) do
-    local source = decoded(entry)
+  for _, source in ipairs(list) do
     local own_kid = kid_of(source)
     if kid == nil or own_kid == nil or own_kid == kid then
       local signer, err = signer_of(source, "verify")
@@ -283,12 +283,11 @@ function M.verify(token, key, options)
   if not parts then
     return nil, err, "EAUTH"
   end
-  local source = decoded(key)
   local fault, code
-  if type(source) == "table" and type(source.keys) == "table" then
-    fault, code = fault_of_keys(source.keys, parts, parts.header.kid)
+  if type(key) == "table" and type(key.keys) == "table" then
+    fault, code = fault_of_keys(key.keys, parts, parts.header.kid)
   else
-    fault, code = fault_of_keys({ source }, parts, nil)
+    fault, code = fault_of_keys({ key }, parts, nil)
   end
   if fault then
     return nil, fault, code
