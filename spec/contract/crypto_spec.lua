@@ -115,6 +115,7 @@ describe_both("lunode.crypto", function(world)
   end)
 
   it("refuses input past its limits, and names what is wrong", function()
+    assert.error_matches(function() crypto.uuid(5) end, "the version must be 4 or 7, got 5")
     world:await(function()
       assert.equal("EMSGSIZE", select(3, crypto.hash_password(("x"):rep(4097))))
       for _, hash in ipairs { "", "$2b$10$abc", "$argon2id$v=19$m=262145,t=1,p=1$c2hvcnRzYWx0$XZxvS1PfCI549U9dr/7owA",

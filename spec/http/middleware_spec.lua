@@ -81,6 +81,26 @@ describe_both("an HTTP server", function(world)
     assert.matches("middleware 1 returned no response", reported[1])
   end)
 
+  it("does not return to middleware if the connection fails during a read of the body", function()
+    local started, ended, has_returned = task.event(), task.event(), false
+    local function log(_, proceed)
+      local _ <close> = setmetatable({}, { __close = function() ended:resolve() end })
+      started:resolve()
+      proceed()
+      has_returned = true
+    end
+    local routes = { ["POST /"] = function(request) return request:body() end }
+    assert.same({}, with_server(routes, { middleware = { log } }, function(_, address)
+      local host, port = address:match "(.*):(%d+)"
+      local stream = assert(task.connect(host, tonumber(port)))
+      stream:write "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nhalf"
+      started:wait()
+      stream.conn:reset()
+      ended:wait()
+    end))
+    assert.is_false(has_returned)
+  end)
+
   it("prefers the more specific path to a method, and a method to ANY; and gives the raw query", function()
     local routes = {}
     for _, route in ipairs { "ANY /a", "GET /a", "ANY /b/:id", "PUT /*rest", "ANY /*rest" } do
