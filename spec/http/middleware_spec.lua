@@ -63,6 +63,20 @@ describe_both("an HTTP server", function(world)
     assert.matches("in the route %(in the route GET /crash%).*middleware_spec.lua", reported[1])
   end)
 
+  it("lets middleware read, replace and remove a header in any case", function()
+    local function change(_, proceed)
+      local body, status, headers = proceed()
+      headers["Cache-Control"], headers.ETAG, headers.Seen = "no-store", nil, headers["x-own"]
+      return body, status, headers
+    end
+    with_server({
+      ["GET /"] = function() return "", 200, { ["cache-control"] = "max-age=9", ETag = '"1"', ["X-Own"] = "a" } end,
+    }, { middleware = { change } }, function(client)
+      local headers = client:get("/").headers
+      assert.same({ "no-store", "a" }, { headers["cache-control"], headers.seen, headers.etag })
+    end)
+  end)
+
   it("passes WebSockets through middleware, and reports a response that middleware has lost", function()
     local statuses = {}
     local function forgetful(request, proceed)

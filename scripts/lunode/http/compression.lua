@@ -1,6 +1,5 @@
 -- Compresses the responses of a server that has the option `compress` (RFC 9110, sections 8.4 and 12.5.3).
 
-local collections = require "lunode.collections"
 local compress = require "lunode.compress"
 local wire = require "lunode.http.wire"
 
@@ -59,7 +58,7 @@ function M.apply(request, body, status, headers)
   if not streams then
     bytes, kind = wire.encode_body(body, "http")
   end
-  local own = collections.merge({}, headers)
+  local own = wire.copy_headers(headers)
   if kind and not given["content-type"] then
     own["Content-Type"] = kind
   end
@@ -67,21 +66,13 @@ function M.apply(request, body, status, headers)
   if not (is_worthwhile and is_text(given["content-type"] or kind or "") and may_transform(status, given)) then
     return bytes or body, status, own
   end
-  local function replace(name, value)
-    for other in pairs(headers or {}) do -- removes each: the order does not show
-      if other:lower() == name:lower() then
-        own[other] = nil
-      end
-    end
-    own[name] = value
-  end
-  replace("Vary", given.vary and given.vary .. ", Accept-Encoding" or "Accept-Encoding")
+  own.Vary = given.vary and given.vary .. ", Accept-Encoding" or "Accept-Encoding"
   if not accepts_gzip(request.headers["accept-encoding"]) then
     return bytes or body, status, own
   end
   own["Content-Encoding"] = "gzip"
   if given.etag and not given.etag:find "^W/" then -- a strong one promises the same bytes
-    replace("ETag", "W/" .. given.etag)
+    own.ETag = "W/" .. given.etag
   end
   return bytes and compress.gzip(bytes, FASTEST) or compressing(body), status, own
 end

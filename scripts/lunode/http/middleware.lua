@@ -1,9 +1,9 @@
 -- Runs a server's middleware around a handler. Each function sees a complete response, also after an inner failure.
 
-local collections = require "lunode.collections"
 local handshake = require "lunode.http.handshake"
 local scheduler = require "lunode.task.scheduler"
 local suggest = require "lunode.options.suggest"
+local wire = require "lunode.http.wire"
 
 local M = {}
 
@@ -47,8 +47,7 @@ local function wrap(list, handler, rescue, server)
       if not ok then
         body, status = rescue(server, request, body)
       end
-      -- The handler may return the same headers to every client, so middleware gets a copy to change.
-      return body, status or default_status(body), collections.merge({}, headers)
+      return body, status or default_status(body), wire.copy_headers(headers)
     end)
     if has_proceeded and body == nil and status == nil then
       error(("middleware %d returned no response; end it with `return proceed()`, or return its results"):format(at), 0)

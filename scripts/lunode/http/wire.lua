@@ -2,6 +2,7 @@
 -- is asked or answered.
 
 local calendar = require "lunode.calendar"
+local collections = require "lunode.collections"
 local http_parser = require "lunode.http_parser"
 local ignored = require "lunode.ignored"
 local json = require "lunode.json"
@@ -159,6 +160,32 @@ function M.add_headers(lines, headers)
     end
   end
   return given
+end
+
+local ANY_CASE = {
+  __index = function(headers, name)
+    for _, other in ipairs(suggest.names(headers)) do
+      if tostring(other):lower() == tostring(name):lower() then
+        return rawget(headers, other)
+      end
+    end
+  end,
+  __newindex = function(headers, name, value)
+    for other in pairs(headers) do -- removes each: the order does not show
+      if tostring(other):lower() == tostring(name):lower() then
+        headers[other] = nil
+      end
+    end
+    rawset(headers, name, value)
+  end,
+}
+
+---Copies a handler's headers, which it may return to every client. In the copy, a name in any case reads or replaces a
+---header.
+---@param headers table?
+---@return table
+function M.copy_headers(headers)
+  return setmetatable(collections.merge({}, headers), ANY_CASE)
 end
 
 ---Whether a header that is a comma-separated list contains a token.
