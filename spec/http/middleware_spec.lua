@@ -77,6 +77,27 @@ describe_both("an HTTP server", function(world)
     end)
   end)
 
+  it("reports a handler's `nil, err` in the same words with middleware or compression", function()
+    local routes, statuses = {
+      ["GET /text"] = function() return nil, "a message", "EINVAL" end,
+      ["GET /table"] = function() return nil, { code = "EINVAL" } end,
+    }, {}
+    local function log(_, proceed)
+      local body, status, headers = proceed()
+      statuses[#statuses + 1] = status
+      return body, status, headers
+    end
+    for _, options in ipairs { {}, { middleware = { log } }, { compress = true } } do
+      local reported = with_server(routes, options, function(client)
+        assert.same({ 500, 500 }, { client:get("/text").status, client:get("/table").status })
+      end)
+      assert.equal(2, #reported)
+      assert.matches('^a status must be [^\n]*got "a message"[^\n]*%(in the route GET /text%)', reported[1])
+      assert.matches("^a status must be [^\n]*got table", reported[2])
+    end
+    assert.same({ 500, 500 }, statuses)
+  end)
+
   it("passes WebSockets through middleware, and reports a response that middleware has lost", function()
     local statuses = {}
     local function forgetful(request, proceed)

@@ -1,6 +1,7 @@
 -- Compresses the responses of a server that has the option `compress` (RFC 9110, sections 8.4 and 12.5.3).
 
 local compress = require "lunode.compress"
+local requests = require "lunode.http.request"
 local wire = require "lunode.http.wire"
 
 local M = {}
@@ -53,6 +54,7 @@ end
 ---@param headers table?
 ---@return any body, integer? status, table? headers
 function M.apply(request, body, status, headers)
+  requests.check_status(status)
   local given, streams = wire.add_headers({}, headers or {}), type(body) == "function"
   local bytes, kind
   if not streams then

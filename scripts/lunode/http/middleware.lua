@@ -1,6 +1,7 @@
 -- Runs a server's middleware around a handler. Each function sees a complete response, also after an inner failure.
 
 local handshake = require "lunode.http.handshake"
+local requests = require "lunode.http.request"
 local scheduler = require "lunode.task.scheduler"
 local suggest = require "lunode.options.suggest"
 local wire = require "lunode.http.wire"
@@ -22,11 +23,14 @@ local function check(given)
   return list
 end
 
-local function default_status(body)
+-- Checks and completes what a handler or an inner middleware has returned.
+local function complete(body, status, headers)
   if handshake.is_upgrade(body) then
-    return 101
+    status = 101
+  else
+    requests.check_status(status)
   end
-  return body == nil and 204 or 200
+  return body, status or (body == nil and 204 or 200), wire.copy_headers(headers)
 end
 
 -- Returns a handler for one request.
@@ -43,11 +47,13 @@ local function wrap(list, handler, rescue, server)
     local has_proceeded = false
     local body, status, headers = list[at](request, function()
       has_proceeded = true
-      local ok, body, status, headers = xpcall(run, scheduler.on_raise, request, at + 1)
+      local ok, body, status, headers = xpcall(function()
+        return complete(run(request, at + 1))
+      end, scheduler.on_raise)
       if not ok then
-        body, status = rescue(server, request, body)
+        return complete(rescue(server, request, body))
       end
-      return body, status or default_status(body), wire.copy_headers(headers)
+      return body, status, headers
     end)
     if has_proceeded and body == nil and status == nil then
       error(("middleware %d returned no response; end it with `return proceed()`, or return its results"):format(at), 0)

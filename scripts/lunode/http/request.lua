@@ -447,15 +447,21 @@ local function added_lines(self, given, streams)
   return lines or ""
 end
 
+---Raises an error for a wrong status, such as the message of a handler that has returned `nil, err`.
+---@param status any
+function M.check_status(status)
+  if status and (math.type(status) ~= "integer" or not STATUS_LINES[status]) then
+    error(("a status must be an integer from 200 to 599, got %s (a handler returns body, status, headers)"):format(
+      type(status) == "string" and ("%q"):format(status) or tostring(status)), 0)
+  end
+end
+
 ---Sends the answer, as a handler returns it.
 ---@param body? string|table|fun(write: fun(piece: string))
 ---@param status? integer
 ---@param headers? table<string, string|string[]>
 function methods:respond(body, status, headers)
-  if status and (math.type(status) ~= "integer" or not STATUS_LINES[status]) then
-    error(("a status must be an integer from 200 to 599, got %s (a handler returns body, status, headers)"):format(
-      type(status) == "string" and ("%q"):format(status) or tostring(status)), 0)
-  end
+  M.check_status(status)
   status = status or (body == nil and 204 or 200)
   local streams, bytes, kind = type(body) == "function", nil, nil
   if not streams then
