@@ -221,6 +221,35 @@ describe_both("an HTTP server", function(world)
     end)
   end)
 
+  it("answers a conditional GET with the ETag and the Vary of its 200", function()
+    local function route(body, etag, matches)
+      return function(request)
+        if matches(request.headers["if-none-match"] or "", etag) then return nil, 304, { ETag = etag } end
+        return body, 200, { ETag = etag }
+      end
+    end
+    local function contains(header, etag) return header:find(etag, 1, true) end
+    with_server({
+      ["ANY /equal"] = route(TEXT, '"1"', rawequal), ["GET /weak"] = route(TEXT, 'W/"1"', rawequal),
+      ["GET /contains"] = route(TEXT, '"1"', contains), ["GET /short"] = route("short", '"1"', rawequal),
+    }, { compress = true }, function(client)
+      local function ask(method, path, accepted, etag)
+        return client:request(method, path, { headers = { ["Accept-Encoding"] = accepted, ["If-None-Match"] = etag } })
+      end
+      for _, path in ipairs { "/equal", "/weak", "/contains", "/short" } do
+        for _, accepted in ipairs { "gzip", "identity" } do
+          local etag = ask("GET", path, accepted).headers.etag
+          local again = ask("GET", path, accepted, etag)
+          assert.same({ 304, etag, "Accept-Encoding" },
+            { again.status, again.headers.etag, again.headers.vary, again.headers["content-encoding"] }, path)
+        end
+      end
+      assert.equal(304, ask("HEAD", "/equal", "gzip", '"0", W/"1"').status)
+      assert.equal(200, ask("GET", "/equal", "gzip", 'W/"11"').status)
+      assert.equal(200, ask("POST", "/equal", "gzip", 'W/"1"').status)
+    end)
+  end)
+
   it("delays no write of a stream by compression", function()
     local received
     with_server({

@@ -7,7 +7,8 @@ local wire = require "lunode.http.wire"
 local M = {}
 
 local MIN_BYTES = 1024 -- a shorter body fits into one packet anyway
-local NOT_WHOLE = { [204] = true, [205] = true, [206] = true, [304] = true } -- no body, or a part of one
+local NOT_WHOLE = { [204] = true, [205] = true, [206] = true } -- no body, or a part of one
+local READS = { GET = true, HEAD = true }
 local FASTEST = { level = 1 } -- compression blocks the event loop
 
 -- An event stream is left out: each of its idle clients would hold a compressor of 256 KiB.
@@ -47,6 +48,12 @@ local function may_transform(status, given)
     and not wire.has_token(given["cache-control"], "no-transform")
 end
 
+-- Whether the client has stored the response with exactly this ETag.
+local function is_cached(request, etag)
+  local list = (request.headers["if-none-match"] or ""):gsub("%s", "")
+  return etag ~= nil and ("," .. list .. ","):find("," .. etag .. ",", 1, true) ~= nil
+end
+
 ---Takes and returns a response as a handler returns it.
 ---@param request lunode.http.request
 ---@param body any
@@ -64,18 +71,28 @@ function M.apply(request, body, status, headers)
   if kind and not given["content-type"] then
     own["Content-Type"] = kind
   end
-  local is_worthwhile = streams and not given["content-length"] or bytes and #bytes >= MIN_BYTES
-  if not (is_worthwhile and is_text(given["content-type"] or kind or "") and may_transform(status, given)) then
+  -- A 304 needs the headers of its 200 (section 15.4.5), whose size and type it need not tell.
+  local is_worthwhile = status == 304 or streams and not given["content-length"] or bytes and #bytes >= MIN_BYTES
+  local content_type = given["content-type"] or kind or status == 304 and "text/plain" or ""
+  if not (is_worthwhile and is_text(content_type) and may_transform(status, given)) then
     return bytes or body, status, own
   end
   own.Vary = given.vary and given.vary .. ", Accept-Encoding" or "Accept-Encoding"
-  if not accepts_gzip(request.headers["accept-encoding"]) then
+  if not accepts_gzip(request.headers["accept-encoding"]) or status == 304 and is_cached(request, given.etag) then
     return bytes or body, status, own
   end
-  own["Content-Encoding"] = "gzip"
   if given.etag and not given.etag:find "^W/" then -- a strong one promises the same bytes
     own.ETag = "W/" .. given.etag
+    -- The handler does not know this ETag, so its own comparison may have missed it.
+    if (status or 200) == 200 and READS[request.method] and is_cached(request, own.ETag) then
+      status = 304
+    end
   end
+  if status == 304 then
+    own["Content-Length"] = nil -- that of the uncompressed body
+    return nil, status, own
+  end
+  own["Content-Encoding"] = "gzip"
   return bytes and compress.gzip(bytes, FASTEST) or compressing(body), status, own
 end
 
