@@ -83,6 +83,21 @@ def answer(text, is_http):
     assert.equal("1970-01-01T00:00:00.999999Z", date.format(date.parse "1970-01-01 00:00:00.999999999999999999999z", 6))
   end)
 
+  it("keeps its milliseconds in all years, and can be written if it was read", function()
+    for _, year in ipairs { 0, 1697, 1698, 2241, 2242, 2500, 9999 } do
+      for millisecond = 0, 999 do
+        local text = ("%04d-12-31T23:59:59.%03dZ"):format(year, millisecond)
+        assert.equal(text, date.format(date.parse(text), 3))
+      end
+    end
+    assert.equal("2241-12-31T23:59:59.999999Z", date.format(date.parse "2241-12-31T23:59:59.999999Z", 6))
+    assert.equal("9999-12-31T23:59:59.999900Z", date.format(date.parse "9999-12-31T23:59:59.999999Z", 6))
+    assert.equal("9999-12-31T23:59:59Z", date.format(253402300800 - 2 ^ -15))
+    for _, text in ipairs { "9999-12-31T23:59:59-01:00", "9999-12-31T23:59:60Z", "0000-01-01T00:00:00+00:01" } do
+      assert.same({ nil, "in UTC, the date is not in the years 0 to 9999", "EINVAL" }, { date.parse(text) })
+    end
+  end)
+
   it("does not depend on the time zone", function()
     local _, out = lunode.run { "repl", "-e", [[local date, http = require "lunode.date", require "lunode.http"
       print(date.format(date.parse "2027-07-01T00:00:00Z"), http.parse_date(http.date(5)))]],

@@ -6,7 +6,14 @@ local calendar = require "lunode.calendar"
 local M = {}
 
 local FIRST, END = -62167219200, 253402300800 -- the start of the years 0 and 10000
-local MICROSECOND_DIGITS = 6 -- a float is no more precise than that for today's times
+local MICROSECOND_DIGITS = 6
+
+-- The digits of a fraction that a float holds: its step is below 1 µs up to 2^33 s, and 31 µs in the year 9999.
+---@param second integer
+---@return integer
+local function precision_at(second)
+  return math.abs(second) < 1 << 33 and MICROSECOND_DIGITS or 4
+end
 
 ---@param zone string
 ---@return integer? seconds  east of UTC
@@ -24,7 +31,8 @@ end
 ---Reads a date such as "2027-01-02T14:03:20.5+01:00". A space may replace the "T". A leap second counts as the second
 ---after it.
 ---@param text any  a value that is no string is an invalid date, so a field of a request needs no check of its own
----@return number? time  an integer if the text has no fraction; otherwise precise to about a microsecond
+---@return number? time  an integer if the text has no fraction. It keeps 6 digits of a fraction in the years
+---  1698 … 2241, and at least 4 in the others
 ---@return string? err, lunode.code? code  "EINVAL"
 function M.parse(text)
   text = type(text) == "string" and text or ""
@@ -40,8 +48,10 @@ function M.parse(text)
   local time, err, code = calendar.time_of(day, clock, offset)
   if not time then
     return nil, err, code
+  elseif time < FIRST or time >= END then
+    return nil, "in UTC, the date is not in the years 0 to 9999", "EINVAL"
   elseif fraction then
-    local digits = fraction:sub(1, MICROSECOND_DIGITS)
+    local digits = fraction:sub(1, precision_at(time))
     return time + tonumber(digits, 10) / 10 ^ #digits
   end
   return time
@@ -49,7 +59,8 @@ end
 
 ---Writes a time in UTC, such as "2027-01-02T13:03:20Z". Results with the same `digits` sort in the order of time.
 ---@param time number  in the years 0 … 9999
----@param digits? integer  of the fraction of a second, 0 … 6 (default 0); further digits are cut off
+---@param digits? integer  of the fraction of a second, 0 … 6 (default 0). The time is rounded to the precision of
+---  `parse`, and further digits are then cut off
 ---@return string
 function M.format(time, digits)
   digits = digits or 0
@@ -60,7 +71,9 @@ function M.format(time, digits)
   end
   -- Rounding comes first, because the float for .123 may be .12299990.
   local second = math.floor(time)
-  local microseconds = second * 1000000 + math.floor((time - second) * 1e6 + 0.5)
+  local steps = math.floor(10 ^ precision_at(second))
+  local rounded = math.floor((time - second) * steps + 0.5) * (1000000 // steps)
+  local microseconds = math.min(second * 1000000 + rounded, END * 1000000 - 1)
   local fraction = digits > 0 and (".%06d"):format(microseconds % 1000000):sub(1, digits + 1) or ""
   return ("%04d-%02d-%02dT%02d:%02d:%02d"):format(calendar.split(microseconds // 1000000)) .. fraction .. "Z"
 end
