@@ -33,8 +33,12 @@ local function check(value, what, name, size)
   return value
 end
 
+local function digest_of(name)
+  return DIGESTS[name] or type(name) == "string" and #name < 8 and DIGESTS[name:lower():gsub("^sha%-", "sha")]
+end
+
 local function check_digest(name, what)
-  local digest = DIGESTS[name] or type(name) == "string" and #name < 8 and DIGESTS[name:lower():gsub("^sha%-", "sha")]
+  local digest = digest_of(name)
   if not digest then -- a longer string may be data or a key, in the wrong position
     local given = type(name) == "string" and #name <= 10 and ("%q"):format(name) or "a " .. type(name)
     error(("crypto.%s: the digest must be %s, got %s"):format(what, DIGEST_NAMES, given), 3)
@@ -161,7 +165,9 @@ function M.hmac(key, message, name, excess)
   local word = type(name) == "string" and #name <= 10 and name:lower() or ""
   local is_name = word:find "^sha%-?%d" or word:find "^md%d"
   local extra = not is_name and name or excess
-  if extra then
+  if type(name) == "string" and digest_of(key) and not digest_of(name) then -- a MAC of the key, without the message
+    error("crypto.hmac: the digest's name comes last, as in hmac(key, message, name)", 2)
+  elseif extra then
     ignored.argument("crypto.hmac", ("name a digest (%s), concatenate the strings"):format(DIGEST_NAMES), extra)
   end
   if is_name and not word:find "^sha2?[-_]?256" then -- they may also name the default, in any spelling

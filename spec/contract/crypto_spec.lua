@@ -114,6 +114,12 @@ describe_both("lunode.crypto", function(world)
     assert.error_matches(function() crypto.hasher("sha256", nil) end, "the key must be a string, got nil")
   end)
 
+  it("refuses an HMAC whose arguments are in the order of a digest's", function()
+    assert.error_matches(function() crypto.hmac("SHA-256", "key", "message") end, "the digest's name comes last")
+    assert.equal(crypto.hmac("sha256", "m"), crypto.hmac("sha256", ("m"):gsub("x", "")))
+    assert.equal(crypto.hmac("sha256", "m"), crypto.hmac("sha256", "m", "sha256"))
+  end)
+
   it("refuses input past its limits, and names what is wrong", function()
     assert.error_matches(function() crypto.uuid(5) end, "the version must be 4 or 7, got 5")
     world:await(function()
