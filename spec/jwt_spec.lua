@@ -65,7 +65,8 @@ describe("a token", function()
       local signer = crypto.key(key.private) or SECRET
       for i, theirs in ipairs(python.answers(SOURCE, requests)) do
         local claims, options = requests[i][3], requests[i][4]
-        local ours = assert(jwt.sign(claims, i % 2 == 0 and signer or key.private_jwk))
+        local ours = claims.exp == "soon" and theirs
+          or assert(jwt.sign(claims, i % 2 == 0 and signer or key.private_jwk))
         for _, token in ipairs { theirs, ours, python.damage(chance, ours) } do
           cases[#cases + 1] = { algorithm, key.public, token, options }
         end
@@ -103,7 +104,6 @@ describe("a token", function()
     assert.equal("EAUTH the token is not valid yet (nbf)", refusal(token, SECRET, { now = 9.9 }))
     assert.equal(20, jwt.verify(token, SECRET, { now = 10 }).exp)
     assert.equal("EAUTH the token has expired (exp)", refusal(token, SECRET, { now = 20 }))
-    assert.matches("not a number", refusal(jwt.sign({ exp = json.null }, SECRET), SECRET))
   end)
 
   it("is refused with the cause", function()
@@ -117,6 +117,9 @@ describe("a token", function()
     assert.matches("header is not a JSON object", refusal(signed("[]", "{}"), SECRET))
     assert.matches("claims are not a JSON object", refusal(signed('{"alg":"HS256"}', "[]"), SECRET))
     assert.matches("crit", refusal(signed('{"alg":"HS256","crit":["b64"]}', "{}"), SECRET))
+    assert.matches("not a number", refusal(signed('{"alg":"HS256"}', '{"exp":null}'), SECRET))
+    misuse("exp and nbf must be numbers", function() jwt.sign({ exp = "soon" }, SECRET) end)
+    misuse("exp and nbf must be numbers", function() jwt.sign({ nbf = false }, SECRET) end)
     misuse("the claims must be a table", function() jwt.sign("{}", SECRET) end)
     misuse("did you mean audience?", function() jwt.verify("", SECRET, { audiense = "a" }) end)
     misuse("option 'leeway' must be a number", function() jwt.verify("", SECRET, { leeway = 0 / 0 }) end)
@@ -136,6 +139,28 @@ describe("a key for tokens", function()
     assert.matches("^EINVAL .*not for signatures", refusal(jwt.sign({}, rsa.private_jwk, { kid = "e" }), set))
     assert.matches("^EAUTH .*no key for the token", refusal(jwt.sign({}, rsa.private_jwk, { kid = "new" }), set))
     assert.same({}, jwt.verify(jwt.sign({}, SECRET, { kid = "a" }), { keys = { SECRET .. "2", SECRET } }))
+  end)
+
+  it("is not skipped in a set if only the script can have put it there", function()
+    local token, inner = jwt.sign({}, SECRET), { keys = { keys.of("RS256").public_jwk } }
+    assert.equal("EINVAL the key set is empty", refusal(token, { keys = {} }))
+    assert.matches("^EINVAL .*got a key set", refusal(token, { keys = { SECRET, inner } }))
+    assert.matches("^EINVAL .*not a secret", refusal(token, { keys = { SECRET, json.encode(inner) } }))
+    assert.matches("^EINVAL .*at least 32 bytes", refusal(token, { keys = { SECRET, "short" } }))
+  end)
+
+  it("keeps the id and the restrictions of its JWK, and takes null for a missing member", function()
+    local rsa = keys.of "RS256"
+    local token = jwt.sign({}, crypto.key(with(rsa.private_jwk, { kid = "r" })))
+    for cause, fields in pairs {
+      ["is for PS256"] = { alg = "PS256" }, ["not for signatures"] = { use = "enc" }, key_ops = { key_ops = {} },
+      ["no key for the token"] = { kid = "other" },
+    } do
+      assert.matches(cause, refusal(token, { keys = { crypto.key(with(rsa.public_jwk, fields)) } }))
+    end
+    local nulls = with(rsa.public_jwk, { d = json.null, alg = json.null, use = json.null, kid = json.null })
+    assert.same({}, jwt.verify(token, { keys = { nulls } }))
+    assert.same({}, jwt.verify(token, assert(crypto.key(json.encode(nulls)))))
   end)
 
   -- Otherwise a server would pass a response's body, and a known error page in its place would become the secret.

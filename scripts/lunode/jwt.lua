@@ -31,8 +31,8 @@ local function is_unread(text)
   return keys.is_pem(text) or keys.decode(text) or text:find '"kty"'
 end
 
-local function kid_of(source)
-  return type(source) == "table" and source.kid or nil
+local function is_set(source)
+  return type(source) == "table" and type(source.keys) == "table"
 end
 
 ---@return lunode.jwt.signer? signer, string? err
@@ -72,6 +72,8 @@ local function from_source(source)
       return nil, err
     end
     return from_secret(secret)
+  elseif is_set(source) then
+    return nil, "expected one key, got a key set; to combine sets, put their keys into one list"
   elseif type(source) ~= "table" then
     return nil, ("a key must be a secret, a JWK or a result of crypto.key, got %s"):format(type(source))
   end
@@ -86,7 +88,7 @@ end
 ---@param operation "sign"|"verify"
 ---@return lunode.jwt.signer? signer, string? err
 local function signer_of(source, operation)
-  local jwk = type(source) == "table" and source or {}
+  local jwk = keys.members(source)
   if jwk.use and jwk.use ~= "sig" then
     return nil, "the JWK is not for signatures (use)"
   elseif type(jwk.key_ops) == "table" and not collections.index_of(jwk.key_ops, operation) then
@@ -106,6 +108,10 @@ local function check_option(what, options, name, kind)
   if value ~= nil and (type(value) ~= kind or value ~= value) then
     error(("%s: option '%s' must be a %s, got %s"):format(what, name, kind, suggest.non_number(value)), 3)
   end
+end
+
+local function has_numeric_times(claims)
+  return (claims.exp == nil or type(claims.exp) == "number") and (claims.nbf == nil or type(claims.nbf) == "number")
 end
 
 ---@param signer lunode.jwt.signer
@@ -134,6 +140,8 @@ function M.sign(claims, key, options)
   check_option("jwt.sign", options, "kid", "string")
   if type(claims) ~= "table" then
     error(("jwt.sign: the claims must be a table, got %s"):format(type(claims)), 2)
+  elseif not has_numeric_times(claims) then
+    error("jwt.sign: the claims exp and nbf must be numbers of seconds since the Unix epoch", 2)
   end
   local signer, err = signer_of(key, "sign")
   if not signer then
@@ -141,7 +149,7 @@ function M.sign(claims, key, options)
   elseif signer.key and not openssl.describe(signer.key).is_private then
     return nil, "signing needs a private key, got a public one", "EINVAL"
   end
-  local header = { alg = signer.algorithm, typ = "JWT", kid = options.kid or kid_of(key) }
+  local header = { alg = signer.algorithm, typ = "JWT", kid = options.kid or keys.members(key).kid }
   local payload = json.object(collections.merge({}, claims))
   local text = crypto.base64url(json.encode(header)) .. "." .. crypto.base64url(json.encode(payload))
   return text .. "." .. crypto.base64url(signature_of(signer, text))
@@ -199,6 +207,21 @@ local function fault_of_signature(signer, parts)
   return not is_valid and "the token's signature is invalid" or nil
 end
 
+-- Finds the mistakes in a set that no provider makes, so that a key which the script has added is never skipped.
+---@param list any[]
+---@return string? fault
+local function fault_of_set(list)
+  for _, source in ipairs(list) do
+    if type(source) == "string" or is_set(source) then
+      local signer, err = from_source(source)
+      if not signer then
+        return err
+      end
+    end
+  end
+  return list[1] == nil and "the key set is empty" or nil
+end
+
 -- A published set may have keys for other purposes, so an unusable one counts only if no other is tried (RFC 7517,
 -- section 5).
 ---@param list any[]
@@ -208,7 +231,7 @@ end
 local function fault_of_keys(list, parts, kid)
   local rejection, unusable
   for _, source in ipairs(list) do
-    local own_kid = kid_of(source)
+    local own_kid = keys.members(source).kid
     if kid == nil or own_kid == nil or own_kid == kid then
       local signer, err = signer_of(source, "verify")
       local fault = signer and fault_of_signature(signer, parts)
@@ -237,7 +260,7 @@ end
 ---@return string? fault
 local function fault_of_claims(claims, options, now)
   local leeway = options.leeway or 0
-  if claims.exp ~= nil and type(claims.exp) ~= "number" or claims.nbf ~= nil and type(claims.nbf) ~= "number" then
+  if not has_numeric_times(claims) then
     return "the token's exp or nbf is not a number"
   elseif claims.exp and now - leeway >= claims.exp then
     return "the token has expired (exp)"
@@ -279,12 +302,16 @@ function M.verify(token, key, options)
   if key == nil then
     return nil, "there is no key", "EINVAL"
   end
+  local mistake = is_set(key) and fault_of_set(key.keys)
+  if mistake then
+    return nil, mistake, "EINVAL"
+  end
   local parts, err = split(token)
   if not parts then
     return nil, err, "EAUTH"
   end
   local fault, code
-  if type(key) == "table" and type(key.keys) == "table" then
+  if is_set(key) then
     fault, code = fault_of_keys(key.keys, parts, parts.header.kid)
   else
     fault, code = fault_of_keys({ key }, parts, nil)

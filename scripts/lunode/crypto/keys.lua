@@ -18,6 +18,25 @@ local RSA_FACTORS = {
   { "qi", "rsa-coefficient1" },
 }
 
+-- For each key from a JWK, the members that name it or restrict its use.
+local attributes = setmetatable({}, { __mode = "k" })
+
+---The members of a JWK that are not null. A key from a JWK has its `kid`, `alg`, `use` and `key_ops`.
+---@param source any
+---@return table
+function M.members(source)
+  if type(source) ~= "table" then
+    return attributes[source] or {}
+  end
+  local members = {}
+  for name, value in pairs(source) do -- into another table: the order does not show
+    if value ~= json.null then
+      members[name] = value
+    end
+  end
+  return members
+end
+
 ---@param text string
 ---@return boolean
 function M.is_pem(text)
@@ -100,6 +119,7 @@ local function from_jwk(jwk)
   elseif params.priv and not openssl.is_pair(key) then -- Ed25519 would reveal the private key in its signatures
     return nil, "the private part of the JWK does not belong to its public part"
   end
+  attributes[key] = { kid = jwk.kid, alg = jwk.alg, use = jwk.use, key_ops = jwk.key_ops }
   return key
 end
 
@@ -119,7 +139,7 @@ function M.read(source)
   end
   local key, err
   if type(source) == "table" then
-    key, err = from_jwk(source)
+    key, err = from_jwk(M.members(source))
   elseif type(source) == "string" and M.is_pem(source) then
     key, err = from_pem(source)
   else
