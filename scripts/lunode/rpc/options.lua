@@ -2,6 +2,7 @@
 
 local callable = require "lunode.task.callable"
 local collections = require "lunode.collections"
+local ignored = require "lunode.ignored"
 local suggest = require "lunode.options.suggest"
 
 local M = {}
@@ -77,6 +78,16 @@ local CLIENT = {
   tls = { "tls", nil },
 }
 
+local TLS_KEYS = collections.set_of { "alpn", "ca", "cert", "key", "loaded", "plain", "server_name", "verify" }
+
+-- The binding raises the error, but only when it connects. A program whose client never connects must keep running.
+local function warn_of_tls(tls)
+  local name, hint = suggest.unknown_key(tls, TLS_KEYS)
+  if name then
+    ignored.warn("tls", "no TLS connection can be made with the unknown option '%s'%s", name, hint)
+  end
+end
+
 ---Options that a module passes down to its sockets.
 ---@class lunode.rpc.socket_options
 ---@field declare fun(own: table): table  returns their declarations together with the module's own, for `check`
@@ -118,6 +129,8 @@ function M.check(given, known, what)
     local kind = kinds[known[name][1]]
     if not kind[1](value) then
       error(("%s: option '%s' must be %s, got %s"):format(what, name, kind[2], tostring(value)), 3)
+    elseif known[name] == CLIENT.tls and value ~= true then
+      warn_of_tls(value)
     end
     options[name] = value
   end
