@@ -80,7 +80,7 @@ local SENDERS = set [[conn:write conn:close conn:shutdown task.stream:close task
 local PAST_NIL = set [[task.stream:write task.stream:send task.channel:try_send node.peers:write node.store:put
   node.store:delete crypto.sha256 crypto.hmac crypto.sign rpc.context:send rpc.peer:notify rpc.connection:notify
   rpc.stream:send service.table:insert service.table:put service.table:delete service.context:after kv.db:delete
-  kv.db:set redis.client:pipeline]]
+  crypto.digest kv.db:set redis.client:pipeline]]
 
 it("an extra argument is reported once, wherever it could be data", function()
   local cases = {}
@@ -152,9 +152,10 @@ it("input that would go unused in its combination is reported, and correct input
     { "http", 'http.client(url .. "?key=k")', "path and query are ignored" },
     { "http", 'http.client(url .. "/v1")', "path and query are ignored" },
     { "http", 'http.client(url .. "/")', "^$" },
-    { "rpc", 'rpc.peer(address, { tls = { zzz = 1 } }):notify "k"', "^raised.*zzz" },
+    { "rpc", 'rpc.peer(address, { tls = { zzz = 1 } }):notify "k"', "^tls: .*zzz.*raised.*zzz" },
     { "http", "http.client(url, { tls = {} })", "nothing is encrypted" },
     { "http", 'http.client("https" .. url:sub(5), { tls = {} })', "^$" },
+    { "http", 'http.client("https" .. url:sub(5), { tls = { cart = "c" } })', "^tls: .*did you mean cert" },
     { "etcd", 'objects["etcd.client"]:txn({ compare = { { key = "k", value = "v", absent = false } } }, nothing)',
       "^$" },
     { "etcd", 'objects["etcd.client"]:txn({ compare = { { key = "k", value = "v", mod_revision = 1 } } }, nothing)',
