@@ -15,7 +15,7 @@ local conn = tcp_client.connect(host, tonumber(port), {
   -- Called once with the outcome: connected, refused, timed out, …
   on_connect = function(_, err)
     if err then
-      io.stderr:write(("cannot connect to %s: %s\n"):format(arg[1], err))
+      io.stderr:write(("cannot connect: %s\n"):format(err))
       os.exit(1)
     end
   end,
@@ -25,7 +25,7 @@ local conn = tcp_client.connect(host, tonumber(port), {
   -- The server has sent all of its echo. (Without on_end, the connection then closes automatically.)
   on_close = function(_, err)
     if err then
-      io.stderr:write(("lost the connection to %s: %s\n"):format(arg[1], err))
+      io.stderr:write(("lost the connection: %s\n"):format(err))
       os.exit(1)
     end
   end,

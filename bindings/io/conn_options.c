@@ -128,6 +128,8 @@ static bool take_option(lua_State *L, const char *key, enum ln_conn_side side, i
         if (lua_type(L, -1) != LUA_TSTRING)
             luaL_error(L, "option 'source' must be a local IP address, as a string");
         o->source = lua_tostring(L, -1);
+    } else if (side == LN_CLIENT && strcmp(key, "omit_peer") == 0) { /* internal */
+        o->omits_peer = ln_check_boolean(L, key);
     } else if (side == LN_SERVER && strcmp(key, "backlog") == 0) {
         o->backlog = (int)ln_check_count(L, key, 1, 1 << 20);
     } else if (side == LN_SERVER && strcmp(key, "max_connections") == 0) {

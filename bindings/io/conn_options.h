@@ -27,6 +27,7 @@ struct ln_conn_options {
     bool simulated;    /* of a simulated process */
     /* LN_CLIENT */
     int64_t connect_timeout;
+    bool omits_peer;    /* from the messages of errors, because the caller names it */
     const char *source; /* borrowed from the table; NULL: not given */
     /* LN_SERVER */
     int backlog;

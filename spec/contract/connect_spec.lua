@@ -94,11 +94,41 @@ local function contract(world)
         end,
       })
       assert.equal(
-        "Connection refused",
+        "Connection refused (127.0.0.1:1)",
         kit.till(world, function()
           return given
         end)
       )
+    end)
+
+    it("names the host as it was given, to callbacks and to a task", function()
+      for host, name in pairs {
+        ["::1"] = "[::1]:1", ["x.invalid"] = "x.invalid:1", ["unix:/no/such"] = "unix:/no/such",
+      } do
+        local errors = {}
+        local function note(_, err)
+          errors[#errors + 1] = err:match " %((.*)%)$" or err
+        end
+        world.tcp_client.connect(host, 1, { on_connect = note, on_close = note })
+        world.task.spawn(function() note(world.task.connect(host, 1)) end)
+        kit.till(world, function() return errors[3] end)
+        assert.same({ name, name, name }, errors)
+      end
+    end)
+
+    it("leaves both sides knowing their peer in on_close after a reset", function()
+      for side = 1, 2 do
+        local seen
+        local options = {}
+        function options.on_close(conn, err, code)
+          seen = code and { err, code, conn:peer() } or seen
+        end
+        local pair = { kit.pair(world, options, options) }
+        local host, port = pair[side]:sock()
+        pair[side]:reset()
+        kit.till(world, function() return seen end)
+        assert.same({ ("Connection reset by peer (%s:%d)"):format(host, port), "ECONNRESET", host, port }, seen)
+      end
     end)
 
     it("that nobody answers ends after its timeout", function()

@@ -122,7 +122,7 @@ describe("echo_client.lua", function()
   it("says why there is no connection, and exits 1; 2 without an address", function()
     local address = "127.0.0.1:" .. ports.free()
     local code, out, err = lunode.run { "run", example "echo_client", address, "hello" }
-    assert.equal(("cannot connect to %s: Connection refused\n"):format(address), err)
+    assert.equal(("cannot connect: Connection refused (%s)\n"):format(address), err)
     assert.equal("", out)
     assert.equal(1, code)
     local _

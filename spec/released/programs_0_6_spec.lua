@@ -11,4 +11,4 @@ local FILES = programs.OLD_GUIDES .. programs.OLD_TUTORIALS .. [[
   node/custom node/custom_store node/forwarding node/replicated_log service/tables test/both test/helpers
 ]]
 
-programs.describe { commit = "ea1a502e", files = FILES, exceptions = {} }
+programs.describe { commit = "ea1a502e", files = FILES, exceptions = { [programs.ECHO_CLIENT] = programs.PEER } }

@@ -12,4 +12,4 @@ local FILES = programs.GUIDES .. [[
   service/tables test/both test/helpers
 ]]
 
-programs.describe { commit = "b1f2c090", files = FILES, exceptions = {} }
+programs.describe { commit = "b1f2c090", files = FILES, exceptions = { [programs.ECHO_CLIENT] = programs.PEER } }

@@ -315,7 +315,7 @@ describe("calls in flight", function()
     end
     assert.equal("ETIMEDOUT", err.code)
     assert.is_true(err.definite)
-    assert.matches("was not sent in time: .*refused", err.message)
+    assert.matches("was not sent in time: .*refused %(127.0.0.1:%d+%)", err.message)
     assert.equal(0, peer:stats().held)
   end)
 end)

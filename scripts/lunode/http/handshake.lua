@@ -198,7 +198,7 @@ local function dial(url, given)
   local lines = opening_request(url, key, given)
   local host, port = options.address(url.address, "http.websocket")
   local stream, err, code = endpoint.connect(host, port --[[@as integer]], {
-    connect_timeout = given.timeout, tls = url.encrypted and given.tls or nil, source = given.source,
+    connect_timeout = given.timeout, tls = url.encrypted and given.tls or nil, source = given.source, omit_peer = true,
   })
   if not stream then
     return nil, err, code

@@ -175,7 +175,7 @@ end
 
 local function open(link)
   local started = loop.time()
-  local options = collections.merge({ connect_timeout = link.timeout }, link.options)
+  local options = collections.merge({ connect_timeout = link.timeout, omit_peer = true }, link.options)
   local stream, err = task.connect(link.where.host, link.where.port, options)
   if not stream then
     error(("cannot connect to %s: %s"):format(link.address, err), 0)

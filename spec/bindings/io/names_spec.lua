@@ -124,7 +124,7 @@ describe("a name", function()
       end,
     })
     assert.equal(
-      "name not found",
+      "name not found (1.2.3:1)",
       wait.till(function()
         return said
       end)

@@ -303,7 +303,7 @@ describe("a Unix socket", function()
       local seen
       tcp_client.connect(given, nil, {
         on_connect = expect(function(_, message, failure)
-          seen = { message, failure }
+          seen = { message:match("^(.*) %(" .. given:gsub("%p", "%%%0") .. "%)$"), failure }
         end),
         on_close = expect(),
       })

@@ -63,6 +63,7 @@ end
 function M.connect(tls, without, host, port, options)
   local ok, conn = pcall(function()
     options.tls = tls and not without and { loaded = M.load(tls), server_name = "" } or false
+    options.omit_peer = true
     return tcp_client.connect(host, port, options)
   end)
   if not ok then
