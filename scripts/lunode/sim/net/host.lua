@@ -7,6 +7,7 @@ local listeners = require "lunode.sim.net.listener"
 local poll = require "lunode.sim.net.poll"
 local sockets = require "lunode.sim.net.socket"
 local sorted = require "lunode.sorted"
+local virtual = require "lunode.sim.net.virtual"
 
 local M = {}
 
@@ -215,6 +216,8 @@ function methods:connect(where, port, bound)
   local target, status
   if where.family == "unix" then
     target, status = self, connect_path(self, where.host)
+  elseif net.virtual[where.host] then
+    return virtual.connect(self, where, port, bound)
   else
     target, status = net:route(self, where.host)
   end
