@@ -133,6 +133,7 @@ end })
 -- reword these phrases. Each is a Lua pattern; a capture is a field.
 local PHRASES = {
   wrong_secret = "it does not know the secret of this cluster",
+  lookup_timeout = "^lookup timeout",
   no_tls = "does not speak TLS",
   not_sharded = "is in no group",
   same_id = "^it has the id (%S+), the same as this member",

@@ -1,5 +1,6 @@
 -- Discovered members that come and go at reused addresses, while the name's answers are partial, stale or missing, the
--- operator deploys, and faults happen. One address of the name belongs to another cluster.
+-- operator deploys, and faults happen. One address of the name belongs to another cluster. At times the name has only
+-- a virtual address, which leads to any of several hosts.
 
 local common = require "spec.workloads.common"
 local hosts = require "spec.workloads.discovery.hosts"
@@ -45,6 +46,10 @@ function steps.correct_answer(run)
   run.world.net:name(hosts.NAME, run.live)
 end
 
+function steps.balance(run)
+  run.world.net:virtual_address(hosts.NAME, sample(run.random, { "stranger", table.unpack(HOSTS) }))
+end
+
 function steps.outage(run)
   run.world:fault { kind = "dns_outage", nodes = run.live, duration = run.random:between(1, 8) }
 end
@@ -65,7 +70,11 @@ end
 function steps.deploy_to_isolated(run)
   local host = run.free[1]
   if host then
-    run.world.net:name(hosts.NAME, sample(run.random, run.live), { host })
+    local answer = sample(run.random, run.live)
+    if run.random:chance(0.5) then -- some visits reach the new member itself
+      answer = { run.world.net:virtual_address("balancer.test", { host, table.unpack(run.live) }) }
+    end
+    run.world.net:name(hosts.NAME, answer, { host })
     local partition = run.world:partition { { host }, { table.unpack(run.live) } }
     steps.come(run)
     run.world:run(run.random:between(0.1, 3))
@@ -78,7 +87,8 @@ function steps.deploy_to_isolated(run)
 end
 
 local STEPS = {
-  "come", "come", "go", "go", "answer", "correct_answer", "outage", "deploy", "deploy", "deploy_to_isolated",
+  "come", "come", "go", "go", "answer", "correct_answer", "balance", "outage", "deploy", "deploy",
+  "deploy_to_isolated",
 }
 
 local function step(run)
@@ -86,9 +96,13 @@ local function step(run)
   steps[run.random:pick(STEPS)](run)
 end
 
--- One address of a member is enough, whatever the answers were before.
+-- One address of a member, or a virtual one of all, is enough, whatever the answers were before.
 local function check(run)
-  run.world.net:name(hosts.NAME, { run.random:pick(run.live) })
+  if run.random:chance(0.5) then
+    run.world.net:name(hosts.NAME, { run.random:pick(run.live) })
+  else
+    run.world.net:virtual_address(hosts.NAME, run.live)
+  end
   local release = run.cluster:agree(run.live, 40)
   assert(run.possible[release], ("release %d was refused or replaced, but runs"):format(release))
   assert.equal(run.cluster.ids.stranger, run.cluster:state("stranger").members)

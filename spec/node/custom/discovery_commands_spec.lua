@@ -30,10 +30,45 @@ describe("a new discovered member", function()
   it("is ready alone after its first search, also without a name server", function()
     local world, cluster = start { "a" }
     world:fault { kind = "dns_outage", nodes = { "a" } }
-    world:run(3)
+    world:run(9)
     assert.matches("searching for the other members", cluster:state("a").body)
-    world:run(3)
+    world:run(2)
     assert.is_true(cluster:state("a").is_ready)
+  end)
+
+  it("waits for a resolver that has to ask its second name server for several search domains", function()
+    local world, cluster = start { "a" }
+    cluster:agree { "a" }
+    world.net.lookup_time = 20.1
+    local b = cluster:start "b"
+    world:run(19)
+    assert.equal("m1 m2", first_ready_state(cluster, b.address).members)
+  end)
+
+  it("does not take a lone member out of service by refusing it", function()
+    for _, mistake in ipairs { { ["cluster-secret"] = ("t"):rep(32) }, { cluster = "test" } } do
+      local world, cluster = start { "a" }
+      world:run(3) -- nobody asks whether it is ready
+      cluster:start("b", mistake)
+      world.net:name(hosts.NAME, { "a", "b" })
+      world:run(15)
+      assert.matches("the seed .*refuses this member", world:get("a"):output "stderr")
+      assert.same({ true, false }, { cluster:state("a").is_ready, cluster:state("b").is_ready })
+      assert.matches("majority of its seeds", (select(2, cluster:deploy(1, { "a" }))))
+    end
+  end)
+
+  it("does not do so in a fixed list either", function()
+    local world, cluster = start {}
+    local options = { cluster = "none", ["cluster-init"] = "m1=a:7001,m2=b:7001" }
+    cluster:start("a", options)
+    cluster:start("b", options)
+    world:run(3)
+    world:kill "b"
+    options.id, options["cluster-secret"] = "m2", ("t"):rep(32)
+    cluster:start("b", options)
+    world:run(5)
+    assert.same({ true, false }, { cluster:state("a").is_ready, cluster:state("b").is_ready })
   end)
 
   it("is ready only with its peers and their release, which one of them sends", function()
@@ -176,6 +211,53 @@ describe("a new discovered member", function()
   end)
 end)
 
+describe("a seed that is one virtual address", function()
+  local function start_behind(world, names, options)
+    local cluster = hosts.new(world)
+    for _, host in ipairs(names) do
+      cluster:start(host, options)
+    end
+    world.net:virtual_address(hosts.NAME, names)
+    return cluster
+  end
+
+  sim_it("leads members to each other's own addresses before they are ready", { seeds = 3 }, function(world)
+    local cluster = start_behind(world, { "a", "b" })
+    assert.equal("m1 m2", first_ready_state(cluster, "b").members)
+    cluster:agree { "a", "b" }
+    assert.matches('["m2","127.1.0.3:7001","connected"]', cluster:state("a", "/api/status").body, nil, true)
+    assert.equal(0, (cluster:deploy(1, { "a", "b" })))
+  end)
+
+  it("is still visited after it has led only to the member itself", function()
+    local world = sim.new()
+    local cluster = start_behind(world, { "a" })
+    cluster:agree { "a" }
+    assert.equal(0, (cluster:deploy(1, { "a" })))
+    cluster:start("b", { seed = "b:7001" })
+    world.net:virtual_address(hosts.NAME, { "a", "b" })
+    assert.equal(1, cluster:agree({ "a", "b" }, 120))
+  end)
+
+  it("lets no side of a partition accept a deploy", function()
+    local world = sim.new()
+    local cluster = start_behind(world, { "a", "b" })
+    cluster:agree { "a", "b" }
+    world:partition { { "a" }, { "b" } }
+    world:run(3)
+    for _, host in ipairs { "a", "b" } do
+      assert.matches("majority of its seeds", (select(2, cluster:deploy(1, { host }))))
+    end
+  end)
+
+  it("is dialed itself if the only member there cannot be reached otherwise", function()
+    local cluster = start_behind(sim.new(), { "a" }, { ["cluster-address"] = "192.0.2.1:7001" })
+    cluster:agree { "a" }
+    cluster:start "b"
+    assert.equal("m1 m2", first_ready_state(cluster, "b").members)
+  end)
+end)
+
 describe("a deploy to discovered members", function()
   it("must name all that are running, and those of one cluster", function()
     local _, cluster = start(ALL)
@@ -209,7 +291,7 @@ describe("a deploy to discovered members", function()
     cluster:start "d"
     local outage = world:fault { kind = "dns_outage", nodes = { "d" } }
     local partition = world:partition { { "a", "b" }, { "c" } }
-    world:run(8)
+    world:run(11)
     for _, host in ipairs { "c", "d" } do
       local code, output = cluster:deploy(1, { host })
       assert.equal(1, code)

@@ -137,20 +137,40 @@ describe("a server that asks to be added", function()
     assert.is_true(world.now - began < 4)
   end)
 
-  sim_it("asks only one of two clusters in its list", { seeds = 1, full = 30 }, function(world)
+  local function start_between_clusters(world, latency)
     local cluster = kit.cluster(world, 1)
     cluster:member("other", { other = "other:7001" })
     cluster.digests = setmetatable({}, { __newindex = function() end }) -- the two logs differ
     world:run(5)
-    local records, asked = world.log:subscribe(), {}
-    cluster:member("n2", nil, { join = "n1:7001,other:7001" })
+    local joiner = cluster:member("n2", nil, { join = "all.test:7001" })
+    world.net:between("n2", "other", { latency = latency })
+    world.net:name("all.test", { "n1", "other" })
     world:run(10)
-    for _, record in ipairs(records) do
-      if record.kind == "deliver" and (record.data or ""):find("\xa4join", 1, true) then
-        asked[record.to] = true
-      end
-    end
-    assert.equal(1, #require("lunode.sorted").keys(asked))
+    assert.equal(1, kit.logged(joiner, "belong to several clusters"), table.concat(joiner.log, "\n"))
+    assert.same({ "other" }, cluster.state.other.node.core.config.ids)
+    return cluster
+  end
+
+  sim_it("joins neither of two clusters, until its name has only one", { seeds = 1, full = 30 }, function(world)
+    local cluster = start_between_clusters(world, 0.05)
+    assert.same({ "n1" }, cluster.state.n1.node.core.config.ids)
+    world.net:name("all.test", { "n1" })
+    wait_for_voters(world, cluster, { "n1", "n2" })
+  end)
+
+  sim_it("logs a second cluster that answers too late", { seeds = 1 }, function(world)
+    wait_for_voters(world, start_between_clusters(world, 0.4), { "n1", "n2" })
+  end)
+
+  sim_it("waits for a resolver that has to ask its second name server", { seeds = 1 }, function(world)
+    local cluster = kit.cluster(world, 1)
+    cluster:leader()
+    world.net.lookup_time = 5.1
+    local joiner = cluster:member("n2", nil, { join = "n1:7001" })
+    world:run(8)
+    assert.equal(0, kit.logged(joiner, "lookup timeout"), table.concat(joiner.log, "\n"))
+    world.net.lookup_time = 0.001
+    wait_for_voters(world, cluster, { "n1", "n2" })
   end)
 
   sim_it("founds no cluster if it finds nobody, or only itself", { seeds = 1 }, function(world)

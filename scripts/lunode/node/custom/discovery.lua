@@ -22,7 +22,7 @@ local MAX_MEMBERS = 256
 local ROUND = 1 -- seconds
 local GOSSIP_ROUNDS = 10
 local LINGER = 5 -- seconds for which a member without a connection is dialed
-local FIRST_SEARCH = 10 -- seconds at most
+local FIRST_SEARCH = 10 -- seconds at most, after the seeds have been looked up
 local CONNECT_BACK = 5 -- seconds for which a member that was ready alone stays ready while its first peer dials it
 local SETTLE = 0.05 -- seconds in which changes share one call of `on_members`
 
@@ -42,6 +42,7 @@ local SETTLE = 0.05 -- seconds in which changes share one call of `on_members`
 ---@field package has_told table<string, true>  by id, during the first search: it has sent its list
 ---@field package was_told boolean  some member has sent its list, and therefore its release's name
 ---@field package grace_ends number  see CONNECT_BACK
+---@field package was_ready boolean
 ---@field package is_one_way boolean  `one_way` had a reason in the last round
 ---@field search_ends number?  nil after the first search
 ---@field package announced string[]  the ids that the script was last told
@@ -105,20 +106,24 @@ function methods:admit(who, address)
   return address and dial(self, who.id, address)
 end
 
----Whether the process at an address is this one, or is connected to it.
+---Whether a process is this one, or is connected to it.
+---@param who lunode.raft.acquaintance
+---@return boolean
+function methods:is_member(who)
+  local link = self.links.outgoing[who.id]
+  return link ~= nil and (who.disk == link.incarnation or who.disk == self.connector.options.disk)
+end
+
+---The same for the process at an address.
 ---@param address string
 ---@param who lunode.raft.acquaintance?  has last answered there
 ---@return boolean
 function methods:is_reached(address, who)
-  local link = who and self.links.outgoing[who.id]
-  if who and link and (who.disk == link.incarnation or who.disk == self.connector.options.disk) then
-    return true
-  end
-  return self.reached[address] == true
+  return who and self:is_member(who) or self.reached[address] == true
 end
 
----@param address string
----@param who lunode.raft.acquaintance  has answered a visit there
+---@param address string  at which to dial it
+---@param who lunode.raft.acquaintance  has answered a visit
 ---@return string? problem
 function methods:on_found(address, who)
   if self.links.outgoing[who.id] and not self:is_reached(address, who) then
@@ -175,6 +180,9 @@ function methods:update(id)
   local links, list = self.links, {}
   local is_connected = links:is_connected(id)
   self.waiting[id] = not is_connected and loop.now() or nil
+  if not is_connected then
+    self.seeds:doubt()
+  end
   self.reached = {}
   for other in pairs(links.outgoing) do -- into other tables
     list[other] = true
@@ -213,7 +221,9 @@ end
 ---Whether the first search is still in progress. It ends when every address has been tried once.
 ---@return boolean
 function methods:is_searching()
-  if self.search_ends and (loop.now() >= self.search_ends or not has_untried(self)) then
+  if self.search_ends and self.seeds:has_unresolved() then
+    self.search_ends = loop.now() + FIRST_SEARCH
+  elseif self.search_ends and (loop.now() >= self.search_ends or not has_untried(self)) then
     self.search_ends, self.has_told = nil, {}
   end
   return self.search_ends ~= nil
@@ -234,15 +244,20 @@ local function one_way(self)
   end
 end
 
----Why this member is not ready. Being alone is no reason, because some member must be the first.
+---Why this member is not ready. Being alone is no reason, because some member must be the first. Two processes that
+---refuse each other cannot tell which is misconfigured, so the one that was ready first stays ready.
 ---@return string?
 function methods:exclusion()
+  local reason
   if self:is_searching() then
-    return "it is searching for the other members"
+    reason = "it is searching for the other members"
   elseif self.member.ids[2] then
-    return one_way(self)
+    reason = one_way(self)
+  elseif not self.was_ready then
+    reason = self.seeds:refusal()
   end
-  return self.seeds:refusal()
+  self.was_ready = self.was_ready or not reason
+  return reason
 end
 
 ---Why this member may be cut off from most of its cluster.
@@ -295,7 +310,7 @@ local function round(self, number)
       tell_members(self, to)
     end
   end
-  local reason = not self:is_searching() and one_way(self) or nil
+  local reason = self:exclusion() and not self:is_searching() and one_way(self) or nil
   if reason and not self.is_one_way then
     logger.warn("peers: this member is not ready: %s", reason)
   end
@@ -328,7 +343,7 @@ function M.start(member, name)
     member = member, links = links, connector = connector, group = auth.NAMED .. name, listed = {}, waiting = {},
     reached = {}, has_told = {}, has_met = false, search_ends = loop.now() + FIRST_SEARCH, announced = member.ids,
     is_fixed = {}, is_local = not auth.is_authenticated(cluster), was_told = false, grace_ends = -math.huge,
-    is_one_way = false,
+    is_one_way = false, was_ready = false,
   }, metatable)
   self.seeds = seeds.new(connector, self)
   self.tell = links:route("reached", function(...) on_told(self, ...) end)

@@ -1,7 +1,11 @@
 -- Searches for the members of a discovered cluster: looks up the seeds, and visits their addresses and those of lost
 -- members to learn who is there. It adds and removes no member; discovery.lua connects to the processes that it finds.
+--
+-- An address is indirect if the process that answers there has another one, as behind a load balancer or NAT. The next
+-- connection may then lead to another process, so the visits never end, and one answer proves little.
 
 local collections = require "lunode.collections"
+local configs = require "lunode.raft.core.config"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local names = require "lunode.raft.links.names"
@@ -13,13 +17,17 @@ local M = {}
 local MAX_ADDRESSES = 1024 -- of all seeds together
 local MAX_LOST = 256 -- addresses
 local MAX_VISITS = 16 -- started in one round
-local LOOKUP_TIMEOUT, VISIT_TIMEOUT = 5, 2 -- seconds
+local VISIT_TIMEOUT = 2 -- seconds
+local SLOW_LOOKUP = 5 -- seconds after which the name server may be unreachable
 local LOOKUP_PAUSE, LOOKUP_PAUSE_ALONE = 5, 1 -- seconds
 local MAX_PAUSE = 10 -- seconds between two visits of an address
+local CONFIRMATIONS = 12 -- visits in a row that must find members before an indirect address counts as reached
+local FALLBACK = 3 -- one in so many visits dials a process at the indirect address, if only that process answers there
 local REMEMBER = 600 -- seconds for which a lost member's address is visited, so a partition heals without the seeds
 local LOG_PAUSE = 10 -- seconds
 
 ---@class lunode.node.custom.finder  what the search needs of discovery.lua
+---@field is_member fun(self: any, who: lunode.raft.acquaintance): boolean
 ---@field is_reached fun(self: any, address: string, who: lunode.raft.acquaintance?): boolean
 ---@field address_fault fun(self: any, address: string): string?
 ---@field on_found fun(self: any, address: string, who: lunode.raft.acquaintance): string?
@@ -28,14 +36,17 @@ local LOG_PAUSE = 10 -- seconds
 ---@field text string
 ---@field addresses string[]  of the last answer that had any
 ---@field lookup lunode.lookup?
+---@field asked_at number?
 ---@field answered_at number?
 ---@field problem string?
 
 ---@class lunode.node.custom.place  an address to visit
 ---@field address string
 ---@field due number  the time of the next visit; infinite during one
----@field visits integer  that have ended since it was last reached
+---@field visits integer  that have not found a member since it was last reached
 ---@field who lunode.raft.acquaintance?  has last answered there
+---@field is_indirect boolean?
+---@field confirmations integer  visits in a row that have found a member at an indirect address
 ---@field problem string?
 ---@field is_refusal boolean?  a running process is the cause of the problem
 
@@ -54,22 +65,55 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.custom.seeds" }
 
 local function place_at(self, address)
-  self.places[address] = self.places[address] or { address = address, due = loop.now(), visits = 0 }
+  self.places[address] = self.places[address] or { address = address, due = loop.now(), visits = 0, confirmations = 0 }
   return self.places[address]
 end
 
 local function is_reached(self, place)
+  if place.is_indirect then
+    return place.confirmations >= CONFIRMATIONS
+  end
   return self.finder:is_reached(place.address, place.who)
 end
 
 -- ---------------------------------------------------------------- visits
 
 local function end_visit(place, problem, is_refusal)
-  place.visits = place.visits + 1
+  place.visits, place.confirmations = place.visits + 1, 0
   place.due = loop.now() + math.min(place.visits, MAX_PAUSE)
   if problem then -- otherwise the connection that follows decides
     place.problem, place.is_refusal = problem, is_refusal
   end
+end
+
+-- The address of a process that has answered a visit. An older version does not report it.
+local function own_address(who, visited)
+  local address = who.address
+  if not address then
+    return visited
+  end
+  local arrived_at = who.arrived_at:gsub("^%[::ffff:([%d.]+)%]", "%1") -- a listener on [::] sees IPv4 in this form
+  local is_name = not (address:find "^[%d.]+:" or address:find "^%[")
+  if configs.is_wildcard(address) or is_name and arrived_at == visited then
+    return arrived_at
+  end
+  return address
+end
+
+local visit_due
+
+local function on_answer(self, place, who)
+  local address = own_address(who, place.address)
+  local is_repeated = place.who and place.who.disk == who.disk
+  place.who, place.is_indirect = who, address ~= place.address
+  if place.is_indirect and self.finder:is_member(who) then
+    place.confirmations = place.confirmations + 1
+    place.due = loop.now() + (is_reached(self, place) and MAX_PAUSE or 0)
+    return visit_due(self)
+  elseif is_repeated and (place.visits + 1) % FALLBACK == 0 then -- its own address may be private, or wrong
+    address = place.address
+  end
+  end_visit(place, self.finder:on_found(address, who), true)
 end
 
 local function visit(self, place)
@@ -88,8 +132,7 @@ local function visit(self, place)
     elseif verdict ~= "known" then
       return end_visit(place, value, verdict ~= nil or code == "ETLS")
     end
-    place.who = value
-    end_visit(place, self.finder:on_found(address, value), true)
+    on_answer(self, place, value)
   end)
 end
 
@@ -100,13 +143,15 @@ local function is_due_earlier(one, other)
   return one.due < other.due
 end
 
-local function visit_due(self)
+function visit_due(self)
   local due, now = {}, loop.now()
   for address, place in pairs(self.places) do -- sorted below
-    if is_reached(self, place) then
+    local has_member = is_reached(self, place)
+    if has_member then
       place.visits, place.problem, place.is_refusal = 0, nil, nil
       self.lost[address] = nil
-    elseif place.due <= now then
+    end
+    if place.due <= now and (place.is_indirect or not has_member) then
       due[#due + 1] = place
     end
     if (self.lost[address] or now) < now then
@@ -122,6 +167,16 @@ local function visit_due(self)
       self.budget = self.budget - 1
       visit(self, place)
     end
+  end
+end
+
+---A member has been lost, so the indirect addresses may lead to processes that are not members.
+function methods:doubt()
+  for _, place in pairs(self.places) do -- in any order
+    if place.confirmations > 0 and place.due < math.huge then
+      place.due = loop.now()
+    end
+    place.confirmations = 0
   end
 end
 
@@ -157,7 +212,8 @@ local function list_addresses(self)
 end
 
 local function look_up(self, seed)
-  seed.lookup = names.resolve(seed.text, LOOKUP_TIMEOUT, function(addresses, err)
+  seed.asked_at = loop.now()
+  seed.lookup = names.resolve(seed.text, names.TIMEOUT, function(addresses, err)
     seed.lookup, seed.answered_at = nil, loop.now()
     if not addresses then
       seed.problem = err
@@ -219,16 +275,22 @@ function methods:refusal()
   end
 end
 
----Whether a seed has not been looked up yet, or one of its addresses has not been visited.
+---Whether the first lookup of a seed has not ended.
 ---@return boolean
-function methods:has_untried()
+function methods:has_unresolved()
   for _, seed in ipairs(self.seeds) do
     if not seed.answered_at then
       return true
     end
   end
+  return false
+end
+
+---Whether an address has not been tried.
+---@return boolean
+function methods:has_untried()
   for _, place in pairs(self.places) do -- in any order
-    if place.visits == 0 and not is_reached(self, place) then
+    if place.visits < (place.is_indirect and FALLBACK or 1) and not is_reached(self, place) then
       return true
     end
   end
@@ -242,7 +304,8 @@ end
 function methods:unreached(is_alone)
   local unreached, ipv4, ipv6 = {}, 0, 0
   for _, seed in ipairs(self.seeds) do
-    if not seed.addresses[1] or is_alone and seed.problem then
+    local is_failing = seed.problem or seed.lookup and loop.now() > seed.asked_at + SLOW_LOOKUP
+    if not seed.addresses[1] or is_alone and is_failing then
       unreached[#unreached + 1] = seed.text
       ipv4, ipv6 = ipv4 - 1, ipv6 - 1
     end

@@ -64,8 +64,9 @@ end
 
 -- The addresses of the other members, and the cluster's number, as far as the directory has them.
 local function recall(options)
-  local addresses = expand(options.addresses, options.timeout)
-  for _, member in ipairs(M.recorded_members(options.dir)) do
+  local recorded = M.recorded_members(options.dir) -- then a name server that is down must not delay the restart
+  local addresses = expand(options.addresses, recorded[1] and options.timeout or names.TIMEOUT)
+  for _, member in ipairs(recorded) do
     if member.id ~= options.id and member.address then
       addresses[member.address] = true
     end

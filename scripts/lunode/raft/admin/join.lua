@@ -22,12 +22,14 @@ local M = {}
 
 local AGAIN = 0.5 -- seconds
 local PATIENCE = 5 -- seconds, for an answer
+local SURVEY = 1 -- seconds for which the other servers are awaited after the first has named its cluster
 local MAX_ASKED = 32 -- servers in one attempt
 
 local BECAME = { add = "a learner", promote = "a voter" }
 local WILDCARD = "%s is a wildcard address, which other machines cannot connect to; give --cluster-address HOST:PORT"
 local NO_LEADER = "there is no leader" -- part of the protocol
 local WAITING, UNCONTACTED = "waiting to become a voter: %s", "cannot contact the member at %s: %s"
+local SEVERAL = "the addresses of --join belong to several clusters (%s); give those of one"
 local UNREACHED = "the leader %s cannot reach %s at %s: %s; check --cluster-address"
 
 -- ---------------------------------------------------------------- who is asked
@@ -161,14 +163,29 @@ local function give_up(self, faults)
   ask_later(self)
 end
 
--- Asks all servers at once, so that those that are gone cost no time. The first answer counts.
----@param labels table<string, string>  how messages name each address
----@param faults table<string, true>
-local function ask_each(self, labels, faults)
+-- Visits all servers at once, so that those that are gone cost no time.
+local function visit_each(self, addresses, question, fn)
+  for _, address in ipairs(addresses) do
+    probe.visit(self.transport, {
+      address = address, timeout = PATIENCE, lookup_ends = loop.now() + names.TIMEOUT, to = "", peer = address,
+      question = question,
+    }, function(verdict, value) fn(address, verdict, value) end)
+  end
+end
+
+local function sample(labels)
   local addresses = sorted.keys(labels)
   while #addresses > MAX_ASKED do
     table.remove(addresses, loop.random(1, #addresses))
   end
+  return addresses
+end
+
+-- The first answer counts.
+---@param labels table<string, string>  how messages name each address
+---@param faults table<string, true>
+local function ask_each(self, labels, faults)
+  local addresses = sample(labels)
   local pending, is_answered = #addresses, false
   if pending == 0 then
     return give_up(self, faults)
@@ -190,26 +207,58 @@ local function ask_each(self, labels, faults)
       give_up(self, faults)
     end
   end
-  local group = ""
-  local function may_ask(who) -- if the addresses belong to two clusters, both would add this server
-    group = group == "" and who.group or group
-    if who.group ~= group and who.group ~= "" then
-      faults["the addresses of --join belong to several clusters; give those of one"] = true
+  visit_each(self, addresses, { self.request, self.advertised }, on_visited)
+end
+
+-- Learns the cluster of each server before it asks any, because each cluster would add this server. A cluster that
+-- answers too late for that is only logged.
+local function survey(self, labels, faults)
+  local addresses, found, by_group = sample(labels), {}, {}
+  local pending, is_over = #addresses, false
+  local function conflict()
+    local list = {}
+    for i, group in ipairs(sorted.keys(by_group)) do
+      list[i] = ("number %s at %s"):format(group, labels[by_group[group]])
     end
-    return who.group == group
+    return list[2] and SEVERAL:format(table.concat(list, ", "))
   end
-  for _, address in ipairs(addresses) do
-    probe.visit(self.transport, {
-      address = address, timeout = PATIENCE, to = "", peer = address, question = { self.request, self.advertised },
-      may_ask = may_ask,
-    }, function(verdict, value) on_visited(address, verdict, value) end)
+  local function decide()
+    is_over = true
+    if self.timer then
+      self.timer:close()
+      self.timer = nil
+    end
+    if conflict() then
+      return give_up(self, { [conflict()] = true })
+    end
+    ask_each(self, found, faults)
   end
+  visit_each(self, addresses, nil, function(address, verdict, value)
+    pending = pending - 1
+    if self.control.closed then
+      return
+    elseif verdict ~= "known" then
+      faults[fault_of(self, labels[address], verdict, value)] = true
+    elseif value.group ~= "" then
+      local other = by_group[value.group]
+      by_group[value.group] = other and other < address and other or address -- the same message at each attempt
+    end
+    if is_over then
+      return pending == 0 and conflict() and tell(self, "%s", conflict())
+    end
+    found[address] = verdict == "known" and labels[address] or nil
+    if pending == 0 then
+      decide()
+    elseif next(by_group) then
+      self.timer = self.timer or loop.timer(SURVEY, decide)
+    end
+  end)
 end
 
 -- Looks up the addresses of --join, and asks all but this server's own.
 local function ask_seeds(self, seeds)
   local list = { self.advertised, self.transport.options.listen, table.unpack(seeds) }
-  self.lookups = names.resolve_all(list, PATIENCE, function(answers)
+  self.lookups = names.resolve_all(list, function(answers)
     local labels, faults = {}, {}
     for i, seed in ipairs(seeds) do
       local answer = answers[i + 2]
@@ -227,6 +276,10 @@ local function ask_seeds(self, seeds)
     end
     if not (next(labels) or next(faults)) then
       faults["--join has only this member's own address, so it waits for others"] = true
+    end
+    -- Once this server has a cluster's number, the handshake refuses the other clusters.
+    if sorted.keys(labels)[2] and self.transport:credentials().group == "" then
+      return survey(self, labels, faults)
     end
     ask_each(self, labels, faults)
   end)

@@ -15,6 +15,9 @@
 --
 -- `version` is the newest that both know; `format` the newest of entries' payloads that one knows. `group` is the
 -- cluster's number, "" where a member does not know it yet.
+--
+-- In a cluster with a name, the welcome of a visit (`to` is "") has two more fields: the member's advertised address,
+-- and the local address at which the connection has arrived. They differ from the dialed one behind a load balancer.
 
 local codes = require "lunode.codes"
 local encryption = require "lunode.raft.links.encryption"
@@ -50,6 +53,7 @@ local MAX_TEXT = 300 -- bytes of a field
 ---@field version integer   that both speak
 ---@field format integer    that it knows
 ---@field address? string   where it says that it is reached
+---@field arrived_at? string  its local address of this member's visit
 ---@field host? string      the source of its connection, if it has connected to this member
 ---@field asks? boolean      it looks for any member, to ask something; what members say goes to one by its id
 ---@field is_guest? boolean  see admin/guest.lua
@@ -187,7 +191,11 @@ function initiator:step(frame)
     return "refuse", WRONG_SECRET
   end
   local c = self.challenge
-  return "known", { version = c[2], group = c[3], id = c[4], disk = c[5], format = c[8] }
+  local who = { version = c[2], group = c[3], id = c[4], disk = c[5], format = c[8] }
+  if is_text(frame[3]) and is_text(frame[4]) then
+    who.address, who.arrived_at = frame[3], frame[4]
+  end
+  return "known", who
 end
 
 -- ---------------------------------------------------------------- who is connected to
@@ -265,9 +273,15 @@ function responder:step(frame)
 end
 
 ---What tells the other one that he is let in, and who we are.
+---@param arrived_at? string  the local address of a visit
 ---@return any[] frame
-function responder:welcome()
-  return { "welcome", proof(self.known, "is connected to", self.hello, self.challenge) }
+function responder:welcome(arrived_at)
+  local known = self.known
+  local frame = { "welcome", proof(known, "is connected to", self.hello, self.challenge) }
+  if arrived_at and known.group:sub(1, #M.NAMED) == M.NAMED then
+    frame[3], frame[4] = known.address, arrived_at
+  end
+  return frame
 end
 
 ---Anybody who can reach a link without a secret or certificates could claim to be a member.

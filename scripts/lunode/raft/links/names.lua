@@ -6,6 +6,10 @@ local rpc_options = require "lunode.rpc.options"
 
 local M = {}
 
+---Seconds. The system's resolver should end a lookup, not this limit: by default, it waits five seconds for each name
+---server that is down, and again for each search domain.
+M.TIMEOUT = 60
+
 ---@param list string?  "HOST:PORT,…"
 ---@return string[]
 function M.split(list)
@@ -49,13 +53,12 @@ end
 
 ---Resolves several addresses at once.
 ---@param list string[]  not empty
----@param timeout number  seconds
 ---@param fn fun(answers: { addresses: string[], err: string? }[])  in the order of `list`; possibly before this returns
 ---@return lunode.lookup[]  to cancel it
-function M.resolve_all(list, timeout, fn)
+function M.resolve_all(list, fn)
   local answers, lookups, pending = {}, {}, #list
   for i, address in ipairs(list) do
-    lookups[#lookups + 1] = M.resolve(address, timeout, function(addresses, err)
+    lookups[#lookups + 1] = M.resolve(address, M.TIMEOUT, function(addresses, err)
       answers[i] = { addresses = addresses or {}, err = err }
       pending = pending - 1
       if pending == 0 then

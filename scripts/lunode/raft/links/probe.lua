@@ -3,7 +3,9 @@
 local auth = require "lunode.raft.links.auth"
 local codes = require "lunode.codes"
 local encryption = require "lunode.raft.links.encryption"
+local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
+local names = require "lunode.raft.links.names"
 local options_of = require "lunode.rpc.options"
 
 local M = {}
@@ -17,7 +19,7 @@ local MAX_ANSWER = 4096 -- bytes
 ---@field to string  this and `peer` are as for auth.connect
 ---@field peer? string
 ---@field question? any[]  sent after the handshake
----@field may_ask? fun(who: lunode.raft.acquaintance): boolean  if not, the visit ends with the handshake
+---@field lookup_ends? number  the time until which the lookup of a name may outlast `timeout`
 ---@field max_answer? integer  bytes
 
 ---@param transport lunode.raft.transport
@@ -51,7 +53,7 @@ function M.visit(transport, visit, fn, without_tls)
         return conn:write(msgpack.encode(what))
       end
       verdict, value = step, type(what) == "string" and what:sub(1, 500) or what
-      if step == "known" and visit.question and (not visit.may_ask or visit.may_ask(what)) then
+      if step == "known" and visit.question then
         return conn:write(msgpack.encode(visit.question))
       end
       conn:close()
@@ -63,6 +65,8 @@ function M.visit(transport, visit, fn, without_tls)
       transport.visits[conn] = nil
       if not transport.closed and encryption.falls_back(tls, without_tls, why) then
         return M.visit(transport, visit, fn, true)
+      elseif not transport.closed and codes.cause(why, "lookup_timeout") and loop.now() < (visit.lookup_ends or 0) then
+        return M.visit(transport, visit, fn, without_tls) -- it joins the lookup that is still running
       end
       fn(verdict, value or why or "the connection was closed", code)
     end,
@@ -81,7 +85,9 @@ end
 ---@param is_new? boolean  it is no member: ask for it by name, so that another waiting server does not adopt this
 ---  group. A member is not asked for by name, because that would replace its connection from this one
 function M.check(transport, id, address, fn, is_new)
-  local visit = { address = address, timeout = TIMEOUT, to = is_new and id or "", peer = id }
+  local visit = {
+    address = address, timeout = TIMEOUT, lookup_ends = loop.now() + names.TIMEOUT, to = is_new and id or "", peer = id,
+  }
   M.visit(transport, visit, function(verdict, value)
     local found = verdict == "known" and value.id or codes.cause(value, "same_id") -- a leader may have reached itself
     fn(found ~= id and (found and ("%s answers there"):format(found) or value) or nil, verdict ~= nil)
