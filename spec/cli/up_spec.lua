@@ -91,6 +91,7 @@ describe("lunode up", function()
     wait.till(function() return here.get(9100, "/") .. here.get(9101, "/") == "n1n2" end)
     up:kill "TERM"
     assert.equal(0, up:wait(30))
+    assert.not_matches("more than once", up:stdout() .. up:stderr())
     here.start("site.lua", "--", "--is-fixed")
   end)
 

@@ -6,6 +6,8 @@ local task = require "lunode.task"
 
 local M = {}
 
+M.STOPPING = "the node is shutting down"
+
 local TIMEOUT = 0.9 -- seconds; Kubernetes waits one second for a probe by default
 
 ---Waits until a member has applied every write that the cluster acknowledged before this call. Runs in a task.
@@ -34,7 +36,7 @@ end
 ---@return string? reason
 local function member_problem(driver)
   if driver.closed then
-    return "the node is shutting down"
+    return M.STOPPING
   elseif driver:get_health():problem() then
     return driver:get_health():problem()
   elseif not driver:leader() then
@@ -61,7 +63,9 @@ function M.new(driver, problem)
       return false, "this member is behind the leader or cannot reach a majority"
     end
     overdue_at = overdue_at or loop.now() + TIMEOUT
-    return M.confirm(driver, TIMEOUT, read_ended)
+    local is_current, why = M.confirm(driver, TIMEOUT, read_ended)
+    reason = problem() -- it may have begun to stop meanwhile
+    return is_current and not reason, reason or why
   end
 end
 

@@ -43,10 +43,15 @@ function M.open(kind, node, settings)
       kind.collect(node, writer)
     end
   end)
+  local stop, stopping = node.stop, nil
+  function node:stop() -- its ports close long before this server does
+    stopping = readiness.STOPPING
+    return stop(self)
+  end
   local ok, server, err = pcall(metrics.listen, require("lunode.rpc.options").join(host, port), {
     view = view, tls = settings.http_tls,
     ready = readiness.new(runtime.driver, function()
-      return runtime.health:problem() or shard and shard:problem() or view.about().problem
+      return stopping or runtime.health:problem() or shard and shard:problem() or view.about().problem
     end),
   })
   if not ok or not server then

@@ -94,7 +94,7 @@ function M.view(member, id)
         kind = ("%s, version %d"):format(definition.name, definition.version),
         started = loop.time() - (loop.now() - member.started), backup = member.runtime.followed,
         problem = member.health:problem() or not member.gate.is_open and gates.CLOSED.message
-          or member.serving:problem(),
+          or member.serving:problem() or member.serving:delay(),
       }
     end,
     cluster = function()
