@@ -2,6 +2,7 @@
 #include "conn_options.h"
 
 #include "conn.h"
+#include "proxies.h"
 #include "resp_names.h"
 #include "tls_option.h"
 
@@ -33,8 +34,9 @@ static const char *const callback_names[] = {
         "on_writable", "tls"
 static const char *const setting_names[] = {SETTINGS, NULL};
 static const char *const client_names[] = {OPTIONS, "connect_timeout", "source", NULL};
-static const char *const server_names[] = {OPTIONS,       "backlog", "ipv6_only", "max_connections",
-                                           "spare_files", "mode",    "reuseport", NULL};
+static const char *const server_names[] = {OPTIONS,           "backlog",     "ipv6_only",
+                                           "max_connections", "spare_files", "mode",
+                                           "proxy_protocol",  "reuseport",   NULL};
 
 /* Seconds, as nanoseconds; false or 0: none. */
 static int64_t check_timeout(lua_State *L, const char *key) {
@@ -142,6 +144,8 @@ static bool take_option(lua_State *L, const char *key, enum ln_conn_side side, i
         o->ipv6_only = ln_check_boolean(L, key);
     } else if (side == LN_SERVER && strcmp(key, "mode") == 0) {
         o->mode = check_mode(L, key);
+    } else if (side == LN_SERVER && strcmp(key, "proxy_protocol") == 0) {
+        ln_proxy_take_option(L, list, o);
     } else if (strcmp(key, "decoder") == 0) {
         ln_decoder_take_option(L, list, &o->decoder);
     } else if (strcmp(key, "tls") == 0) {

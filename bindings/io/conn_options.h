@@ -5,6 +5,7 @@
 #include "decoder.h"
 #include "tcp_stream.h"
 
+struct ln_networks;
 struct ln_tls;
 
 /* Some options are for one side only. */
@@ -33,8 +34,9 @@ struct ln_conn_options {
     int backlog;
     size_t max_connections;
     int spare_files; /* 0: not given */
-    bool reuseport, ipv6_only;
-    mode_t mode; /* of a Unix socket's file; 0: not given */
+    bool reuseport, ipv6_only, expects_proxy;
+    const struct ln_networks *proxies; /* NULL: any peer may send the header */
+    mode_t mode;                       /* of a Unix socket's file; 0: not given */
 };
 
 /* Reads the options and callbacks at index, a table; pushes the list of callbacks. Raises on a key

@@ -2,12 +2,14 @@
 #include "tcp_server.h"
 
 #include "conn.h"
+#include "proxies.h"
 #include "tcp_memory.h"
 #include "tls_option.h"
 
 #include <errno.h>
 
 #define SERVER_TYPE "lunode.server"
+#define LOG_PAUSE   (10 * LN_SECOND)
 
 struct server_box {
     struct ln_tcp_server *server; /* NULL once it is closed and its connections have gone */
@@ -15,6 +17,8 @@ struct server_box {
     int ref; /* pins the box while the server lives */
     struct ln_conn_options options;
     bool ignores_barrier;
+    int64_t logs_from; /* the time from which a refused connection is logged again */
+    size_t unlogged;   /* refused connections since the last message */
 };
 
 /* User value of a box. */
@@ -50,6 +54,32 @@ static void on_accept(struct ln_tcp_server *server, struct ln_stream *s, void *a
         ln_stream_abort(s, LN_ECALLBACK);
     else
         ln_stream_discard(s);
+}
+
+struct refusal {
+    const struct server_box *box;
+    const struct ln_addr *peer;
+    int status;
+};
+
+static int log_refusal(lua_State *L) {
+    const struct refusal *r = lua_touserdata(L, 1);
+    struct ln_addr own = {0};
+    (void)ln_tcp_server_sock(r->box->server, &own);
+    ln_proxy_log_refusal(L, &own, r->peer, r->status, r->box->unlogged);
+    return 0;
+}
+
+static void on_refused(const struct ln_addr *peer, int status, void *arg) {
+    struct server_box *box = arg;
+    int64_t now = ln_loop_now(box->process->loop);
+    if (now < box->logs_from) {
+        box->unlogged++;
+        return;
+    }
+    (void)ln_process_call(box->process, log_refusal, &(struct refusal){box, peer, status}, 0);
+    box->logs_from = now + LOG_PAUSE;
+    box->unlogged = 0;
 }
 
 /* Whoever keeps a closed server must not keep the code that it has called. */
@@ -118,6 +148,9 @@ static int server_listen(lua_State *L) {
         ln_process_unpin(L, box->process, &box->ref);
         return push_listen_failure(L, rc, host, port);
     }
+    if (box->options.expects_proxy)
+        ln_tcp_server_expect_proxy(box->server,
+                                   &(struct ln_proxy_options){box->options.proxies, on_refused});
     return 1;
 }
 
@@ -269,7 +302,8 @@ static const luaL_Reg server_methods[] = {{"close", server_close},
                                           {"traffic", server_traffic},
                                           {"take", server_take},
                                           {NULL, NULL}};
-static const luaL_Reg functions[] = {{"listen", server_listen}, {NULL, NULL}};
+static const luaL_Reg functions[] = {
+    {"listen", server_listen}, {"networks", ln_networks_new}, {NULL, NULL}};
 
 int luaopen_lunode_tcp_server(lua_State *L) {
     (void)ln_process_open(L);

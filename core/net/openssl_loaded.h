@@ -1,6 +1,6 @@
 /* OpenSSL, loaded with the first context: to link it would cost every node that has no TLS 2 MiB,
  * and a third of the time in which it starts. After this header its functions are called by their
- * names, as always. */
+ * names, as always. Each file that includes it has to call load_openssl first. */
 #ifndef LUNODE_OPENSSL_LOADED_H
 #define LUNODE_OPENSSL_LOADED_H
 
@@ -10,6 +10,8 @@
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
+#include <stdint.h>
+#include <time.h>
 
 /* clang-format off */
 #define OPENSSL_MAP(X) \
@@ -32,7 +34,10 @@
     X(X509_STORE_CTX_init) X(X509_STORE_CTX_new) X(X509_VERIFY_PARAM_set1_ip_asc) \
     X(X509_get0_notAfter) X(X509_get0_notBefore) X(X509_get_subject_name) X(X509_verify_cert) \
     X(X509_verify_cert_error_string) X(SSL_CTX_load_verify_dir) X(X509_VERIFY_PARAM_set1_ip) \
-    X(i2d_X509)
+    X(i2d_X509) X(ASN1_STRING_get0_data) X(ASN1_STRING_length) X(ASN1_STRING_to_UTF8) X(BIO_ctrl) \
+    X(BIO_s_mem) X(CRYPTO_free) X(GENERAL_NAMES_free) X(X509_NAME_ENTRY_get_data) \
+    X(X509_NAME_get_entry) X(X509_NAME_get_index_by_NID) X(X509_NAME_print_ex) X(X509_free) \
+    X(X509_get_ext_d2i) X(X509_get_issuer_name) X(d2i_X509)
 /* clang-format on */
 
 static struct {
@@ -68,8 +73,12 @@ static int load_openssl(struct ln_detail *detail) {
     return LN_OK;
 }
 
+#define ASN1_STRING_get0_data              openssl.ASN1_STRING_get0_data
+#define ASN1_STRING_length                 openssl.ASN1_STRING_length
+#define ASN1_STRING_to_UTF8                openssl.ASN1_STRING_to_UTF8
 #define ASN1_TIME_to_tm                    openssl.ASN1_TIME_to_tm
 #define BIO_clear_flags                    openssl.BIO_clear_flags
+#define BIO_ctrl                           openssl.BIO_ctrl
 #define BIO_free                           openssl.BIO_free
 #define BIO_get_data                       openssl.BIO_get_data
 #define BIO_get_new_index                  openssl.BIO_get_new_index
@@ -78,12 +87,15 @@ static int load_openssl(struct ln_detail *detail) {
 #define BIO_meth_set_read                  openssl.BIO_meth_set_read
 #define BIO_meth_set_write                 openssl.BIO_meth_set_write
 #define BIO_new                            openssl.BIO_new
+#define BIO_s_mem                          openssl.BIO_s_mem
 #define BIO_set_data                       openssl.BIO_set_data
 #define BIO_set_flags                      openssl.BIO_set_flags
 #define BIO_set_init                       openssl.BIO_set_init
+#define CRYPTO_free                        openssl.CRYPTO_free
 #define ERR_clear_error                    openssl.ERR_clear_error
 #define ERR_peek_last_error                openssl.ERR_peek_last_error
 #define ERR_reason_error_string            openssl.ERR_reason_error_string
+#define GENERAL_NAMES_free                 openssl.GENERAL_NAMES_free
 #define OPENSSL_sk_num                     openssl.OPENSSL_sk_num
 #define OPENSSL_sk_value                   openssl.OPENSSL_sk_value
 #define SSL_CIPHER_get_name                openssl.SSL_CIPHER_get_name
@@ -130,18 +142,32 @@ static int load_openssl(struct ln_detail *detail) {
 #define SSL_write                          openssl.SSL_write
 #define TLS_client_method                  openssl.TLS_client_method
 #define TLS_server_method                  openssl.TLS_server_method
+#define X509_NAME_ENTRY_get_data           openssl.X509_NAME_ENTRY_get_data
+#define X509_NAME_get_entry                openssl.X509_NAME_get_entry
+#define X509_NAME_get_index_by_NID         openssl.X509_NAME_get_index_by_NID
 #define X509_NAME_oneline                  openssl.X509_NAME_oneline
+#define X509_NAME_print_ex                 openssl.X509_NAME_print_ex
 #define X509_STORE_CTX_free                openssl.X509_STORE_CTX_free
 #define X509_STORE_CTX_get_error           openssl.X509_STORE_CTX_get_error
 #define X509_STORE_CTX_init                openssl.X509_STORE_CTX_init
 #define X509_STORE_CTX_new                 openssl.X509_STORE_CTX_new
 #define X509_VERIFY_PARAM_set1_ip          openssl.X509_VERIFY_PARAM_set1_ip
 #define X509_VERIFY_PARAM_set1_ip_asc      openssl.X509_VERIFY_PARAM_set1_ip_asc
+#define X509_free                          openssl.X509_free
 #define X509_get0_notAfter                 openssl.X509_get0_notAfter
 #define X509_get0_notBefore                openssl.X509_get0_notBefore
+#define X509_get_ext_d2i                   openssl.X509_get_ext_d2i
+#define X509_get_issuer_name               openssl.X509_get_issuer_name
 #define X509_get_subject_name              openssl.X509_get_subject_name
 #define X509_verify_cert                   openssl.X509_verify_cert
 #define X509_verify_cert_error_string      openssl.X509_verify_cert_error_string
+#define d2i_X509                           openssl.d2i_X509
 #define i2d_X509                           openssl.i2d_X509
+
+/* A malformed time counts as the epoch, so such a certificate is reported as expired. */
+static int64_t unix_time(const ASN1_TIME *time) {
+    struct tm fields;
+    return ASN1_TIME_to_tm(time, &fields) == 1 ? timegm(&fields) : 0;
+}
 
 #endif

@@ -1,5 +1,6 @@
 #include "tcp_server.h"
 
+#include "tcp_proxy.h"
 #include "tcp_stream_impl.h"
 #include "tls.h"
 #include "unix_file.h"
@@ -24,6 +25,7 @@ struct ln_tcp_server {
     bool closed;
     struct ln_unix_file file; /* of a Unix socket */
     struct ln_tcp_server_options options;
+    struct ln_proxy_options proxy; /* without on_refused: no header is expected */
     struct ln_stream_totals totals;
     struct ln_gate gate;
     struct ln_timer pause; /* while descriptors are short */
@@ -173,8 +175,63 @@ static int shake(struct ln_tcp_server *server, struct ln_stream *s, int fd) {
         ln_timer_stop(&s->timer);
         if (s->tls)
             ln_tls_session_free(s->tls);
+        s->tls = NULL;
     }
     return rc;
+}
+
+static void refuse(struct ln_stream *s, int status) {
+    const struct ln_tcp_server *server = s->maker;
+    struct ln_addr peer;
+    ln_stream_abort(s, status);
+    if (!server->closed && ln_stream_peer(s, &peer) == LN_OK)
+        server->proxy.on_refused(&peer, status, server->options.arg);
+}
+
+static void on_header_timeout(struct ln_timer *timer) {
+    struct ln_stream *s = LN_OWNER(struct ln_stream, timer, timer);
+    if (!ln_stream_extend_handshake(s, on_header_timeout))
+        refuse(s, -ETIMEDOUT);
+}
+
+static void on_header_io(struct ln_io *io, uint32_t events) {
+    struct ln_stream *s = LN_OWNER(struct ln_stream, io, io);
+    struct ln_tcp_server *server = s->maker;
+    (void)events;
+    int rc = ln_stream_read_proxy_header(s);
+    if (rc == -EAGAIN)
+        return;
+    ln_io_stop(io);
+    if (rc == -ECONNRESET || server->closed)
+        ln_stream_abort(s, -ECANCELED);
+    else if (rc != LN_OK)
+        refuse(s, rc);
+    else if (!server->options.tls)
+        on_shaken(s);
+    else if (shake(server, s, s->fd) != LN_OK)
+        ln_stream_abort(s, -ENOMEM);
+}
+
+/* As for TLS, the owner does not get the connection before that. */
+static int await_header(struct ln_stream *s, int fd) {
+    s->events = NULL;
+    s->fd = fd;
+    int rc = ln_timer_start(s->loop, &s->timer, LN_PROXY_SECONDS * LN_SECOND, 0, on_header_timeout);
+    if (rc == LN_OK)
+        rc = ln_io_start(s->loop, &s->io, fd, EPOLLIN, on_header_io);
+    if (rc != LN_OK)
+        ln_timer_stop(&s->timer);
+    return rc;
+}
+
+static bool is_from_proxy(const struct ln_stream *s, const struct ln_networks *proxies) {
+    struct ln_addr peer;
+    return ln_stream_peer(s, &peer) == LN_OK && ln_networks_contain(proxies, &peer);
+}
+
+void ln_tcp_server_expect_proxy(struct ln_tcp_server *server,
+                                const struct ln_proxy_options *options) {
+    server->proxy = *options;
 }
 
 static int welcome(struct ln_tcp_server *server, int fd) {
@@ -183,7 +240,10 @@ static int welcome(struct ln_tcp_server *server, int fd) {
     if (s) {
         s->gate = &server->gate;
         s->totals = &server->totals;
-        rc = server->options.tls ? shake(server, s, fd) : ln_stream_adopt(s, fd);
+        if (server->proxy.on_refused)
+            rc = await_header(s, fd);
+        else
+            rc = server->options.tls ? shake(server, s, fd) : ln_stream_adopt(s, fd);
     }
     if (rc != LN_OK) {
         free(s);
@@ -194,7 +254,9 @@ static int welcome(struct ln_tcp_server *server, int fd) {
     s->released = on_released;
     s->maker = server;
     server->totals.streams++;
-    if (!s->tls)
+    if (server->proxy.proxies && !is_from_proxy(s, server->proxy.proxies))
+        refuse(s, -EACCES);
+    else if (!s->tls && !server->proxy.on_refused)
         server->options.on_accept(server, s, server->options.arg);
     return LN_OK;
 }

@@ -11,7 +11,6 @@
 #include <sys/epoll.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
-#include <time.h>
 #include <unistd.h>
 
 struct ln_tls {
@@ -255,12 +254,6 @@ int ln_tls_open(const struct ln_tls_options *options, struct ln_detail *detail,
     set_modes(tls->ctx, options);
     *out = tls;
     return LN_OK;
-}
-
-/* A malformed time counts as the epoch, so such a certificate is reported as expired. */
-static int64_t unix_time(const ASN1_TIME *time) {
-    struct tm fields;
-    return ASN1_TIME_to_tm(time, &fields) == 1 ? timegm(&fields) : 0;
 }
 
 static void narrow_validity(struct ln_tls_certificate *out, const X509 *cert) {
@@ -556,7 +549,8 @@ void ln_tls_info(const struct ln_tls_session *s, struct ln_tls_info *out) {
 
 size_t ln_tls_peer_certificate(const struct ln_tls_session *s, uint8_t *out) {
     if (!s->ssl) { /* the path stands for the certificate */
-        size_t len = strlen(s->agreed);
+        const struct ln_tls_options *o = &s->tls->simulated;
+        size_t len = o->server && o->verify == LN_TLS_TRUST_ALL ? 0 : strlen(s->agreed);
         if (out)
             memcpy(out, s->agreed, len);
         return len;

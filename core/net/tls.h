@@ -87,7 +87,8 @@ struct ln_tls_info {
 
 void ln_tls_info(const struct ln_tls_session *session, struct ln_tls_info *out);
 
-/* The size of the peer's certificate in DER, 0 if it has none. Writes it to out unless NULL. */
+/* The size of the peer's certificate in DER, 0 if it has none. Writes it to out unless NULL.
+ * A server gets a certificate only if it verifies it. */
 size_t ln_tls_peer_certificate(const struct ln_tls_session *session, uint8_t *out);
 
 #endif

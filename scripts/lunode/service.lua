@@ -112,7 +112,9 @@ local FIELDS = {
   "private", "protocol", "read", "serve", "settings", "sharded", "spread", "stop", "tables", "tags", "timers",
   "version", "watch", "write",
 }
-local PROTOCOL_FIELDS = { "connect", "decoder", "failure", "leave", "max_message", "port", "push", "request" }
+local PROTOCOL_FIELDS = {
+  "connect", "decoder", "failure", "leave", "max_message", "port", "proxy_protocol", "push", "request",
+}
 local DECODERS = { line = true, resp = true, msgpack = true }
 local MAX_MESSAGE = 8 << 20 -- bytes
 local OLDER_NAMES = { { "sharded", "spread" }, { "metrics", "figures" } }

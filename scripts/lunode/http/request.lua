@@ -2,6 +2,7 @@
 -- off or went too far, ends the handler: it is raised as a refusal.
 
 local collections = require "lunode.collections"
+local forwarded = require "lunode.http.forwarded"
 local handshake = require "lunode.http.handshake"
 local ignored = require "lunode.ignored"
 local json = require "lunode.json"
@@ -9,6 +10,8 @@ local loop = require "lunode.loop"
 local multipart = require "lunode.http.multipart"
 local task = require "lunode.task"
 local task_streams = require "lunode.task.stream"
+local tcp_client = require "lunode.tcp_client"
+local tcp_server = require "lunode.tcp_server"
 local urls = require "lunode.http.url"
 local wire = require "lunode.http.wire"
 
@@ -62,7 +65,9 @@ end
 ---@field query_lists table<string, string[]>  all values of each query parameter, in order
 ---@field params table<string, string>   the parameters of the route, decoded
 ---@field headers table<string, string>  by lower-case name; repeated headers are joined with ", "
----@field peer string      the client's address
+---@field peer string      the client's address, without a port; see also `trusted_proxies` and `proxy_protocol`
+---@field certificate lunode.certificate?  the client's, if the server has verified one (`tls.ca`)
+---@field private is_trusted function|false  whether an address is in `trusted_proxies`
 ---@field private reader lunode.http.reader
 ---@field private old boolean        HTTP/1.0
 ---@field private size integer       bytes of the body so far
@@ -100,7 +105,16 @@ local LAZY = {
     return self.params
   end,
   peer = function(self)
-    return self.reader.peer
+    local peer = self.reader.peer
+    return self.is_trusted and forwarded.client(peer, self.headers["x-forwarded-for"], self.is_trusted) or peer
+  end,
+  certificate = function(self)
+    local reader = self.reader -- it keeps the result for the connection's other requests
+    local der = not reader.certificate and reader.stream.conn:peer_certificate()
+    if der then
+      reader.certificate = tcp_client.read_certificate(der)
+    end
+    return reader.certificate
   end,
 }
 
@@ -123,6 +137,7 @@ function M.class(options, cors)
     max_body = options.max_body, body_timeout = options.body_timeout, cors = cors or false, old = false, size = 0,
     left = 0, complete = true, expects = false, keep = true, begun = false, unframed = false,
     max_fields = options.max_fields,
+    is_trusted = options.trusted_proxies and tcp_server.networks(options.trusted_proxies, "trusted_proxies") or false,
   }
   collections.merge(shared, methods)
   return {

@@ -16,6 +16,7 @@ local M = {}
 ---@field parser lunode.http_parser.object
 ---@field ended boolean
 ---@field peer string  the other side's address
+---@field certificate lunode.certificate?  its certificate, once a request has asked for it
 local reader_methods = {}
 local reader_metatable = { __index = reader_methods }
 

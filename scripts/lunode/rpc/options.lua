@@ -51,6 +51,7 @@ local kinds = {
   boolean = { function(value) return type(value) == "boolean" end, "true or false" },
   anything = { function() return true end, "" },
   tls = { function(value) return type(value) == "table" or value == true end, "a table: see lunode.tls_options" },
+  switch = { function(value) return type(value) == "table" or type(value) == "boolean" end, "true, false or a list" },
   text = { function(value) return type(value) == "string" end, "a string" },
 }
 
@@ -60,6 +61,7 @@ local kinds = {
 ---@field backlog? integer
 ---@field ipv6_only? boolean
 ---@field mode? string
+---@field proxy_protocol? boolean|string[]
 ---@field spare_files? integer
 
 local LISTENER = {
@@ -67,6 +69,7 @@ local LISTENER = {
   ipv6_only = { "boolean", nil },
   max_connections = { "count", nil },
   mode = { "text", nil },
+  proxy_protocol = { "switch", nil },
   reuseport = { "boolean", nil },
   spare_files = { "count", nil },
   tls = { "tls", nil },
