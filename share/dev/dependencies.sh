@@ -6,10 +6,10 @@ libleveldb-dev libmimalloc-dev libmpack-dev libsodium-dev libssl-dev libxxhash-d
 libyyjson-dev|libyajl-dev libllhttp-dev|node-llhttp'
 lint_packages='clang-format clang-tidy libraft-dev libuv1-dev lua-check shellcheck'
 test_packages='curl git libcmocka-dev lua-busted lua5.4 openssl redis-server redis-tools strace tmux tzdata'
-peer_packages="chromium dnsmasq-base e2fsprogs etcd-server g++ iproute2 libhiredis-dev librocksdb-dev lua-cjson lua-lpeg lua-penlight lua-redis
+peer_packages="chromium dnsmasq-base e2fsprogs etcd-server g++ haproxy iproute2 libhiredis-dev librocksdb-dev lua-cjson lua-lpeg lua-penlight lua-redis
 lua-argparse lua-basexx lua-binaryheap lua-fifo lua-inspect lua-logging
 lua-sec lua-socket lua-sql-sqlite3 luarocks neovim nginx openssh-server prometheus-redis-exporter python3-msgpack python3-redis python3-rq
-postgresql python3-aiosmtpd python3-websockets ruby-beaneater ruby-sidekiq systemd xfsprogs zsh promtool|prometheus"
+postgresql python3-aiosmtpd python3-websockets ruby-beaneater ruby-sidekiq systemd tinyproxy-bin xfsprogs zsh promtool|prometheus"
 fuzz_packages='clang libclang-rt-dev'
 package_packages='debhelper dpkg-dev fakeroot libcmocka-dev lintian lua-busted patchelf'
 bench_packages='curl dnsmasq-base erlang-base etcd-client etcd-server libnginx-mod-http-lua lua5.4 lua-cjson lua-luv neovim nghttp2-client nginx nodejs
@@ -39,7 +39,7 @@ status=$?
 off() { if command -v systemctl; then systemctl disable "$1.service"; else update-rc.d "$1" disable; fi; }
 for package in $packages; do
 	case $package in
-	redis-server | nats-server | nginx | postgresql | prometheus | prometheus-redis-exporter | tarantool) off "$package" ;;
+	haproxy | redis-server | nats-server | nginx | postgresql | prometheus | prometheus-redis-exporter | tarantool) off "$package" ;;
 	etcd-server) off etcd ;;
 	openssh-server) off ssh ;;
 	erlang-base) off epmd ;; # and with it epmd.socket, which listens on all addresses

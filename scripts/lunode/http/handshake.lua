@@ -2,9 +2,9 @@
 
 local base64 = require "lunode.base64"
 local collections = require "lunode.collections"
-local endpoint = require "lunode.task.endpoint"
 local loop = require "lunode.loop"
 local options = require "lunode.rpc.options"
+local proxies = require "lunode.http.proxy"
 local script = require "lunode.script"
 local task = require "lunode.task"
 local urls = require "lunode.http.url"
@@ -24,10 +24,11 @@ local M = {}
 ---@field timeout? number  seconds for connecting and the handshake (default 30)
 ---@field tls? lunode.tls_options  TLS options for wss, such as CA certificates other than the system's
 ---@field source? string  local IP address to connect from (default: the kernel's choice)
+---@field proxy? string|false  as for `http.client`
 
 local OPTIONS = websocket.OPTIONS
 local CLIENT_OPTIONS = options.client.declare {
-  headers = { "table", {} }, timeout = { "seconds", 30 }, tls = { "tls", true },
+  headers = { "table", {} }, timeout = { "seconds", 30 }, tls = { "tls", true }, proxy = { "anything", nil },
 }
 collections.merge(CLIENT_OPTIONS, OPTIONS)
 
@@ -181,14 +182,6 @@ local function check_response(head, key, protocols)
   end
 end
 
-local holder_metatable = {
-  __close = function(holder)
-    if holder.stream then
-      holder.stream:abort()
-    end
-  end,
-}
-
 ---@param url lunode.http.url
 ---@param given table
 ---@return lunode.http.websocket? socket, string? err, lunode.code? code, integer? status
@@ -196,14 +189,13 @@ local function dial(url, given)
   local key = base64.encode(("I4I4I4I4"):pack(loop.random(0, 0xffffffff), loop.random(0, 0xffffffff),
     loop.random(0, 0xffffffff), loop.random(0, 0xffffffff)))
   local lines = opening_request(url, key, given)
-  local host, port = options.address(url.address, "http.websocket")
-  local stream, err, code = endpoint.connect(host, port --[[@as integer]], {
-    connect_timeout = given.timeout, tls = url.encrypted and given.tls or nil, source = given.source, omit_peer = true,
-  })
+  local stream, err, code = proxies.connect(given.proxy, url.address, {
+    connect_timeout = given.timeout, tls = url.encrypted and given.tls or nil, source = given.source,
+  }, true)
   if not stream then
     return nil, err, code
   end
-  local holder <close> = setmetatable({ stream = stream }, holder_metatable)
+  local holder <close> = setmetatable({ stream = stream }, proxies.HOLDER)
   local reader = wire.reader(stream, "response", MAX_HEAD)
   stream:write(lines) -- a failure shows when the response is read
   local what, head
@@ -231,6 +223,7 @@ function M.connect(text, given)
     error(('http.websocket: a URL must be "ws[s]://HOST[:PORT][/PATH]", got %s'):format(urls.redact(text)), 2)
   end
   local checked = check_options(given, CLIENT_OPTIONS, "http.websocket")
+  checked.proxy = proxies.choose(checked.proxy, url)
   local socket, err, code, status = task.with_timeout(checked.timeout, dial, url, checked)
   if not socket then
     return nil, ("cannot open a WebSocket to %s: %s"):format(url.address, err), code, status
