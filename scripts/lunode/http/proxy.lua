@@ -89,7 +89,7 @@ local function from_environment(url)
 end
 
 ---Raises an error if the option or the environment has an invalid URL.
----@param option string|false|nil
+---@param option any  as the script has given it
 ---@param url lunode.http.url
 ---@return lunode.http.proxy?  nil for a direct connection, as to any Unix socket
 function M.choose(option, url)
