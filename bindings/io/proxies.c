@@ -52,10 +52,17 @@ static int networks_cover(lua_State *L) {
     return 1;
 }
 
-int ln_networks_new(lua_State *L) {
+static int networks_new(lua_State *L) {
     luaL_checktype(L, 1, LUA_TTABLE);
     push_networks(L, 1, luaL_checkstring(L, 2));
     lua_pushcclosure(L, networks_cover, 1);
+    return 1;
+}
+
+static const luaL_Reg functions[] = {{"new", networks_new}, {NULL, NULL}};
+
+int luaopen_lunode_networks(lua_State *L) {
+    luaL_newlib(L, functions);
     return 1;
 }
 

@@ -1,4 +1,4 @@
-/* The option `proxy_protocol`, and lists of networks. Types in lunode.meta.lua. */
+/* The option `proxy_protocol`, and the module lunode.networks. Types in lunode.meta.lua. */
 #ifndef LUNODE_BINDINGS_PROXIES_H
 #define LUNODE_BINDINGS_PROXIES_H
 
@@ -12,8 +12,5 @@ void ln_proxy_take_option(lua_State *L, int list, struct ln_conn_options *option
 /* Logs a warning for on_refused of tcp_proxy.h. `unlogged` connections were refused before it. */
 void ln_proxy_log_refusal(lua_State *L, const struct ln_addr *own, const struct ln_addr *peer,
                           int status, size_t unlogged);
-
-/* tcp_server.networks */
-int ln_networks_new(lua_State *L);
 
 #endif

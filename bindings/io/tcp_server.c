@@ -302,8 +302,7 @@ static const luaL_Reg server_methods[] = {{"close", server_close},
                                           {"traffic", server_traffic},
                                           {"take", server_take},
                                           {NULL, NULL}};
-static const luaL_Reg functions[] = {
-    {"listen", server_listen}, {"networks", ln_networks_new}, {NULL, NULL}};
+static const luaL_Reg functions[] = {{"listen", server_listen}, {NULL, NULL}};
 
 int luaopen_lunode_tcp_server(lua_State *L) {
     (void)ln_process_open(L);

@@ -91,6 +91,7 @@ describe("lunode.meta.lua", function()
     "mac",
     "msgpack",
     "nearby",
+    "networks",
     "password_io",
     "dns_io",
     "posix",
@@ -110,6 +111,7 @@ describe("lunode.meta.lua", function()
     "tcp_server",
     "udp",
     "watchdog",
+    "x509",
   }
   local types = {
     program_object = "lunode.program",

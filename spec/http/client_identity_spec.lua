@@ -69,7 +69,7 @@ describe("a certificate's fields", function()
       "-utf8", "-subj", subject, "-addext", "subjectAltName=" .. names, "-keyout", dir .. "/key", "-outform", "DER",
     }
     assert.equal(0, code, err)
-    return require("lunode.tcp_client").read_certificate(der)
+    return require("lunode.x509").read(der)
   end
 
   it("keep the kinds of names apart, and escape the subject", function()

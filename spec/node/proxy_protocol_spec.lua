@@ -39,7 +39,7 @@ end
 local function start_service(world, path)
   local _, files = service.simulate(world, path, 1)
   return function(new)
-    tmp.write(files.n1, assert(tmp.read(new)))
+    files.n1 = assert(tmp.read(new))
     return world:fault { kind = "reload", nodes = { "n1" } }
   end
 end

@@ -15,7 +15,7 @@ end
 
 ---@param peer string  the connection's
 ---@param header string?
----@param is_trusted fun(address: string): boolean?  from `tcp_server.networks`
+---@param is_trusted fun(address: string): boolean?  from `networks.new`
 ---@return string  the last address that a trusted proxy vouches for
 function M.client(peer, header, is_trusted)
   if not (header and is_trusted(peer:match "^unix:" or peer:match "^[^%%]*")) then

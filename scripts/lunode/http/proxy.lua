@@ -4,9 +4,9 @@
 local base64 = require "lunode.base64"
 local collections = require "lunode.collections"
 local endpoint = require "lunode.task.endpoint"
+local networks = require "lunode.networks"
 local options = require "lunode.rpc.options"
 local task = require "lunode.task"
-local tcp_server = require "lunode.tcp_server"
 local urls = require "lunode.http.url"
 
 local M = {}
@@ -64,7 +64,7 @@ local function exempts(entry, host, port)
   if digits and digits ~= "" and tonumber(digits) ~= port then
     return false
   end
-  local is_network, contains = pcall(tcp_server.networks, { name }, "no_proxy")
+  local is_network, contains = pcall(networks.new, { name }, "no_proxy")
   if is_network then
     return contains(host) == true
   end

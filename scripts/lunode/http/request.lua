@@ -8,10 +8,9 @@ local ignored = require "lunode.ignored"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
 local multipart = require "lunode.http.multipart"
+local networks = require "lunode.networks"
 local task = require "lunode.task"
 local task_streams = require "lunode.task.stream"
-local tcp_client = require "lunode.tcp_client"
-local tcp_server = require "lunode.tcp_server"
 local urls = require "lunode.http.url"
 local wire = require "lunode.http.wire"
 
@@ -110,10 +109,7 @@ local LAZY = {
   end,
   certificate = function(self)
     local reader = self.reader -- it keeps the result for the connection's other requests
-    local der = not reader.certificate and reader.stream.conn:peer_certificate()
-    if der then
-      reader.certificate = tcp_client.read_certificate(der)
-    end
+    reader.certificate = reader.certificate or reader.stream.conn:certificate()
     return reader.certificate
   end,
 }
@@ -137,7 +133,7 @@ function M.class(options, cors)
     max_body = options.max_body, body_timeout = options.body_timeout, cors = cors or false, old = false, size = 0,
     left = 0, complete = true, expects = false, keep = true, begun = false, unframed = false,
     max_fields = options.max_fields,
-    is_trusted = options.trusted_proxies and tcp_server.networks(options.trusted_proxies, "trusted_proxies") or false,
+    is_trusted = options.trusted_proxies and networks.new(options.trusted_proxies, "trusted_proxies") or false,
   }
   collections.merge(shared, methods)
   return {

@@ -1,7 +1,7 @@
 -- Describes an X.509 certificate for people. It verifies nothing.
 
 local inspect = require "lunode.repl.inspect"
-local tcp_client = require "lunode.tcp_client"
+local x509 = require "lunode.x509"
 
 local M = {}
 
@@ -10,7 +10,7 @@ local DATE = "!%Y-%m-%d %H:%M:%S"
 ---@param der string  as `conn:peer_certificate` returns it
 ---@return string[] lines  without control characters
 function M.lines(der)
-  local fields = tcp_client.read_certificate(der)
+  local fields = x509.read(der)
   if not fields then
     return { "the certificate cannot be decoded" }
   end

@@ -1,8 +1,7 @@
-#include "certificate_fields.h"
+#include "x509.h"
 
 #include "certificate.h"
 #include "common.h"
-#include "lua_process.h"
 
 #include <errno.h>
 
@@ -50,7 +49,7 @@ static void on_field(enum ln_certificate_field field, const char *text, size_t l
     lua_settop(r->L, RESULT);
 }
 
-int ln_read_certificate(lua_State *L) {
+int ln_push_certificate(lua_State *L, bool is_simulated) {
     size_t len = 0;
     const char *der = luaL_checklstring(L, DER, &len);
     struct ln_tls_certificate validity = {.not_after = INT64_MAX};
@@ -62,7 +61,7 @@ int ln_read_certificate(lua_State *L) {
         lua_newtable(L);
         lua_setfield(L, RESULT, names[field]);
     }
-    if (ln_process_of(L)->simulated) { /* the path stands for the certificate */
+    if (is_simulated) {
         ln_set_string(L, "common_name", der);
         ln_set_string(L, "issuer", "CN=simulated");
         lua_pushfstring(L, "CN=%s", der);
@@ -74,5 +73,16 @@ int ln_read_certificate(lua_State *L) {
         return ln_push_failure(L, rc == LN_OK ? -ENOMEM : rc, NULL);
     ln_set_integer(L, "not_before", validity.not_before);
     ln_set_integer(L, "not_after", validity.not_after);
+    return 1;
+}
+
+static int x509_read(lua_State *L) {
+    return ln_push_certificate(L, false);
+}
+
+static const luaL_Reg functions[] = {{"read", x509_read}, {NULL, NULL}};
+
+int luaopen_lunode_x509(lua_State *L) {
+    luaL_newlib(L, functions);
     return 1;
 }
