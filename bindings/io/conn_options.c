@@ -33,7 +33,7 @@ static const char *const callback_names[] = {
         "on_error", "on_hangup", "on_long_message", "on_message", "on_read", "on_short_message",   \
         "on_writable", "tls"
 static const char *const setting_names[] = {SETTINGS, NULL};
-static const char *const client_names[] = {OPTIONS, "connect_timeout", "source", NULL};
+static const char *const client_names[] = {OPTIONS, "connect_timeout", "omit_peer", "source", NULL};
 static const char *const server_names[] = {OPTIONS,           "backlog",     "ipv6_only",
                                            "max_connections", "spare_files", "mode",
                                            "proxy_protocol",  "reuseport",   NULL};
@@ -130,7 +130,7 @@ static bool take_option(lua_State *L, const char *key, enum ln_conn_side side, i
         if (lua_type(L, -1) != LUA_TSTRING)
             luaL_error(L, "option 'source' must be a local IP address, as a string");
         o->source = lua_tostring(L, -1);
-    } else if (side == LN_CLIENT && strcmp(key, "omit_peer") == 0) { /* internal */
+    } else if (side == LN_CLIENT && strcmp(key, "omit_peer") == 0) {
         o->omits_peer = ln_check_boolean(L, key);
     } else if (side == LN_SERVER && strcmp(key, "backlog") == 0) {
         o->backlog = (int)ln_check_count(L, key, 1, 1 << 20);

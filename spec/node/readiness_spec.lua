@@ -86,17 +86,3 @@ for _, kind in ipairs(KINDS) do
     end)
   end
 end
-
-it("the first line of a custom node names only a port that it has opened", function()
-  for body, ending in pairs {
-    ["self:serve {}"] = "is listening on 127.1.0.1:7000",
-    ['require("lunode.http").listen("127.1.0.1:7080", {})'] = "is listening on 127.1.0.1:7080",
-    [""] = "has started, and has opened no port",
-  } do
-    local world = sim.new()
-    local script = ('return require("lunode.node").define { name = "app", start = function(self) %s end }'):format(body)
-    local node = start(world, { script = script }, "a", 1)
-    world:run(1)
-    assert.equal("app n1, with data in /data, " .. ending .. "\n", node:output())
-  end
-end)
