@@ -30,6 +30,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *input, size_t size) {
     char host[LN_ADDR_TEXT];
     uint16_t port = 0;
     FUZZ_CHECK(client.len == 0 || ln_addr_format(&client, host, sizeof host, &port) == LN_OK);
-    FUZZ_CHECK(parse(data, used - 1, &client) > 0);
+    FUZZ_CHECK(ln_proxy_header_parse(data, used - 1, &client) > 0);
     return 0;
 }

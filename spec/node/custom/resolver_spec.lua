@@ -1,5 +1,6 @@
 -- Seeds and --join with the C library's resolver and dnsmasq, in namespaces whose first name server does not answer.
 
+local body = require "lunode.test.body"
 local lunode = require "spec.support.lunode"
 local process = require "lunode.test.process"
 local tmp = require "lunode.test.tmp"
@@ -26,7 +27,8 @@ for i in 1 2; do
   "$0" run app.lua --id n$i --data n$i --cluster-listen 127.0.0.$i:7001 &
 done
 "$0" kv --id k1 --data k1 --listen 127.0.0.1:6001 --cluster-listen 127.0.0.1:6011 --cluster-init k1=127.0.0.1:6011 &
-"$0" kv --id k2 --data k2 --listen 127.0.0.1:6002 --cluster-listen 127.0.0.1:6012 --join kv.test:6011 &
+"$0" kv --id k2 --data k2 --listen 127.0.0.1:6002 --cluster-listen 127.0.0.1:6012 --join kv.test:6011 \
+  --cluster-address kv.test:6012 &
 wait]]
 
 it("seeds and --join outlast the resolver's failover to its second name server", function()
@@ -46,8 +48,9 @@ it("seeds and --join outlast the resolver's failover to its second name server",
   words.cwd = dir
   local all = process.start(words)
   wait.till(function()
+    body.extend() -- the joining member needs three lookups
     assert(all:is_alive(), all:stderr())
     assert.not_matches("lookup timeout", all:stderr())
     return all:stdout():find "members: n1 n2" and all:stderr():find "this member is a voter now"
-  end, 50, "the members to meet")
+  end, 90, "the members to meet")
 end)

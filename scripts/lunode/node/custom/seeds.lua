@@ -123,7 +123,9 @@ local function visit(self, place)
     return end_visit(place, fault, true)
   end
   place.due = math.huge
-  local request = { address = address, timeout = VISIT_TIMEOUT, to = "", peer = address }
+  local request = {
+    address = address, timeout = VISIT_TIMEOUT, lookup_ends = loop.now() + names.TIMEOUT, to = "", peer = address,
+  }
   probe.visit(self.visitor, request, function(verdict, value, code)
     if self.visitor.closed then
       return
