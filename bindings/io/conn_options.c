@@ -2,6 +2,7 @@
 #include "conn_options.h"
 
 #include "conn.h"
+#include "proxies.h"
 #include "resp_names.h"
 #include "tls_option.h"
 
@@ -32,9 +33,10 @@ static const char *const callback_names[] = {
         "on_error", "on_hangup", "on_long_message", "on_message", "on_read", "on_short_message",   \
         "on_writable", "tls"
 static const char *const setting_names[] = {SETTINGS, NULL};
-static const char *const client_names[] = {OPTIONS, "connect_timeout", "source", NULL};
-static const char *const server_names[] = {OPTIONS,       "backlog", "ipv6_only", "max_connections",
-                                           "spare_files", "mode",    "reuseport", NULL};
+static const char *const client_names[] = {OPTIONS, "connect_timeout", "omit_peer", "source", NULL};
+static const char *const server_names[] = {OPTIONS,           "backlog",     "ipv6_only",
+                                           "max_connections", "spare_files", "mode",
+                                           "proxy_protocol",  "reuseport",   NULL};
 
 /* Seconds, as nanoseconds; false or 0: none. */
 static int64_t check_timeout(lua_State *L, const char *key) {
@@ -128,6 +130,8 @@ static bool take_option(lua_State *L, const char *key, enum ln_conn_side side, i
         if (lua_type(L, -1) != LUA_TSTRING)
             luaL_error(L, "option 'source' must be a local IP address, as a string");
         o->source = lua_tostring(L, -1);
+    } else if (side == LN_CLIENT && strcmp(key, "omit_peer") == 0) {
+        o->omits_peer = ln_check_boolean(L, key);
     } else if (side == LN_SERVER && strcmp(key, "backlog") == 0) {
         o->backlog = (int)ln_check_count(L, key, 1, 1 << 20);
     } else if (side == LN_SERVER && strcmp(key, "max_connections") == 0) {
@@ -140,6 +144,8 @@ static bool take_option(lua_State *L, const char *key, enum ln_conn_side side, i
         o->ipv6_only = ln_check_boolean(L, key);
     } else if (side == LN_SERVER && strcmp(key, "mode") == 0) {
         o->mode = check_mode(L, key);
+    } else if (side == LN_SERVER && strcmp(key, "proxy_protocol") == 0) {
+        ln_proxy_take_option(L, list, o);
     } else if (strcmp(key, "decoder") == 0) {
         ln_decoder_take_option(L, list, &o->decoder);
     } else if (strcmp(key, "tls") == 0) {

@@ -5,6 +5,7 @@
 #include "decoder.h"
 #include "tcp_stream.h"
 
+struct ln_networks;
 struct ln_tls;
 
 /* Some options are for one side only. */
@@ -27,13 +28,15 @@ struct ln_conn_options {
     bool simulated;    /* of a simulated process */
     /* LN_CLIENT */
     int64_t connect_timeout;
+    bool omits_peer;    /* from the messages of errors, because the caller names it */
     const char *source; /* borrowed from the table; NULL: not given */
     /* LN_SERVER */
     int backlog;
     size_t max_connections;
     int spare_files; /* 0: not given */
-    bool reuseport, ipv6_only;
-    mode_t mode; /* of a Unix socket's file; 0: not given */
+    bool reuseport, ipv6_only, expects_proxy;
+    const struct ln_networks *proxies; /* NULL: any peer may send the header */
+    mode_t mode;                       /* of a Unix socket's file; 0: not given */
 };
 
 /* Reads the options and callbacks at index, a table; pushes the list of callbacks. Raises on a key

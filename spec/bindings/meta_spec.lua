@@ -92,6 +92,7 @@ describe("lunode.meta.lua", function()
     "mac",
     "msgpack",
     "nearby",
+    "networks",
     "openssl",
     "password_io",
     "dns_io",
@@ -112,6 +113,7 @@ describe("lunode.meta.lua", function()
     "tcp_server",
     "udp",
     "watchdog",
+    "x509",
   }
   local types = {
     program_object = "lunode.program",

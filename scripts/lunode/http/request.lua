@@ -3,11 +3,13 @@
 
 local collections = require "lunode.collections"
 local compress = require "lunode.compress"
+local forwarded = require "lunode.http.forwarded"
 local handshake = require "lunode.http.handshake"
 local ignored = require "lunode.ignored"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
 local multipart = require "lunode.http.multipart"
+local networks = require "lunode.networks"
 local task = require "lunode.task"
 local task_streams = require "lunode.task.stream"
 local urls = require "lunode.http.url"
@@ -65,7 +67,9 @@ end
 ---@field route string?  the route that matches, such as "GET /jobs/:id"; set only if the server has middleware
 ---@field params table<string, string>   the parameters of the route, decoded
 ---@field headers table<string, string>  by lower-case name; repeated headers are joined with ", "
----@field peer string      the client's address
+---@field peer string      the client's address, without a port; see also `trusted_proxies` and `proxy_protocol`
+---@field certificate lunode.certificate?  the client's, if the server has verified one (`tls.ca`)
+---@field private is_trusted function|false  whether an address is in `trusted_proxies`
 ---@field private reader lunode.http.reader
 ---@field private old boolean        HTTP/1.0
 ---@field private size integer       bytes of the body so far
@@ -106,7 +110,13 @@ local LAZY = {
     return self.params
   end,
   peer = function(self)
-    return self.reader.peer
+    local peer = self.reader.peer
+    return self.is_trusted and forwarded.client(peer, self.headers["x-forwarded-for"], self.is_trusted) or peer
+  end,
+  certificate = function(self)
+    local reader = self.reader -- it keeps the result for the connection's other requests
+    reader.certificate = reader.certificate or reader.stream.conn:certificate()
+    return reader.certificate
   end,
 }
 
@@ -129,6 +139,7 @@ function M.class(options, cors)
     max_body = options.max_body, body_timeout = options.body_timeout, cors = cors or false, old = false, size = 0,
     left = 0, complete = true, expects = false, keep = true, begun = false, unframed = false,
     max_fields = options.max_fields,
+    is_trusted = options.trusted_proxies and networks.new(options.trusted_proxies, "trusted_proxies") or false,
   }
   collections.merge(shared, methods)
   return {
