@@ -172,7 +172,7 @@ describe("lunode test", function()
       { 'world:node("a", { "sh", "-c", "seq 100; exit 3" })' .. WAIT, "it has exited with code 3" },
       { 'world:node("a", { "true" }, { port = 80 })' .. WAIT, "code 0 (a server must stay in the foreground" },
       { 'world:node("a", { "no-such-program" })' .. WAIT, "no-such-program" },
-      { 'world:explore { kinds = { "kil" } }', "there is no fault 'kil'; real processes have kill" },
+      { 'world:explore { kinds = { "kil" } }', "there is no fault 'kil'; real processes have split" },
       { [[local a = world:node("a", function() os.exit(4) end) world:run_until(function() return a.exit_code end)
         error "later"]], "node a has exited with code 4" },
       { 'world:node("a", { "sleep", nil, 1 })', "a command must be a list of strings" },

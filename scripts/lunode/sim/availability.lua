@@ -3,11 +3,11 @@
 
 local anomaly = require "lunode.sim.history.anomaly"
 local collections = require "lunode.collections"
-local fields = require "lunode.sim.fields"
+local kinds = require "lunode.sim.kinds"
 
 local M = {}
 
-local PARTITIONS = fields.set "split bridge flapping one_way hold"
+local PARTITIONS = collections.set_of(kinds.names(function(kind) return kind.cuts and not kind.cuts_clients end))
 local GRACE = 1 -- seconds for a member to recover after a fault, or to start
 local UNTESTED = "no call reached a member during a partition, which `available` is meant to test"
 

@@ -1,13 +1,11 @@
 -- The option `progress` of a workload: writes must succeed while a majority of the members is up and connected.
 
 local collections = require "lunode.collections"
-local fields = require "lunode.sim.fields"
+local kinds = require "lunode.sim.kinds"
 
 local M = {}
 
 local INTERVAL = 0.1 -- seconds
--- The states of nodes and links show all that these do. Any other fault of a link or a running node is an excuse.
-local VISIBLE = fields.set "crash kill pause split bridge isolate one_way hold"
 local RECOVERY = 1 -- seconds, at least
 local SETTLE = 0.5 -- seconds after a fault has begun, in which earlier writes may still succeed
 local NO_FAULT = "no fault left a majority connected for the %g s of `progress`"
@@ -46,16 +44,17 @@ local function find_majority(world, old_ids, ids, clients)
   end
 end
 
+-- A fault of a link or a running node is an excuse, unless `find_majority` sees all that it does.
 local function is_excused(world)
   for _, fault in ipairs(world.faults) do
-    for _, node in ipairs(VISIBLE[fault.kind] and {} or fault.nodes) do
+    for _, node in ipairs(kinds.by_name[fault.kind].is_visible and {} or fault.nodes) do
       if node.state == "up" then
         return true
       end
     end
   end
   for _, fault in ipairs(world.net.active) do
-    if not VISIBLE[fault.kind] then
+    if not kinds.by_name[fault.kind].is_visible then
       return true
     end
   end
@@ -105,9 +104,9 @@ function M.require(world, plan, seconds)
 end
 
 local function takedown_kind(exploration)
-  for _, kinds in ipairs(exploration.max_down ~= 0 and TAKEDOWNS or {}) do
-    if exploration.allowed[kinds[1]] then
-      return kinds[#kinds]
+  for _, choice in ipairs(exploration.max_down ~= 0 and TAKEDOWNS or {}) do
+    if exploration.allowed[choice[1]] then
+      return choice[#choice]
     end
   end
 end

@@ -4,6 +4,7 @@
 local decoded = require "lunode.sim.decoded"
 local fault_objects = require "lunode.sim.fault"
 local fields = require "lunode.sim.fields"
+local kinds = require "lunode.sim.kinds"
 local marks = require "lunode.sim.marks"
 local oversights = require "lunode.sim.oversights"
 local sorted = require "lunode.sorted"
@@ -250,7 +251,7 @@ function methods:hold(from, to)
       error(("world:hold: the messages from %s to %s are already held"):format(a.name, b.name), 2)
     end
   end
-  return fault_objects.begin(self.net.faults.hold, self, self.net, self.faults, {
+  return fault_objects.begin(kinds.by_name.hold, self, self.net, self.faults, {
     kind = "hold", nodes = { a, b }, names = { a.name, b.name }, text = "messages are held", link = link,
     from = {}, to = {}, links = { link },
   })

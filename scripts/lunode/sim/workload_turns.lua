@@ -5,7 +5,7 @@
 -- an old one that the fault has lost, so the clients only read until the members have caught up by themselves.
 
 local collections = require "lunode.collections"
-local fields = require "lunode.sim.fields"
+local kinds = require "lunode.sim.kinds"
 
 local M = {}
 
@@ -15,7 +15,6 @@ local SWEEP_SHARE = 0.4 -- of the reads
 local ALL_READS, FEWER_READS = 20, 3 -- seconds; see omits_read
 local REACH = 1.25 -- times the longest delay; see key_to_sweep
 local LEAD = 0.25 -- seconds before the end of a fault, so that no write is in flight then
-local CUTS = fields.set "split bridge flapping isolate one_way hold"
 
 ---@class lunode.sim.workload.key
 ---@field name string
@@ -88,7 +87,7 @@ local function is_last_fault_ending(world)
     local duration = fault.duration or math.huge
     if world.now >= fault.began_at + duration - math.min(LEAD, duration / 4) then
       is_ending = true
-    elseif CUTS[fault.kind] then
+    elseif kinds.by_name[fault.kind].cuts then
       return false
     end
   end

@@ -5,6 +5,7 @@ local collections = require "lunode.collections"
 local decoded = require "lunode.sim.decoded"
 local explain = require "lunode.test.explain"
 local futures = require "lunode.sim.explore.futures"
+local kinds = require "lunode.sim.kinds"
 local shrink = require "lunode.test.shrink"
 local sorted = require "lunode.sorted"
 
@@ -38,7 +39,7 @@ local function record(world, steps)
   end
   function world.fault(_, options)
     local fault, id = inject(world, options), options.id
-    if id and (options.kind == "kill" or options.kind == "crash") then
+    if id and kinds.by_name[options.kind].stops then
       for _, node in ipairs(fault.nodes) do
         local step = add(options, id, { nodes = { node } })
         stopped_by[node] = fault.ended[node] and step or stopped_by[node]

@@ -2,15 +2,11 @@
 -- numbers, so shrinking can drop the attempts that did nothing.
 
 local collections = require "lunode.collections"
+local kinds = require "lunode.sim.kinds"
 local random = require "lunode.sim.random"
 local swarm = require "lunode.sim.swarm"
 
 local M = {}
-
-local VERBS = {
-  kill = "killed", crash = "without power", pause = "paused", disk_lost = "down with a lost disk",
-  clock_step = "with its clock set back",
-}
 
 ---@class lunode.sim.attempt
 ---@field plan lunode.sim.plan
@@ -69,7 +65,7 @@ end
 function methods:hold(from, to, duration, delay)
   local kind = self.plan.allowed.latency and "hold" or "one_way"
   local text = ("messages from %s to %s are %s"):format(swarm.names(from), swarm.names(to),
-    kind == "hold" and "held" or "lost")
+    kinds.by_name[kind].verb)
   if from[1] and to[1] and duration > 0 then
     self:inject({ kind = kind, from = from, to = to, duration = duration, text = text }, delay)
   end
@@ -77,7 +73,8 @@ end
 
 function methods:hit(kind, nodes, duration, delay)
   return nodes[1] and self:inject({
-    kind = kind, nodes = nodes, duration = duration, text = ("%s %s"):format(swarm.names(nodes), VERBS[kind]),
+    kind = kind, nodes = nodes, duration = duration,
+    text = ("%s %s"):format(swarm.names(nodes), kinds.by_name[kind].verb),
     seconds = kind == "clock_step" and -self.rng:spread(0.5, 30) or nil,
   }, delay)
 end

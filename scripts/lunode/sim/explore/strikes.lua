@@ -1,5 +1,6 @@
 -- The faults of a future (explore/futures.lua): one right after its mark, and more at one of three paces.
 
+local by_name = require("lunode.sim.kinds").by_name
 local chase = require "lunode.sim.explore.chase"
 local collections = require "lunode.collections"
 local random = require "lunode.sim.random"
@@ -13,7 +14,6 @@ local RECENT = 24 -- messages that decide which node is the busiest
 local KINDS = { "hold", "hold", "hold", "hold", "hold", "hold", "one_way", "kill", "crash", "pause" }
 local PACES = { "repeated", "repeated", "repeated", "relay", "relay", "relay" } -- an outage overrides these
 local ALLOWED_BY = { hold = "latency", one_way = "split" }
-local VERBS = { hold = "held", one_way = "lost", kill = "killed", crash = "loses its power", pause = "paused" }
 
 ---@param plan lunode.sim.plan
 ---@return string[] kinds  that the plan allows, each as often as it weighs
@@ -45,7 +45,7 @@ local function cut_off(world, style, entry, subject, peers)
     local duration = entry.at + entry.duration * share - world.now
     entry.faults[#entry.faults + 1] = duration > 0 and not entry.is_over and world:fault {
       kind = style.kind, from = from, to = to, id = entry.id, duration = duration,
-      text = ("messages from %s to %s are %s"):format(swarm.names(from), swarm.names(to), VERBS[style.kind]),
+      text = ("messages from %s to %s are %s"):format(swarm.names(from), swarm.names(to), by_name[style.kind].verb),
     } or nil
   end
   local early = style.duration < math.huge and rng:pick(peers)
@@ -53,11 +53,11 @@ local function cut_off(world, style, entry, subject, peers)
     cut({ peer }, { subject }, peer == early and rng:between(0.4, 0.9) or 1)
   end
   world:at(world.now + style.lead, function() cut({ subject }, peers, 1) end)
-  return ("messages from and to %s are %s"):format(subject.name, VERBS[style.kind])
+  return ("messages from and to %s are %s"):format(subject.name, by_name[style.kind].verb)
 end
 
 local function strike(self, style, entry, subject)
-  local plan, text = self.plan, ("%s %s"):format(subject.name, VERBS[style.kind])
+  local plan, text = self.plan, ("%s %s"):format(subject.name, by_name[style.kind].verb)
   local world, peers = plan.world, table.move(plan.nodes, 1, #plan.nodes, 1, {})
   table.remove(peers, collections.index_of(peers, subject))
   if ALLOWED_BY[style.kind] then

@@ -1,13 +1,13 @@
 -- Faults of the simulated network, as scripts ask for them: whom they hit, and how the trace names them. What they do
--- is in lunode.sim.net.fault_kinds.
+-- is in lunode.sim.kinds.
 
 local fault_objects = require "lunode.sim.fault"
 local fields = require "lunode.sim.fields"
-local kinds = require "lunode.sim.net.fault_kinds"
+local kinds = require "lunode.sim.kinds"
 local links = require "lunode.sim.net.link"
-local list_of = require("lunode.sim.swarm").names
+local list_of = require("lunode.sim.kinds.targets").names
 
-local M = { kinds = kinds, methods = {} }
+local M = { methods = {} }
 local methods = M.methods
 
 local function host_list(net, given, level)
@@ -81,12 +81,11 @@ local function new_fault(net, options, level)
   return fault
 end
 
-local OPTIONS = fields.set("kind nodes groups bridge from to period latency bandwidth loss duplicate reorder "
-  .. "message duration text id")
+local OPTIONS = kinds.options(true)
 
 local function begin(net, options, level)
-  local kind = kinds[options.kind]
-  if not kind then
+  local kind = kinds.by_name[options.kind]
+  if not (kind and kind.is_network) then
     error(("net:fault: there is no fault '%s'"):format(tostring(options.kind)), level + 1)
   end
   fields.check("net:fault", options, OPTIONS, level + 1)
@@ -102,11 +101,7 @@ local function begin(net, options, level)
   return fault_objects.begin(kind, net.world, net, net.active, fault)
 end
 
----A fault of the network. Kinds and their options: "split" (groups), "bridge" (groups, beside those that reach all),
----"flapping" (groups, period), "isolate" (nodes), "one_way" and "hold" (from, to), "latency" (nodes, latency),
----"bandwidth" (nodes, bandwidth), "slow_reader" (nodes, bandwidth), "accept_failures" and "dns_outage" (nodes), "udp"
----(nodes, loss, duplicate, reorder), "hold_datagram" and "drop_datagram" (from, to, message); at once and over:
----"reset", "half_open" (nodes). Two nodes mean what is between them; one means all it has with others.
+---As `world:fault`, for the kinds of the network.
 ---@param options lunode.sim.fault_options
 ---@return lunode.sim.fault  with `stop`
 function methods:fault(options)
@@ -150,7 +145,7 @@ end
 ---@param host lunode.sim.host
 function methods:join_faults(host)
   for _, fault in ipairs(self.active) do
-    local join = kinds[fault.kind].join
+    local join = kinds.by_name[fault.kind].join
     if join then
       join(self, fault, host)
     end

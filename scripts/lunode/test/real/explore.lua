@@ -2,19 +2,20 @@
 -- kill them faster than they start. Every other fault is a kill, because a kill takes little time.
 
 local collections = require "lunode.collections"
-local fields = require "lunode.sim.fields"
+local kinds = require "lunode.sim.kinds"
 local sim_explore = require "lunode.sim.explore"
-local sim_worlds = require "lunode.sim.world"
-local swarm = require "lunode.sim.swarm"
 
 local M = {}
 
-local KINDS = "kill terminate pause split bridge isolate one_way flapping"
-M.KINDS = fields.set(KINDS)
+local by_name = kinds.by_name
 
-local DEFAULT = { "kill", "split", "split", "split", "one_way", "pause", "terminate" }
-local SECONDS = { kill = { 0.01, 0.5 }, terminate = { 0.3, 1 }, pause = { 0.5, 2.5 } } -- of the faults of processes
-local PARTITION_SECONDS = { 2, 4 } -- longer than most elections
+local DEFAULT = {} -- each kind as often as it weighs
+for _, kind in ipairs(kinds.list) do
+  for _ = 1, kind.real and kind.real.weight or 0 do
+    table.insert(DEFAULT, kind.name)
+  end
+end
+
 local RECOVERY = 5 -- seconds that the next fault waits for the nodes and for some writes
 local WRITES = 3
 local WITHOUT_WORKLOAD = 1 -- seconds between faults
@@ -22,12 +23,13 @@ local LOOK, SHORTEST = 0.05, 0.1 -- seconds
 
 ---Raises for a kind that does not exist or needs the simulator.
 ---@param world lunode.test.real.world
----@param kinds string[]
-function M.check_kinds(world, kinds)
-  for _, kind in ipairs(kinds) do
-    if not (sim_explore.has_kind(kind) or sim_worlds.methods.has_fault(world, kind)) then
-      error(("there is no fault '%s'; real processes have %s"):format(kind, KINDS), 0)
-    elseif not M.KINDS[kind] then
+---@param names string[]
+function M.check_kinds(world, names)
+  for _, kind in ipairs(names) do
+    if not by_name[kind] then
+      local supported = kinds.names(function(other) return other.real end)
+      error(("there is no fault '%s'; real processes have %s"):format(kind, table.concat(supported, ", ")), 0)
+    elseif not by_name[kind].real then
       world:refuse(("the fault %q"):format(kind))
     end
   end
@@ -66,14 +68,14 @@ local function deck(rng, list)
 end
 
 -- Returns a function that draws the options of the next fault, or nil if none is possible.
-local function drawer(rng, nodes, kinds, max_down)
+local function drawer(rng, nodes, names, max_down)
   local has_kills, others = false, {}
-  for _, kind in ipairs(kinds) do
+  for _, kind in ipairs(names) do
     local is_possible
-    if SECONDS[kind] then
+    if by_name[kind].takes_down then
       is_possible = max_down > 0
     else
-      is_possible = #nodes >= swarm.catalog[kind].needs
+      is_possible = #nodes >= by_name[kind].needs
     end
     if is_possible and kind == "kill" then
       has_kills = true
@@ -86,13 +88,13 @@ local function drawer(rng, nodes, kinds, max_down)
     is_kill = has_kills and not (is_kill and others[1])
     local kind = is_kill and "kill" or next_other()
     local fault, text
-    if SECONDS[kind] then
+    if by_name[kind].takes_down then
       local shuffled = rng:shuffle(table.move(nodes, 1, #nodes, 1, {}))
       fault = { nodes = table.move(shuffled, 1, is_kill and next_size() or 1, 1, {}) }
     else
-      fault, text = swarm.catalog[kind].draw(rng, nodes)
+      fault, text = by_name[kind].draw(rng, nodes)
     end
-    local range = SECONDS[kind] or PARTITION_SECONDS
+    local range = by_name[kind].real.seconds
     return collections.merge(fault, { kind = kind, text = text, duration = rng:between(range[1], range[2]) })
   end
   return (has_kills or others[1]) and draw or nil
@@ -111,10 +113,10 @@ end
 ---@param options lunode.sim.explore_options
 function M.plan(world, options)
   sim_explore.check(options)
-  local kinds, also = { table.unpack(options.kinds or DEFAULT) }, options.also or {}
-  M.check_kinds(world, table.move(also, 1, #also, #kinds + 1, kinds))
+  local names, also = { table.unpack(options.kinds or DEFAULT) }, options.also or {}
+  M.check_kinds(world, table.move(also, 1, #also, #names + 1, names))
   local nodes, duration = M.targets(world, options.nodes), options.duration or 10
-  local draw = drawer(world:stream "explore", nodes, kinds, math.min(#nodes, options.max_down or #nodes))
+  local draw = drawer(world:stream "explore", nodes, names, math.min(#nodes, options.max_down or #nodes))
   if not draw then
     error(("world:explore: none of these faults is possible with %d nodes and this max_down"):format(#nodes), 3)
   end

@@ -14,6 +14,7 @@ local collections = require "lunode.collections"
 local explore = require "lunode.test.real.explore"
 local fields = require "lunode.sim.fields"
 local handles = require "lunode.test.handles"
+local kinds = require "lunode.sim.kinds"
 local loop = require "lunode.loop"
 local network = require "lunode.test.real.network"
 local nodes = require "lunode.test.real.node"
@@ -222,7 +223,7 @@ end
 -- ---------------------------------------------------------------- faults and events
 
 function methods.has_fault(_, kind)
-  return explore.KINDS[kind] or false
+  return (kinds.by_name[kind] or {}).real ~= nil
 end
 
 function methods:fault(options)
