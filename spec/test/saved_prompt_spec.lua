@@ -73,6 +73,65 @@ describe("a saved session with real peers", function()
   end)
 end)
 
+describe("a saved session of a terminal", function()
+  local function record(inputs)
+    local s, path = require "spec.support.prompt" { terminal = true }, tmp.dir() .. "/login_spec.lua"
+    require("lunode.test.saved_prompt").record(s.session, {})
+    cleanup.add(function() require("lunode.secrets").on_sent = nil end)
+    for _, input in ipairs(inputs) do
+      s.eval(input[1])
+      s.await(input[2] or "")
+    end
+    s.eval(("save %q"):format(path))
+    return path:match "^(.*)/", tmp.read(path), s.session.note
+  end
+
+  it("asserts the replies that were shown, also those that an input has read in part", function()
+    local last = "250 done"
+    local server = closed_later(task.listen("127.0.0.1", 0, {}, function(stream)
+      for line in function() return stream:read_line() end do
+        stream:write(line == "EHLO" and "250-hello\r\n250 ready\r\n" or last .. "\r\n")
+      end
+    end))
+    local dir, text, note = record {
+      { ("t = tcp(%d)"):format(select(2, server:sock())) }, { [[t:send "EHLO\n"]], "250 ready" }, { "t:line()" },
+      { [[t:send "NOOP\n"]], "250 done" }, { "t:close()" },
+    }
+    assert.is_nil(note)
+    assert.matches('"250%-hello".*t:line.*"250 ready\\r\\n".*NOOP.*"250 done', text)
+    assert.matches("\n1 passed, 0 failed\n", replay(dir), text)
+    last = "554 nope"
+    assert.matches("\n0 passed, 1 failed\n", replay(dir))
+  end)
+
+  it("asserts datagrams and the messages of a WebSocket", function()
+    local suffix = "!"
+    local echo = closed_later(require("lunode.udp").bind("127.0.0.1", 0, {
+      on_message = function(socket, data, ...) socket:send(data .. "?", ...) end,
+    }))
+    local web = closed_later(http.listen("127.0.0.1:0", { ["GET /"] = function(request)
+      return request:websocket(function(socket)
+        for message in function() return socket:receive() end do
+          socket:send(message .. suffix)
+        end
+      end)
+    end }))
+    local dir, text = record {
+      { ('u, w = udp(%d), ws "ws://%s"'):format(select(2, echo:sock()), web:address()) },
+      { 'u:send "a"', "a%?" }, { 'u:send "b"', "b%?" }, { "u:read()" }, { 'w:send "c"', "c!" },
+    }
+    assert.matches('"a%?".*"b%?".*"c!"', text)
+    assert.matches("\n1 passed, 0 failed\n", replay(dir), text)
+    suffix = "."
+    assert.matches("\n0 passed, 1 failed\n", replay(dir))
+  end)
+
+  it("says so if it asserts only that it could send, or misses a reply", function()
+    local _, _, note = record { { "l = listen(0) t = tcp(select(2, l:sock()))" }, { 't:send "hi"', '"hi"' } }
+    assert.matches("does not assert 1 of the messages.*asserts no result", note)
+  end)
+end)
+
 describe("a saved session", function()
   local PAIR = 'l = listen "0" t = tcp(select(2, l:sock())) c = l:accept()\n'
   -- Each @ becomes another password, which the spec must take from one variable.

@@ -19,6 +19,8 @@ local UNITS = { "byte", "message", "notice" }
 ---@field session lunode.repl.session?  nil in a simulation
 ---@field is_simulated boolean?
 ---@field label fun(): string  the kind and the name of the client
+---@field variable fun(): string?  the global that holds the client
+---@field link lunode.repl.link?  of the client, once it is open
 ---@field adopt fun(number: integer, open: fun(feed: lunode.repl.feed): table, lunode.repl.link)  makes a connection
 ---  of this listener one of the prompt's clients
 ---@field private print fun(text: string)
@@ -88,6 +90,14 @@ function methods:omit(unit, count)
   omitted[unit] = (omitted[unit] or 0) + count
 end
 
+---@private
+---@param bytes string?
+function methods:record(bytes)
+  if self.session and self.session.on_shown then
+    self.session.on_shown(self, bytes)
+  end
+end
+
 ---Shows the bytes that have arrived: text line by line, and anything else as a hex dump.
 ---@param bytes string
 ---@param is_binary? boolean  (default: judged by the bytes)
@@ -95,6 +105,7 @@ function methods:bytes(bytes, is_binary)
   if not self:is_live() then
     return
   end
+  self:record(bytes)
   local owner, at = self.owner, 1
   if owner.rows > 0 and bytes == "" then
     self:show '""'
@@ -118,6 +129,7 @@ end
 ---Prints a message that Redis has pushed.
 ---@param value any
 function methods:push(value)
+  self:record(nil)
   if not self:is_live() then
     self:tell((inspect.inspect(value, PUSH)))
   elseif self.owner.rows > 0 then

@@ -58,15 +58,19 @@ local function check_address(text, what)
   return { address = text, host = host, port = port }
 end
 
--- The global that holds it, else the name it was given.
-local function name_of(self, entry)
+local function variable_of(self, entry)
   local best
   for key, value in next, self.env or {} do
     if rawequal(value, entry.object) and type(key) == "string" and key ~= "_" and (not best or key < best) then
       best = key
     end
   end
-  return entry.name or best or entry.number
+  return best
+end
+
+-- The name that it was given, or else the global that holds it.
+local function name_of(self, entry)
+  return entry.name or variable_of(self, entry) or entry.number
 end
 
 -- Those that are not closed, in the order they were made.
@@ -87,6 +91,9 @@ local function add(self, what, entry, open)
     return ("%s %s"):format(what, inspect.escape(name_of(self, entry)))
   end)
   feed.is_simulated = self.is_simulated
+  function feed.variable()
+    return variable_of(self, entry)
+  end
   function feed.adopt(number, open_accepted)
     add(self, "tcp", { number = ("%s[%d]"):format(name_of(self, entry), number) }, function(accepted)
       accepted.owner = feed
@@ -94,6 +101,7 @@ local function add(self, what, entry, open)
     end)
   end
   entry.object, entry.link = open(feed)
+  feed.link = entry.link
   open_ones(self)
   self.list[#self.list + 1] = entry
 end

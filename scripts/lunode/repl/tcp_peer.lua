@@ -209,6 +209,11 @@ local function new_link(where, options, feed)
     local stream = link.client
     return stream.ended and "closed by the peer" or stream:is_open() and "connected" or "lost"
   end
+  function link.count_shown() -- of the bytes that are still unread
+    local stream = link.client
+    take_back_from_decoder(stream)
+    return stream.buffer.size - (stream.conn:stats().bytes_read - link.received)
+  end
   function link.ping()
     return link.latency -- nothing can be asked: it is what connecting took
   end

@@ -3,6 +3,7 @@
 local credentials = require "lunode.test.saved_credentials"
 local process_secrets = require "lunode.secrets"
 local saved = require "lunode.test.saved_session"
+local saved_arrivals = require "lunode.test.saved_arrivals"
 local secrets = require "lunode.repl.secrets"
 local used_passwords = require "lunode.test.used_passwords"
 
@@ -153,7 +154,18 @@ local function text_of(entries, files, passwords)
   return SPEC:format(table.concat(variables), body)
 end
 
-local function save(session, path, entries, files, used)
+-- That a `send` returns true says nothing about the peer.
+local function asserts_result(text)
+  for line in text:gmatch "\n  (assert%.[se][^\n]*)" do
+    local method = line:match "^assert%.same%({ true }, { [%w_.%[%]]+:([%w_]+)"
+    if method ~= "send" and method ~= "write" then
+      return true
+    end
+  end
+  return false
+end
+
+local function save(session, path, entries, files, used, missed)
   local passwords = passwords_of(entries, used)
   local text = text_of(entries, files, passwords)
   session.print(saved.write(path, text))
@@ -164,7 +176,10 @@ local function save(session, path, entries, files, used)
   if secrets.is_likely(text) then
     notes[#notes + 1] = "only the passwords of known protocols are left out, so read the file before you share it"
   end
-  if not text:find "\n  assert%.[se]" then
+  if missed > 0 then
+    notes[#notes + 1] = ("the spec does not assert %d of the messages that were shown"):format(missed)
+  end
+  if not asserts_result(text) then
     notes[#notes + 1] = "the spec asserts no result; type a value as an input of its own to have it asserted"
   end
   session.note = notes[1] and table.concat(notes, "\nnote: ")
@@ -175,15 +190,30 @@ end
 ---@param files string[]  that run before its first input
 function M.record(session, files)
   local entries, used, size, is_saving, last = {}, used_passwords.new(), 0, false, {}
-  local eval = session.eval
+  local eval, arrivals = session.eval, saved_arrivals.new()
   local function stop_if_full()
     if session.on_call and size + used.size > MAX_RECORDED then
-      entries, used = {}, used_passwords.new()
-      session.eval, session.on_call, process_secrets.on_sent = nil, nil, nil
+      entries, used, arrivals = {}, used_passwords.new(), saved_arrivals.new()
+      session.eval, session.on_call, session.on_shown, process_secrets.on_sent = nil, nil, nil, nil
     end
   end
-  function session.on_call(...)
-    used:note_call(...)
+  local function add_arrival(code, data)
+    local entry = { code = code }
+    keep(entry, table.pack(data))
+    arrivals.missed = arrivals.missed + (entry.values and 0 or 1)
+    entries[#entries + 1] = entry
+    return entry
+  end
+  function session.on_call(link, name, arguments, results)
+    used:note_call(link, name, arguments, results)
+    if results then
+      arrivals:note_call(link, name)
+    end
+    stop_if_full()
+  end
+  function session.on_shown(feed, bytes)
+    arrivals:add(feed, bytes)
+    size = size + (bytes and not (feed.link or {}).has_talked and ENTRY_COST + #bytes or 0)
     stop_if_full()
   end
   function process_secrets.on_sent(value)
@@ -192,6 +222,7 @@ function M.record(session, files)
   end
   function session.eval(self, code, ...)
     is_saving = false
+    arrivals:place(add_arrival)
     local outcome = eval(self, code, ...)
     if is_saving or outcome.status == "interrupted" then
       return outcome
@@ -212,7 +243,7 @@ function M.record(session, files)
     if not session.on_call then
       error(("save: the inputs, results and traffic of this session are more than %d bytes"):format(MAX_RECORDED), 0)
     end
-    save(session, path, entries, files, used)
+    save(session, path, entries, files, used, arrivals.missed)
   end)
 end
 
