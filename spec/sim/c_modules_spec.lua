@@ -26,6 +26,18 @@ describe("simulated nodes", function()
     assert.matches("\nfalse\t[^\n]*_spec.lua:%d+: Cannot serialise", said)
   end)
 
+  it("get advice for a module whose library has the name of its root, and load it once it is allowed", function()
+    assert.matches("'_openssl.digest' is written in C.*option pure", output(function()
+      print(select(2, pcall(require, "openssl.digest")))
+    end))
+    assert.matches("not found", output(function() print(select(2, pcall(require, "_openssl.missing"))) end))
+    for _, name in ipairs { "openssl.digest", "_openssl.digest" } do
+      local world = sim.new()
+      world:node("n", function() assert(require("openssl.digest").new "md5") end, {}, { pure = { name } })
+      world:run(1)
+    end
+  end)
+
   it("call a spec's stub of cjson", function()
     local encode = stub(require "cjson", "encode", "stubbed")
     finally(function() encode:revert() end)

@@ -332,7 +332,7 @@ describe("the runner", function()
       world:swarm {}
     end)]], "1 passed")
     for _, text in ipairs {
-      "CPU s; 2 faults, 4 operations succeeded, 2 of them during the faults", "2 of 4 histories were empty",
+      "; 2 injected, 2 effective faults, 4 operations succeeded, 2 of them during", "2 of 4 histories were empty",
       "2 of 4 histories had a violation", "never checked", "world:when at spec/x_spec.lua:5", "node late never ran",
       "node a had exited with an error", "did not run after explore or swarm",
     } do
@@ -340,7 +340,7 @@ describe("the runner", function()
     end
   end)
 
-  it("warns of a class of operations that never succeeds, but lets a strict test refuse it", function()
+  it("warns of a class of operations that never succeeds, which fails a strict test", function()
     tmp.write(kit.dir .. "/one_key.lua", [=[return require("lunode.node").define { name = "a", start = function(self)
       self:serve { transaction = function(_, steps)
         local results, lists = {}, {}
@@ -355,12 +355,11 @@ describe("the runner", function()
         return results
       end }
     end }]=])
-    local out = kit.passes([[sim_it("a", { seeds = 1, strict = true }, function(world)
+    kit.fails([[sim_it("a", { seeds = 1, strict = true }, function(world)
       local workload = world:cluster("one_key.lua", 1):workload "serializable"
       world:run(0.5)
       workload:check()
-    end)]], "1 passed")
-    kit.has("no transaction that writes several keys succeeded", out)
+    end)]], "no transaction that writes several keys succeeded", "0 passed")
   end)
 
   it("warns of an error in apply, even in one seed and after a restart, but lets a strict test provoke it", function()

@@ -65,7 +65,7 @@ it("a fault that hits nothing is reported, unless its line hits something at ano
     assert.matches("oversights_spec.lua:%d+ hit nothing", warnings(function(world) world:fault(fault) end))
   end
   assert.equal("", warnings(function(world)
-    for _, side in ipairs { {}, { "b" }, {} } do world:partition { { "a" }, side } end
+    for _, nodes in ipairs { {}, { "b" }, {} } do world:fault { kind = "kill", nodes = nodes } end
   end))
 end)
 

@@ -55,7 +55,7 @@ describe("lunode test", function()
           node = function(world) world:cluster("bin/node.lua", 1) end,
           service = function(world) require("lunode.service").simulate(world, "bin/service.lua", 1) end,
         } do
-          sim_it(name, { seeds = 1, strict = true }, function(world)
+          sim_it(name, { seeds = 1 }, function(world)
             start(world)
             world:run(0.1)
             assert.matches("src\tbin", world:get("n1"):output())

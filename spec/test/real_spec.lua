@@ -53,6 +53,50 @@ describe("a real world", function()
     assert.is_true(longest_gap(b) > 1)
   end)
 
+  real.it("splits off one node after the other for long, and gives no faults to one that has finished", function(world)
+    local job = world:node("job", { "true" })
+    for _, name in ipairs { "a", "b" } do
+      world:node(name, { "sleep", 600 })
+    end
+    world:eventually("the job ends", function() return job.state == "ended" end)
+    world:workload({ "b:1" }, "register", { check = false, protocol = function() end })
+    world:get("b").port = nil
+    world:explore { duration = 600, real_fault_duration = 0.1, kinds = { "split", "kill" } }
+    assert(world:run_until(function() return world.schedule[6] end))
+    assert.same({ "network split: b | a", 0.1, "network split: a | b", 0.1 },
+      { world.schedule[2].text, world.schedule[2].duration, world.schedule[6].text, world.schedule[6].duration })
+    assert.equal(1, job.boot)
+  end)
+
+  real.it("lets every fourth fault grow with the duration", function(world)
+    world:node("a", { "sleep", 600 })
+    world:explore { duration = 60 }
+    assert(world:run_until(function() return world.schedule[2] end))
+    assert.equal(10, world.schedule[2].duration)
+  end)
+
+  real.it("takes each member down for `progress`, if it has only one seed", function(world)
+    for i = 1, 3 do
+      world:node("n" .. i, function() require("lunode.task").listen("0.0.0.0", 1, {}, function() end) end)
+    end
+    local workload = world:workload({ "n1:1", "n2:1", "n3:1" }, "register", { progress = 2, protocol = function()
+      return nil, world:get("n2").state ~= "up" and { definite = true } or nil
+    end })
+    world:explore { duration = 0, kinds = { "kill" } }
+    assert.error_matches(function() workload:check() end, "although a majority is connected\nthe majority: n1, n3")
+  end)
+
+  real.it("reports a violation without waiting for further faults, or for members that do not recover", function(world)
+    world:node("n1", function() require("lunode.task").listen("0.0.0.0", 1, {}, function() end) end)
+    local workload = world:workload({ "n1:1" }, "register", { protocol = function(_, name)
+      return "never written", name ~= "read" and "refused" or nil
+    end })
+    assert(world:run_until(function() return world.counts.succeeded > 0 end))
+    world:explore { duration = 6000 }
+    assert.error_matches(function() workload:check() end, "is not linearizable")
+    assert.is_true(workload.plan.is_violated)
+  end)
+
   real.it("runs without nodes", function(world)
     world:run(0.01)
     assert.is_true(world.now >= 0.01)
@@ -172,6 +216,8 @@ describe("lunode test", function()
       { 'world:node("a", { "sh", "-c", "seq 100; exit 3" })' .. WAIT, "it has exited with code 3" },
       { 'world:node("a", { "true" }, { port = 80 })' .. WAIT, "code 0 (a server must stay in the foreground" },
       { 'world:node("a", { "no-such-program" })' .. WAIT, "no-such-program" },
+      { 'world:node("a", { "cat", "late.lua" })' .. WAIT, "late.lua is in the project, but a node runs in" },
+      { 'world:explore { real_fault_duration = 8 }', "real_fault_duration must be a positive number of at most 7.5" },
       { 'world:explore { kinds = { "kil" } }', "there is no fault 'kil'; real processes have split" },
       { [[local a = world:node("a", function() os.exit(4) end) world:run_until(function() return a.exit_code end)
         error "later"]], "node a has exited with code 4" },
@@ -204,7 +250,8 @@ describe("lunode test", function()
         require("lunode.loop").timer(0.02, function()
           world.start_limit = a:output():find "Ready to accept" and 0 or 30 end, 0.02)
         world:run(0)]], "It must bind the node's address, 127.1.0.1, or 0.0.0.0" },
-      { HANGS .. 'world:node("b", { "sleep", 600 }) world:partition { isolate = "a" }' .. RESTART, "" }, -- passes
+      { HANGS .. 'world:node("b", { "sleep", 600 }) world:partition { isolate = "a" }' .. RESTART
+        .. 'require("lunode.task").connect("a", 1, { connect_timeout = 0.1 })', "" }, -- passes
     }, "real_it", "FAILED", { "--strict" })
     kit.has("\n1 passed, 5 failed\n", out)
   end)
@@ -239,6 +286,16 @@ describe("lunode test", function()
       end)]]
     assert.equal(0, code, out)
     kit.has("\n2 passed, 0 failed\n", out)
+  end)
+
+  it("finds a program by its path in the project", function()
+    assert(fs.make_directory(kit.dir .. "/build"))
+    assert(posix.chmod(tmp.write(kit.dir .. "/build/server", "#!/bin/sh\necho serving"), tonumber("755", 8)))
+    local code, out = run [[real_it("starts", function(world)
+      local a, b = world:node("a", { "./build/server" }), world:node("b", { "build/server" })
+      world:eventually("both print", function() return a:output() .. b:output() == "serving\nserving\n" end)
+    end)]]
+    assert.equal(0, code, out)
   end)
 
   it("gives each seed a new world, without the partitions and files of the last", function()

@@ -316,13 +316,14 @@ describe("a run of specs", function()
     assert.is_nil(tmp.read(kit.dir .. "/made"))
   end)
 
-  it("warns of a plain test's history that checks nothing, and passes it also with --strict", function()
+  it("warns of a plain test's history that checks nothing, which fails it with --strict", function()
     local text = [[local h before_each(function() h = require("lunode.sim.history").new() end)
       it("is empty", function() h:unknown(h:invoke(1, "read", "x")) assert(h:check "register") end)
       it("is violated", function() h:ok(h:invoke(1, "read", "x"), 5) h:check "register" end)
       it("is unchecked", function() h:ok(h:invoke(1, "read", "x"), 5) end)
       it("is checked", function() h:ok(h:invoke(1, "read", "x")) assert(h:check "register") end)]]
-    assert.matches("were empty.*did not fail the test.*never checked", kit.passes(text, "4 passed", { "--strict" }))
+    assert.matches("were empty.*did not fail the test.*never checked", kit.passes(text, "4 passed"))
+    kit.fails(text, "a strict test has warnings: 1 of 1 histories were empty", "2 passed, 2 failed", { "--strict" })
   end)
 
   it("lets a real node of describe_both read the project's files, without its stores", function()

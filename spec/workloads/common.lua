@@ -23,13 +23,15 @@ local function write_pins(path, pins)
   tmp.write(path, table.concat(lines, "\n") .. "\n}\n")
 end
 
----The options of a workload's sim_it. It is strict, but a few seeds cannot reach every situation or draw every fault.
+---The options of a workload's sim_it. It is strict, but a few seeds cannot reach every situation, or draw every fault
+---at a time when it has an effect.
 ---@param seeds integer
 ---@param full integer
 ---@param ... string  patterns of the warnings that the workload causes on purpose
 ---@return lunode.test.sim_options
 function M.options(seeds, full, ...)
-  return { seeds = seeds, full = full, strict = true, allow = { "^no seed reached", "the requested fault", ... } }
+  local allow = { "^no seed reached", "the requested fault", " hit nothing: ", ... }
+  return { seeds = seeds, full = full, strict = true, allow = allow }
 end
 
 ---`world:explore` with mostly stormy seeds. Calm seeds reorder a protocol's messages, but a whole node also needs the

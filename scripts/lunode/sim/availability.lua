@@ -3,6 +3,7 @@
 
 local anomaly = require "lunode.sim.history.anomaly"
 local collections = require "lunode.collections"
+local effects = require "lunode.sim.effects"
 local kinds = require "lunode.sim.kinds"
 
 local M = {}
@@ -60,6 +61,11 @@ function methods:observe(client, member, op, err)
   end
   for _, fault in ipairs(self.world.net.active) do
     self.world.exercised[UNTESTED] = self.world.exercised[UNTESTED] or PARTITIONS[fault.kind] or false
+    for _, link in ipairs(PARTITIONS[fault.kind] and not fault.effect.has_hit and fault.links or {}) do
+      if (link.from.node == member or link.to.node == member) and effects.is_running(link) then
+        effects.hit(self.world, fault.effect) -- the member may pass because it sends nothing
+      end
+    end
   end
   if err and not self.anomaly then
     local sentence = ("%s was up and its client could reach it, but a call failed (%s)"):format(member.name, err)

@@ -10,6 +10,7 @@
 
 local collections = require "lunode.collections"
 local directories = require "lunode.sim.directory"
+local effects = require "lunode.sim.effects"
 local sorted = require "lunode.sorted"
 
 local M = {}
@@ -19,7 +20,7 @@ local SYNC_MIN, SYNC_MAX = 0.0005, 0.002 -- seconds
 ---@class lunode.sim.disk
 ---@field node lunode.sim.node
 ---@field journals table<string, lunode.sim.journal>
----@field faults table[]  active ones: { kind, seconds }
+---@field faults table[]  active ones: { kind, seconds, effect }
 ---@field flipped integer  bits that have flipped, and that no read has met yet
 ---@field free integer?  bytes that remain for log entries; unlimited by default
 ---@field failed boolean  the node's current process has met an error
@@ -120,14 +121,23 @@ local function active(self, kind)
   end
 end
 
+-- As `active`, for an access that such a fault changes.
+local function meet(self, kind)
+  local fault = active(self, kind)
+  if fault then
+    effects.hit(self.node.world, fault.effect)
+  end
+  return fault
+end
+
 ---How long an access takes. A write goes to the system's memory, and a sync to the disk; a stalled disk holds both,
 ---until its stall ends.
 ---@param what "write"|"sync"
 ---@return number seconds
 function methods:delay(what)
-  local seconds, stall = 0, active(self, "stall")
+  local seconds, stall = 0, meet(self, "stall")
   if what == "sync" then
-    local slow = active(self, "latency")
+    local slow = meet(self, "latency")
     seconds = self.rng:between(SYNC_MIN, SYNC_MAX) + (slow and slow.seconds or 0)
   end
   return stall and seconds + math.max(0, stall.ends - self.node.loop:time()) or seconds
@@ -137,7 +147,7 @@ end
 ---@param what "write"|"sync"
 ---@return string? code  "EIO", "ENOSPC"
 function methods:failure(what)
-  local code = active(self, "eio") and "EIO" or what == "write" and active(self, "enospc") and "ENOSPC" or nil
+  local code = meet(self, "eio") and "EIO" or what == "write" and meet(self, "enospc") and "ENOSPC" or nil
   self.failed = self.failed or code ~= nil
   return code
 end
@@ -162,9 +172,10 @@ end
 function methods:read(journal, item)
   if journal and self.flipped > 0 and self.rng:chance(0.25) then
     self.flipped, journal.corrupt[item] = self.flipped - 1, true
+    effects.note(self.node.world, "corrupt", self.node)
     self.node:note("disk", "a read meets a flipped bit")
   end
-  local code = active(self, "read_error") and "EIO" or journal and journal.corrupt[item] and "ECORRUPT" or nil
+  local code = meet(self, "read_error") and "EIO" or journal and journal.corrupt[item] and "ECORRUPT" or nil
   self.failed = self.failed or code ~= nil
   return code
 end
@@ -287,14 +298,14 @@ end
 ---Whether there is no room left.
 ---@return boolean
 function methods:is_full()
-  local is_full = active(self, "enospc") ~= nil
+  local is_full = meet(self, "enospc") ~= nil
   self.failed = self.failed or is_full
   return is_full
 end
 
 ---@return integer
 function methods:free_bytes()
-  return active(self, "enospc") and 0 or self.free or math.maxinteger
+  return meet(self, "enospc") and 0 or self.free or math.maxinteger
 end
 
 ---Whether a fault makes any access fail.
@@ -350,6 +361,7 @@ end
 ---Cuts short or deletes one file that the node has written: of a log, a plain one, or a store, which then is empty or
 ---missing. REQUIRES: the power has just failed.
 ---@param is_lost boolean
+---@return boolean  whether there was such a file
 function methods:damage_file(is_lost)
   local choices = {}
   for _, name in ipairs(self.names) do
@@ -362,7 +374,7 @@ function methods:damage_file(is_lost)
     choices[#choices + 1] = not (self.node.options.files or {})[path] and { name = path, file = "" } or nil
   end
   if not choices[1] then
-    return
+    return false
   end
   local choice = self.rng:pick(choices)
   local journal, name = choice.journal, choice.name
@@ -379,6 +391,7 @@ function methods:damage_file(is_lost)
     self:drop(journal, #journal.records)
   end
   self.node:note("disk", ("%s %s is %s"):format(name, choice.file, is_lost and "lost" or "cut short"))
+  return true
 end
 
 -- ---------------------------------------------------------------- death
@@ -409,14 +422,14 @@ end
 
 ---The power has failed.
 function methods:cut()
-  local now, torn = self.node.world.now, active(self, "torn")
+  local now = self.node.world.now
   for _, name in ipairs(self.names) do
     local journal = self.journals[name]
     local safe = self:safe_count(journal)
     local count = #journal.records
     local most = math.max(safe, math.min(journal.dropped or count, written_count(self, journal)))
     local kept = safe + self.rng:integer(0, most - safe)
-    local is_torn = kept < count and (torn ~= nil or self.rng:chance(0.5))
+    local is_torn = kept < count and (meet(self, "torn") ~= nil or self.rng:chance(0.5))
     local remnant = is_torn and journal.base and kept < most and directories.tear(journal.records[kept + 1], self.rng)
     for i = count, kept + 1, -1 do
       journal.records[i] = nil

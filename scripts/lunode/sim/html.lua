@@ -141,8 +141,8 @@ local function encode_plots(world)
   for i, stats in ipairs(series.intervals) do
     intervals[i] = encode_interval(stats)
   end
-  for i, fault in ipairs(world.fault_log) do
-    faults[i] = object(table.pack("from", fault.began_at, "to", fault.ended_at, "text", fault.text or fault.kind))
+  for i, effect in ipairs(world.effects.all) do
+    faults[i] = object(table.pack("from", effect.began_at, "to", effect.ended_at, "text", effect.fault.text))
   end
   return { json = object(table.pack(
     "began", series.began, "length", series.length, "summary", series.summary, "intervals", intervals, "faults", faults

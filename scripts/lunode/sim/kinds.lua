@@ -5,6 +5,7 @@
 
 local collections = require "lunode.collections"
 local fields = require "lunode.sim.fields"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
@@ -18,6 +19,7 @@ local M = {}
 ---@field begin? fun(owner: table, fault: table)  nil if `explore` composes it of other kinds
 ---@field finish? fun(owner: table, fault: table)  undoes only this fault, so that several may overlap
 ---@field join? fun(net: lunode.sim.net, fault: table, host: lunode.sim.host)  applies it to a node that is made later
+---@field effect? lunode.sim.kind_effect  how it is observed; each kind with `begin` has one
 ---@field is_network? boolean  its owner is the network, and its nodes are hosts; otherwise its owner is the world
 ---@field at_once? boolean  it ends as soon as it has begun
 ---@field stops? boolean  it ends processes at once, and does nothing else
@@ -76,6 +78,18 @@ function M.names(is_wanted)
     end
   end
   return names
+end
+
+---Returns the options that a kind would ignore, because they belong to another.
+---@param kind lunode.sim.kind
+---@param options table
+---@return string[]
+function M.ignored(kind, options)
+  local own, list = fields.set("kind text id " .. kind.options), {}
+  for _, name in ipairs(sorted.keys(options)) do
+    list[#list + 1] = not own[name] and options[name] and name or nil
+  end
+  return list
 end
 
 ---Returns the options of all kinds of the network, or of all others.

@@ -91,6 +91,7 @@ function M.require(world, plan, seconds)
       error(("%s does not succeed within %g s although a majority is connected\nthe majority: %s; the last error: %s")
         :format(plan.model.write, seconds, majority, tostring(plan.errors[plan.model.write] or "none")), 0)
     elseif world.now > stable_since + seconds and not plan.is_whole() then
+      plan.endured_at = world.now
       plan.has_long_fault = plan.has_long_fault or not plan.is_taking_down
       for _, warning in ipairs(plan.has_long_fault and plan.progress_warnings or {}) do
         world.exercised[warning] = true
@@ -111,8 +112,38 @@ local function takedown_kind(exploration)
   end
 end
 
+local function are_up(exploration, members)
+  for _, node in ipairs(members) do
+    if not exploration:counts_as_up(node) then
+      return false
+    end
+  end
+  return true
+end
+
+-- Returns whether the member was down for long enough.
+local function take_down(world, plan, kind, node, is_brief)
+  local exploration, began = world.exploration, world.now
+  local entry = { at = began, kind = kind, duration = plan.progress + SETTLE, is_last = true }
+  entry.text = ("%s is taken down (%s), to see whether the others make progress"):format(node.name, kind)
+  local fault = plan.is_whole() and exploration:enlist(entry)
+    and exploration:begin { kind = kind, nodes = { node }, id = entry.id, text = entry.text }
+  if not fault then
+    return false
+  end
+  plan.is_taking_down = true
+  local has_progressed = world:run_until(function()
+    -- A busy machine extends the limit on real processes, so there the fault ends when `look` has seen enough of it.
+    return is_brief and plan.written_at > began + SETTLE or world.is_real and (plan.endured_at or 0) > began
+  end, world.is_real and entry.duration + RECOVERY or entry.duration)
+  fault:stop()
+  plan.is_taking_down, entry.duration = false, world.now - began
+  return has_progressed or not world.is_real
+end
+
 ---Takes one member down after the faults of `explore`, which rarely last as long as `progress`. Consecutive seeds take
 ---the members in turn. The first seeds keep theirs down for the whole time, and later ones until a write succeeds.
+---A test on real processes often has fewer seeds than members, so each of its seeds may take several.
 ---@param world lunode.sim.world
 ---@param plan table  of the workload
 function M.take_member_down(world, plan)
@@ -127,22 +158,21 @@ function M.take_member_down(world, plan)
   -- The members get the time to recover before it, and after it the time that the test had given them.
   local waited = math.min(world.now - exploration.to, exploration.quiet)
   world:run(math.max(exploration.quiet, RECOVERY) - waited)
-  local node, began = members[(world.seed - 1) % #members + 1], world.now
-  local entry = { at = began, kind = kind, duration = plan.progress + SETTLE, is_last = true }
-  entry.text = ("%s is taken down (%s), to see whether the others make progress"):format(node.name, kind)
-  local fault = plan.is_whole() and exploration:enlist(entry)
-    and exploration:begin { kind = kind, nodes = { node }, id = entry.id, text = entry.text }
-  if fault then
-    plan.is_taking_down = true
-    world:run_until(function() return world.seed > #members and plan.written_at > began + SETTLE end, entry.duration)
-    fault:stop()
-    plan.is_taking_down, entry.duration = false, world.now - began
+  local turns, was_down = math.min(#members, world.seed_count or #members), {}
+  for i = (world.seed - 1) % turns + 1, #members, turns do
+    if world.is_real then -- a start takes long, and the member before may have just been restarted
+      world:run_until(function() return are_up(exploration, members) end)
+      world:run(i > turns and RECOVERY or 0)
+    end
+    was_down[members[i]] = take_down(world, plan, kind, members[i], world.seed > #members) or nil
+  end
+  if next(was_down) then
     world:run(waited)
   end
   world.exercised[plan.progress_warnings[1]], plan.progress_warnings = nil, {}
   for i, member in ipairs(members) do
     plan.progress_warnings[i] = ("%s with %s down"):format(NO_FAULT:format(plan.progress), member.name)
-    world.exercised[plan.progress_warnings[i]] = plan.has_long_fault or fault and member == node or false
+    world.exercised[plan.progress_warnings[i]] = plan.has_long_fault or was_down[member] or false
   end
 end
 

@@ -2,6 +2,7 @@
 -- schedule nothing by themselves, so adding a property does not change a seed's run.
 
 local decoded = require "lunode.sim.decoded"
+local effects = require "lunode.sim.effects"
 local fault_objects = require "lunode.sim.fault"
 local fields = require "lunode.sim.fields"
 local kinds = require "lunode.sim.kinds"
@@ -228,11 +229,8 @@ function M.finish(world)
   if world.planned_at then
     exercised["the world did not run after explore or swarm"] = world.now > world.planned_at
     exercised["no fault of explore or swarm fired"] = world.counts.faults > 0 or world.now == world.planned_at
-    local counts = world.counts -- a fault can affect the operations that follow it, and the data of earlier ones
-    exercised["no operation met a fault: all succeeded before the first one, or after the last"] = counts.faults == 0
-      or counts.succeeded == 0 or counts.succeeded > counts.before_faults
-      and (counts.until_calm > 0 or (world.faults[1] or world.net.active[1]) ~= nil)
   end
+  effects.judge(world)
   for _, warning in pairs(world.unchecked_histories) do
     world.warnings[warning] = warning
   end

@@ -3,6 +3,7 @@
 
 local code = require "lunode.sim.code"
 local collections = require "lunode.collections"
+local effects = require "lunode.sim.effects"
 local env = require "lunode.sim.env"
 local msgpack = require "lunode.msgpack"
 local sorted = require "lunode.sorted"
@@ -46,6 +47,7 @@ local function exit(self, why)
 end
 
 local function crash(self)
+  effects.note(self.node.world, "worker", self.node)
   exit(self, "was terminated by SIGKILL")
 end
 

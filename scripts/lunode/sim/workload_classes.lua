@@ -3,9 +3,6 @@
 
 local M = {}
 
--- The end of the warning. It fails no strict test, because a store may refuse a class by design.
-M.UNTESTED = " succeeded, so that class is untested"
-
 local ATTEMPTS = 5 -- fewer failures in a seed may be chance
 
 local function class_of_transaction(steps)
@@ -43,7 +40,7 @@ function M.check(world, operations, write)
   end
   for class, count in pairs(attempts) do -- into another table
     if has_succeeded[class] or count >= ATTEMPTS then
-      local warning = "no " .. class .. M.UNTESTED
+      local warning = ("no %s succeeded, so that class is untested"):format(class)
       world.exercised[warning] = world.exercised[warning] or has_succeeded[class]
     end
   end

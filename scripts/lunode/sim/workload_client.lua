@@ -189,13 +189,35 @@ return function(plan, number)
     task.spawn(call_member, member, plan.last_written, is_write and value_of(plan.next_serial(), loop.random) or nil)
   end
 
+  -- Reads the key of a final write, first through the member that has accepted it.
+  local function read_back(probe, address)
+    local member = at
+    probe.is_written = true
+    while plan.probes[1] do
+      if plan.is_reachable(address) then
+        probe.error = attempt(1, connection_to(address, FINAL_TIMEOUT), address, "read", probe.key) or false
+        if not probe.error then
+          return
+        end
+      end
+      member = member % #plan.addresses + 1
+      address = plan.addresses[member]
+      task.sleep(TICK)
+    end
+  end
+
   -- Writes a key through one member, or else through one after the other, for as long as a success is due.
   local function probe_writes(probe)
     local tries = 0
     while plan.is_due(probe) do
       local address, value = probe.address or plan.addresses[at], value_of(plan.next_serial(), loop.random)
       if plan.is_reachable(address) then
-        probe.error = attempt(1, connection_to(address, FINAL_TIMEOUT), address, model.write, probe.key, value) or false
+        local err = attempt(1, connection_to(address, FINAL_TIMEOUT), address, model.write, probe.key, value)
+        if err or plan.will_converge then
+          probe.error = err or false
+        else
+          read_back(probe, address)
+        end
       end
       if plan.is_due(probe) then
         at, tries = at % #plan.addresses + 1, tries + 1
@@ -307,6 +329,22 @@ return function(plan, number)
     end
   end
 
+  local finished_visits
+
+  local function read_in_rounds(is_over)
+    repeat
+      if plan.visits ~= finished_visits then
+        finished_visits, plan.is_idle[number] = plan.visits, false
+        if is_active() then
+          read_all()
+        end
+        plan.is_idle[number] = true
+      elseif not is_over() then
+        task.sleep(SLOW)
+      end
+    until is_over()
+  end
+
   task.spawn(function()
     (plan.rate and run_at_rate or run_bursts)()
     await_calls()
@@ -315,20 +353,11 @@ return function(plan, number)
       task.sleep(TICK)
     end
     if plan.unread then
-      repeat -- for each round of final reads
-        local visits = plan.visits
-        plan.is_idle[number] = false
-        if is_active() then
-          read_all()
-        end
-        plan.is_idle[number] = true
-        while not plan.probes and plan.visits == visits do
-          task.sleep(SLOW)
-        end
-      until plan.probes
+      read_in_rounds(function() return plan.probes end)
       for probe in plan.next_probe, number do
         probe_writes(probe)
       end
+      read_in_rounds(function() return not plan.will_converge end)
     end
     disconnect()
   end)

@@ -8,7 +8,6 @@
 -- table from modules' names to functions that give them, for each life of a node.
 
 local agendas = require "lunode.sim.agenda" --[[@as {new: fun(): lunode.sim.agenda}]]
-local code = require "lunode.sim.code"
 local collections = require "lunode.collections"
 local faults = require "lunode.sim.faults"
 local fields = require "lunode.sim.fields"
@@ -19,6 +18,7 @@ local properties = require "lunode.sim.properties"
 local random = require "lunode.sim.random"
 local replicas = require "lunode.sim.replicas"
 local sim_errors = require "lunode.sim.errors"
+local spec_globals = require "lunode.sim.spec_globals"
 local traces = require "lunode.sim.trace"
 local watchdog = require "lunode.watchdog"
 
@@ -46,12 +46,16 @@ local M = {}
 ---@field watch? fun()    called now and then while it runs: for who limits the real time that it takes
 ---@field calls integer  into nodes' code: timers, deliveries, connects, …
 ---@field steps integer  events so far
----@field counts {faults: integer, succeeded: integer, before_faults: integer?, until_calm: integer}  for the runner's
----  report: faults, and the successful operations of histories in all, before the first fault and until the last
+---@field counts {faults: integer, calls: integer, returns: integer, succeeded: integer}  the faults that were injected,
+---  and the operations of histories that have begun, ended and succeeded
+---@field effects lunode.sim.effects  what the faults have done
+---@field unrepeatable string?  why the seed may not repeat; see lunode.sim.spec_globals
 ---@field warnings table<string, string>  by subject: the runner prints the first of each from a seed that passes
 ---@field exercised table<string, boolean>  by the warning that the runner prints if no seed makes it true
 ---@field oversights table<string, boolean>  by the warning that the runner prints if it is true in every seed
 ---@field member_ids string[]?  of `world:cluster`
+---@field is_real true?  see lunode.test.real.world
+---@field seed_count integer?  of a test on real processes
 ---@field strategy string?  what `explore` has chosen: "storm", "chase" or a tactic
 ---@field exploration lunode.sim.plan?  of the latest `explore`
 ---@field calm_seeds integer  how many of every eleven seeds `explore` makes calm
@@ -142,7 +146,7 @@ function M.new(options)
     unchecked_histories = {}, -- a warning for each
     calm_seeds = 7,
     planned_at = nil, -- when explore or swarm was last called
-    counts = { faults = 0, succeeded = 0, before_faults = nil, until_calm = 0 },
+    counts = { faults = 0, calls = 0, returns = 0, succeeded = 0 },
     traffic = {},
     fault_log = {},
     timed_out_at = nil, -- when run_until last gave up
@@ -387,7 +391,7 @@ function methods:drive(limit, predicate)
     error("the world is already running: this call comes from one of its nodes or events", 3)
   end
   self.running = true
-  local restore = code.lend_require(self)
+  local restore = spec_globals.lend(self)
   watchdog.start(self.budget)
   local ok, value = pcall(spin, self, limit, predicate)
   watchdog.stop()

@@ -204,6 +204,10 @@ function M.failure(failure, name, shrinking, directed)
   parts[#parts + 1] = directed and "this directed test fails in the same way:\n  " .. directed:gsub("\n", "\n  ")
   local command = M.replay_command(failure, name)
   parts[#parts + 1] = ("to see it again:\n  %s\nto open it at the prompt:\n  %s --repl"):format(command, command)
+  if world.unrepeatable then
+    parts[#parts + 1] = ("the seed may not repeat: a node has called a function of the spec, and %s"):format(
+      world.unrepeatable)
+  end
   if replaced then -- two bugs can have the same message
     parts[#parts + 1] = ("this plain run has replaced a failure with the same message and %d faults:\n  %s"):format(
       #M.applied(replaced), M.replay_command(replaced, name))

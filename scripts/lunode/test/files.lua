@@ -14,6 +14,8 @@ local BUSTED_PATTERN = "_spec" -- its default
 local VENDORED = collections.set_of { "lua_modules", "node_modules", "third_party", "vendor" }
 local DEPENDENCIES = collections.set_of { "deps", "external", "lib", "libs" } -- these may have the project's code too
 local TESTS = collections.set_of { "spec", "specs", "test", "tests" } -- the project's own, whatever they contain
+local DOUBT = "--strict: the specs in %s were skipped, and may be the project's own; name the directories to test, "
+  .. "as in `lunode test .` or `lunode test spec`, or move libraries to vendor/"
 
 local function search(root, patterns, is_recursive, config)
   if fs.kind(root) == "file" then
@@ -44,6 +46,11 @@ local function is_library(dir)
     end
   end
   return false
+end
+
+-- A project may keep its own packages in libs/, each with a rockspec. A submodule is a repository of its own.
+local function may_be_own(dir)
+  return fs.kind(dir) == "directory" and not VENDORED[dir:match "[^/]*$"] and not fs.kind(dir .. "/.git")
 end
 
 -- Why a search of the whole project skips a file: the outermost library that contains it, or the file itself if it is
@@ -120,14 +127,20 @@ end
 ---@param config table  of lunode.test.config
 ---@return string[]? files  in order, each once
 ---@return string? message  the error, or what was skipped
+---@return string? doubt  the error of a strict run, if some of that may be the project's own
 function M.find(paths, config)
   local ok, result, skipped = pcall(select_files, paths, config)
   if not ok then
     return nil, tostring(result)
-  elseif skipped[1] then
-    return result, ("skipped as libraries: %s; test a library in its own directory"):format(table.concat(skipped, ", "))
+  elseif not skipped[1] then
+    return result
   end
-  return result
+  local own = {}
+  for _, path in ipairs(skipped) do
+    own[#own + 1] = may_be_own(path) and path or nil
+  end
+  return result, ("skipped as libraries: %s; test a library in its own directory"):format(table.concat(skipped, ", ")),
+    own[1] and DOUBT:format(table.concat(own, ", "))
 end
 
 return M

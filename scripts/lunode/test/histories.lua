@@ -1,5 +1,5 @@
 -- Gives the histories of a plain `it` the warnings that sim_it has: empty, undecided, violated in vain, never checked.
--- They do not fail it under --strict, because a plain test may expect a violation and has no option `allow`.
+-- All but a violation fail it under --strict: a plain test may expect one, and has no option `allow`.
 
 local collections = require "lunode.collections"
 local decide = require "lunode.sim.history.decide"
@@ -16,6 +16,12 @@ function M.begin_test()
     unchecked = unchecked or {}
     unchecked[history] = warning
   end })
+end
+
+---@param warning string
+---@return boolean
+function M.is_advisory(warning)
+  return warning:find "had a violation" ~= nil
 end
 
 ---@return string[] warnings

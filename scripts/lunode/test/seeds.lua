@@ -15,6 +15,7 @@ local collections = require "lunode.collections"
 local decide = require "lunode.sim.history.decide"
 local diff = require "lunode.test.diff"
 local directed = require "lunode.test.directed"
+local effects = require "lunode.sim.effects"
 local errors = require "lunode.sim.errors"
 local explain = require "lunode.test.explain"
 local fields = require "lunode.sim.fields"
@@ -30,7 +31,6 @@ local simplify = require "lunode.test.simplify"
 local tallies = require "lunode.test.tally"
 local text_file = require "lunode.text_file"
 local tmp = require "lunode.test.tmp"
-local workload_classes = require "lunode.sim.workload_classes"
 
 local M = {}
 
@@ -39,8 +39,8 @@ local PLAIN_FROM, SECOND_PLAIN_FROM = 3, 10 -- seeds of a test with one plain ru
 local PROMPT_RECORDS = 20000 -- of a run with --repl, whatever the test's own option says
 local MAX_RECORDS = 1000000 -- of a run with --trace, and of the run that shows an early violation
 local ONLY_FOR_SPECS = ", where `lunode run` does not search; if the real node has it in LUA_PATH, set that here too"
--- Parts of the warnings that a correct program can cause. These fail no strict test.
-local ADVISORY = { oversights.WATCHDOG, errors.APPLY_RAISED, workload_classes.UNTESTED, ONLY_FOR_SPECS }
+-- Parts of the warnings that do not say that a test has checked too little. These fail no strict test.
+local ADVISORY = { oversights.WATCHDOG, errors.APPLY_RAISED }
 
 ---@class lunode.test.sim_options
 ---@field seeds? integer|integer[]  number of seeds (default 10), or a list of them; --seeds and --seed override it
@@ -148,15 +148,15 @@ end
 -- What a run has covered, as an event for lunode.test.tally.
 local function summary(result, kind, name, cpu)
   local world, done, counts = result.world, result.world.counts, decide.counts
-  local until_calm = (world.faults[1] or world.net.active[1]) and done.succeeded or done.until_calm
+  local effective, during_faults = effects.count(world)
   return {
     kind = kind, name = name, cpu = cpu, reached = msgpack.map(world.reached),
     exercised = msgpack.map(world.exercised), oversights = msgpack.map(world.oversights), failed = result.failed,
     seed = result.seed, warnings = not result.failed and msgpack.map(world.warnings) or nil,
     counts = {
       histories = counts.histories, undecided = counts.undecided, empty = counts.empty,
-      violated = result.failed and 0 or counts.violated, faults = done.faults, succeeded = done.succeeded,
-      during_faults = until_calm - (done.before_faults or until_calm),
+      violated = result.failed and 0 or counts.violated, faults = done.faults, effective = effective,
+      succeeded = done.succeeded, during_faults = during_faults,
     },
   }
 end
@@ -198,6 +198,7 @@ local function attempt(self, seed, keep, records, attach)
   local options = collections.merge({}, self.options.world)
   keep = keep or options.keep
   options.seed, options.keep = seed, keep
+  math.randomseed(seed) -- for the body, and for its callbacks outside of nodes
   collections.merge(decide.counts, { histories = 0, undecided = 0, violated = 0, empty = 0 })
   options.trace = records or options_of_run.trace and MAX_RECORDS or options.trace
   local result = { seed = seed, keep = keep, world = (self.new_world or simulated_world)(options), late = false }
@@ -230,6 +231,7 @@ local function attempt(self, seed, keep, records, attach)
   ok = try(harness.run_hooks, "after_each") and ok and try(check_seed, self, result)
   decide.undecided_passes, decide.unchecked_histories, harness.on_assertion = false, nil, nil
   text_file.on_spec_module = nil
+  math.randomseed()
   if ok then
     return result
   elseif is_pending(result.err) then
@@ -281,10 +283,11 @@ local function judge(self, failure, name)
   if not is_same(failure, again) then
     require("busted").fail(
       ("%s\nseed %d: %s when it was run again: the test is not deterministic, "
-        .. "because it depends on something outside its world"):format(
+        .. "because it depends on something outside its world%s"):format(
         failure.text,
         failure.seed,
-        again.failed and "something else happened" or "the test passed"
+        again.failed and "something else happened" or "the test passed",
+        failure.world.unrepeatable and ": " .. failure.world.unrepeatable or ""
       ),
       0
     )

@@ -83,7 +83,7 @@ local function work_of(counts)
   if counts.faults == 0 then
     return counts.succeeded > 0 and ("; no faults, %d operations succeeded"):format(counts.succeeded) or ""
   end
-  return ("; %d faults"):format(counts.faults) .. (counts.succeeded == 0 and ""
+  return ("; %d injected, %d effective faults"):format(counts.faults, counts.effective) .. (counts.succeeded == 0 and ""
     or (", %d operations succeeded, %d of them during the faults"):format(counts.succeeded, counts.during_faults))
 end
 

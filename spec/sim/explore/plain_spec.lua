@@ -127,7 +127,7 @@ describe("a sim_it", function()
     local specs = spec("body", "seeds = 3, strict = true", 99, asserts)
       .. spec("client", "seeds = 3, strict = true", 99,
         'world:run(9); world:node("c", function() assert(is_hit(), "no fault") end)')
-      .. spec("explored client", "seeds = 3, strict = true", 99, [[
+      .. spec("explored client", 'seeds = 3, strict = true, allow = { "hit nothing" }', 99, [[
         world:node("c", function() require("lunode.loop").timer(9, function() assert.is_true(is_hit()) end) end)
         world:explore { kinds = { "reset" } }]])
       .. spec("coverage", "seeds = 3, strict = true", 99,

@@ -1,6 +1,7 @@
 -- The faults of the network: of links, connections and hosts. lunode.sim.kinds describes the fields of a record.
 
 local collections = require "lunode.collections"
+local effects = require "lunode.sim.effects"
 local links = require "lunode.sim.net.link"
 local targets = require "lunode.sim.kinds.targets"
 local transport = require "lunode.sim.net.transport"
@@ -73,6 +74,8 @@ end
 
 -- ---------------------------------------------------------------- partitions
 
+local DROPPED = { text = "it drops a packet between running nodes", event = "drop" }
+
 local function cut(fault)
   return function(link)
     link.cuts = link.cuts + 1
@@ -118,6 +121,7 @@ end
 add {
   name = "split", summary = "no packet passes between the groups; a node in no group reaches all",
   options = "groups duration", check = needs_groups, cuts = true, is_visible = true,
+  effect = DROPPED,
   begin = split,
   finish = uncut,
   needs = 2,
@@ -133,6 +137,7 @@ add {
 add {
   name = "isolate", summary = "no packet passes between a node and any other, also a client",
   options = "nodes duration", check = needs_nodes, cuts = true, cuts_clients = true, is_visible = true,
+  effect = DROPPED,
   begin = function(net, fault)
     each_link(net, fault.nodes, others(net, fault.nodes), cut(fault))
     each_link(net, others(net, fault.nodes), fault.nodes, cut(fault))
@@ -159,6 +164,7 @@ add {
 add {
   name = "one_way", summary = "no packet passes in one direction", verb = "lost",
   options = "from to duration", check = needs_ends, cuts = true, is_visible = true,
+  effect = DROPPED,
   begin = function(net, fault)
     each_link(net, fault.from, fault.to, cut(fault))
   end,
@@ -176,6 +182,7 @@ add {
 add {
   name = "bridge", summary = "a split that leaves a node out of the groups",
   options = "groups bridge duration", check = needs_groups, cuts = true, is_visible = true,
+  effect = DROPPED,
   begin = split,
   finish = uncut,
   needs = 3,
@@ -194,6 +201,7 @@ add {
 add {
   name = "hold", summary = "TCP data and datagrams in one direction wait for the end", verb = "held",
   options = "from to duration", check = needs_ends, cuts = true, is_visible = true,
+  effect = { text = "it holds a message between running nodes", event = "hold" },
   begin = function(net, fault)
     each_link(net, fault.from, fault.to, function(link) table.insert(fault.links, link) end)
     for _, link in ipairs(fault.links) do
@@ -225,6 +233,7 @@ end
 add {
   name = "flapping", summary = "a split that comes and goes",
   options = "groups period duration", cuts = true,
+  effect = DROPPED,
   check = function(fault)
     local period = fault.period or 1
     if type(period) ~= "number" or not (period >= 1e-3 and period < math.huge) then
@@ -292,6 +301,7 @@ end
 add_override {
   name = "latency", summary = "links have another latency",
   options = "nodes latency duration",
+  effect = { text = "a packet takes such a link", event = "latency" },
   check = function(fault)
     links.check_latency(fault.latency, "fault 'latency'", 4)
     return needs_nodes(fault)
@@ -315,6 +325,7 @@ end
 add_override {
   name = "bandwidth", summary = "links have another bandwidth",
   options = "nodes bandwidth duration", check = needs_bandwidth,
+  effect = { text = "a packet takes such a link", event = "bandwidth" },
   needs = 2,
   draw = function(rng, nodes)
     local from, to = draw_pair(rng, nodes)
@@ -329,6 +340,7 @@ add_override {
 add_override {
   name = "udp", summary = "datagrams are lost, duplicated or reordered",
   options = "nodes loss duplicate reorder duration",
+  effect = { text = "it loses, duplicates or delays a datagram", event = "udp" },
   check = function(fault)
     for _, name in ipairs { "loss", "duplicate", "reorder" } do
       local probability = fault.udp[name]
@@ -358,6 +370,7 @@ add_override {
 ---@param kind lunode.sim.kind
 local function add_trap(releases, kind)
   kind.options = "from to message duration"
+  kind.effect = { text = "such a datagram arrives", is_step = true }
   function kind.check(fault)
     return type(fault.message or "") ~= "string" and "a string as its message" or needs_ends(fault)
   end
@@ -384,15 +397,20 @@ add_trap(false, { name = "drop_datagram", summary = "on each link, the next such
 
 -- ---------------------------------------------------------------- connections
 
+local CONNECTED = "running nodes have a connection"
+
 -- Connections between the hosts, each by one of its ends; of one host: all that it has with others.
-local function each_connection(hosts, fn)
-  local seen = {}
+local function each_connection(fault, fn)
+  local hosts, seen = fault.nodes, {}
   for _, host in ipairs(hosts) do
     for _, socket in ipairs(host:list_sockets()) do
       local peer = socket.peer
       if peer and peer.host ~= host and not seen[socket.id]
         and (#hosts == 1 or collections.index_of(hosts, peer.host)) then
         seen[socket.id] = true
+        if effects.is_running(socket.link) then
+          effects.hit(socket.world, fault.effect)
+        end
         fn(socket)
       end
     end
@@ -402,8 +420,9 @@ end
 add {
   name = "reset", summary = "connections are reset",
   options = "nodes", check = needs_nodes, at_once = true,
+  effect = { text = CONNECTED },
   begin = function(_, fault)
-    each_connection(fault.nodes, function(socket)
+    each_connection(fault, function(socket)
       socket:sever()
     end)
   end,
@@ -414,10 +433,11 @@ add {
 }
 
 add {
-  name = "half_open", summary = "connections carry nothing any more, and neither end is told",
+  name = "half_open", summary = "connections carry nothing any more, and neither end notices",
   options = "nodes", check = needs_nodes, at_once = true,
+  effect = { text = CONNECTED, is_lasting = true },
   begin = function(_, fault)
-    each_connection(fault.nodes, function(socket)
+    each_connection(fault, function(socket)
       socket.black, socket.peer.black = true, true
     end)
   end,
@@ -432,6 +452,7 @@ add {
 add {
   name = "slow_reader", summary = "the node reads its connections slowly",
   options = "nodes bandwidth duration", check = needs_bandwidth,
+  effect = { text = "the node has data to read", event = "read" },
   begin = targets.each(function(host, fault) host:set_read_rate(fault.bandwidth) end),
   finish = targets.each(function(host) host:set_read_rate(false) end),
   draw = function(rng, nodes)
@@ -450,6 +471,7 @@ end
 add {
   name = "accept_failures", summary = "accepting a connection fails with EMFILE",
   options = "nodes duration", check = needs_nodes,
+  effect = { text = "a connection waits to be accepted", event = "accept" },
   begin = count("accept_failures", 1),
   finish = count("accept_failures", -1),
   draw = targets.one "%s accepts no connections: out of descriptors",
@@ -460,6 +482,7 @@ add {
 add {
   name = "dns_outage", summary = "the node's lookups time out",
   options = "nodes duration", check = needs_nodes,
+  effect = { text = "the node looks up a name", event = "lookup" },
   begin = count("dns_outages", 1),
   finish = count("dns_outages", -1),
 }

@@ -13,11 +13,30 @@ local function add(kind)
   table.insert(kinds, kind)
 end
 
+local RUNS = "the process runs"
+
+local function is_running(node)
+  return node:is_running()
+end
+
+-- A power cut also loses the unsynced data of a process that has ended, which the next one sees.
+local function loses_power(node, fault)
+  if node.state == "ended" and not fault.id then
+    return nil
+  end
+  return node:is_running()
+end
+
+local function is_up(node)
+  return node:is_running() and node.state == "up"
+end
+
 -- ---------------------------------------------------------------- processes
 
 add {
   name = "kill", summary = "SIGKILL, and a restart at the end", verb = "killed",
   options = "nodes duration", stops = true, takes_down = true, is_visible = true,
+  effect = { text = RUNS, at_start = is_running, until_up = true },
   begin = each(function(node, fault) targets.stop(node, fault, "kill") end),
   finish = each(targets.restart),
   draw = one "%s killed, then started again",
@@ -29,6 +48,7 @@ add {
 add {
   name = "crash", summary = "a power cut, and a restart at the end", verb = "without power",
   options = "nodes duration", stops = true, takes_down = true, is_visible = true,
+  effect = { text = RUNS .. ", or starts again", at_start = loses_power, event = "boot", until_up = true },
   begin = each(function(node, fault) targets.stop(node, fault, "crash") end),
   finish = each(targets.restart),
   draw = one "power cut of %s, then started again",
@@ -39,6 +59,7 @@ add {
 add {
   name = "pause", summary = "SIGSTOP, and SIGCONT at the end", verb = "paused",
   options = "nodes duration", takes_down = true, is_visible = true,
+  effect = { text = RUNS, at_start = is_up, until_up = true },
   begin = each(function(node, fault)
     fault.ended[node] = node.state == "up" and node.boot or nil
     node:pause()
@@ -57,8 +78,12 @@ add {
 -- It is always on request: a node that survives restarts need not survive the calls and connections that its old code
 -- leaves behind.
 add {
-  name = "reload", summary = "SIGHUP, if the process handles it",
+  name = "reload", summary = "SIGHUP",
   options = "nodes", at_once = true,
+  effect = {
+    text = RUNS .. " and handles SIGHUP", is_lasting = true,
+    at_start = function(node) return node:is_running() and not not node.loop:catches "HUP" end,
+  },
   begin = each(function(node)
     if node.loop:catches "HUP" then
       if node.edit_script then
@@ -85,6 +110,7 @@ add {
 add {
   name = "terminate", summary = "SIGTERM; at the end, SIGKILL if the process still runs, and a restart",
   options = "nodes duration", takes_down = true,
+  effect = { text = RUNS, at_start = is_up },
   begin = each(function(node, fault)
     fault.ended[node] = node.state == "up" and node.boot or nil
     if fault.ended[node] then
@@ -103,6 +129,7 @@ add {
 add {
   name = "host_lost", summary = "a power cut without a restart",
   options = "nodes", at_once = true, takes_down = true,
+  effect = { text = RUNS, at_start = is_running, is_lasting = true },
   begin = each(function(node)
     node.is_lost = true
     node:cut_power()
@@ -113,6 +140,7 @@ add {
 add {
   name = "worker_crash", summary = "worker processes are killed, before or after a call has run",
   options = "nodes duration",
+  effect = { text = "a worker is killed", event = "worker" },
   begin = each(workers.crash_all),
   draw = one "workers of %s crash", when_used = "workers",
   swarm = 3,
@@ -123,6 +151,7 @@ add {
 add {
   name = "clock_jump", summary = "the wall clock jumps",
   options = "nodes seconds", defaults = { seconds = 60 }, at_once = true,
+  effect = targets.CHANGED_HOST,
   begin = each(function(node, fault) node:set_clock(fault.seconds) end),
   draw = function(rng, nodes)
     local node = rng:pick(nodes)
@@ -136,6 +165,7 @@ add {
 add {
   name = "clock_drift", summary = "the wall clock runs faster or slower",
   options = "nodes drift duration", defaults = { drift = 0.1 },
+  effect = targets.CHANGED_HOST,
   begin = each(function(node, fault) node:set_clock(0, fault.drift) end),
   finish = each(function(node) node:set_clock(0, node.options.drift or 0) end),
   draw = function(rng, nodes)

@@ -2,6 +2,13 @@
 
 local M = {}
 
+---The effect of a change that a host keeps for its next process.
+---@type lunode.sim.kind_effect
+M.CHANGED_HOST = {
+  text = "the process runs, or starts again", event = "boot", is_lasting = true,
+  at_start = function(node) return node:is_running() or nil end,
+}
+
 ---@param nodes { name: string }[]
 ---@return string
 function M.names(nodes)

@@ -2,6 +2,7 @@
 -- links.
 
 local decoded = require "lunode.sim.decoded"
+local effects = require "lunode.sim.effects"
 local poll = require "lunode.sim.net.poll"
 
 local M = {}
@@ -117,9 +118,7 @@ end
 local function spring_trap(link, datagram)
   for i, fault in ipairs(link.traps) do
     if not fault.message or decoded.kind(datagram.data) == fault.message then
-      if fault.unmatched then
-        fault.world.exercised[fault.unmatched] = true
-      end
+      effects.hit(fault.world, fault.effect)
       return table.remove(link.traps, i)
     end
   end
@@ -134,6 +133,7 @@ local function arrive(link, datagram)
   elseif trap then
     record(link, "lost", datagram, "dropped")
   elseif link.held then
+    link:note "hold"
     table.insert(link.held, { fn = arrive, a = link, b = datagram })
   elseif not link:carries() then
     record(link, "lost", datagram, "unreachable")
@@ -184,13 +184,17 @@ local function launch(link, datagram, now)
   if world.activity then
     world.activity(link.from.node, "send", world.now, datagram.data, link.to.node)
   end
-  if link.cuts > 0 then
+  if link:drops() then
     return record(link, "lost", datagram, "unreachable")
   elseif fault and rng:chance(fault.loss) then
+    link:note "udp"
     return record(link, "lost", datagram, "packet loss")
   end
-  for _ = 1, fault and rng:chance(fault.duplicate) and 2 or 1 do
+  for copy = 1, fault and rng:chance(fault.duplicate) and 2 or 1 do
     local delay = fault and rng:chance(fault.reorder) and rng:between(0, MAX_DELAY) or 0
+    if copy > 1 or delay > 0 then
+      link:note "udp"
+    end
     world:at(link:arrival(now, #datagram.data + HEADER) + delay, arrive, link, datagram)
   end
 end

@@ -98,6 +98,7 @@ local function begin(net, options, level)
   if missing then
     error(("net:fault: '%s' needs %s"):format(options.kind, missing), level + 1)
   end
+  fault_objects.check_options(net.world, kind, options)
   return fault_objects.begin(kind, net.world, net, net.active, fault)
 end
 
@@ -138,6 +139,12 @@ function methods:partition(options)
     error(PARTITION, 2)
   end
   local fault = begin(self, given, 2)
+  if not given.groups then
+    fault_objects.check_options(self.world, kinds.by_name[given.kind], {
+      id = options.id, groups = options[1], bridge = options.bridge, flapping = options.flapping,
+      one_way = options.isolate and options.one_way,
+    })
+  end
   return fault
 end
 

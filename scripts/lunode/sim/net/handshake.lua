@@ -105,7 +105,7 @@ local function send_syn(socket, retry)
   if retry > SYN_RETRIES then
     socket:fail "ETIMEDOUT"
     return
-  elseif link.cuts == 0 then
+  elseif not link:drops() then
     world:at(world.now + link:delay(), on_syn, socket)
   end
   socket.syn_timer = world:at(world.now + FIRST_RETRY * 2 ^ retry, send_syn, socket, retry + 1)

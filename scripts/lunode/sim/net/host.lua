@@ -2,6 +2,7 @@
 -- the node's processes; what they leave it closes or resets, as a kernel does. Knows no callbacks of scripts.
 
 local datagrams = require "lunode.sim.net.datagram"
+local effects = require "lunode.sim.effects"
 local handshake = require "lunode.sim.net.handshake"
 local listeners = require "lunode.sim.net.listener"
 local poll = require "lunode.sim.net.poll"
@@ -52,6 +53,12 @@ function M.new(net, name, own_address)
     read_since = 0,
     read_waits = false,
   }, metatable)
+end
+
+---Reports what a fault has done to one of its system calls.
+---@param event string  see lunode.sim.effects
+function methods:note(event)
+  effects.note(self.net.world, event, self)
 end
 
 function methods:add_socket(socket)
@@ -258,6 +265,7 @@ end
 
 ---Whether its processes get to read now. REQUIRES: a read rate.
 function methods:may_read()
+  self:note "read"
   refill(self)
   if self.read_tokens >= 1 then
     return true

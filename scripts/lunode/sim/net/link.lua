@@ -4,6 +4,7 @@
 -- A latency is seconds, or a distribution: {min, max} uniform, {min, mean} exponential above the minimum (what networks
 -- look like, with a tail), or a function of a generator.
 
+local effects = require "lunode.sim.effects"
 local hash = require "lunode.hash"
 local random = require "lunode.sim.random"
 
@@ -135,6 +136,22 @@ local function draw(latency, rng)
   return low - (latency.mean - low) * math.log(1 - rng:float())
 end
 
+---Reports what a fault has done to a packet.
+---@param event string  see lunode.sim.effects
+function methods:note(event)
+  effects.note(self.from.net.world, event, self)
+end
+
+---Whether a fault drops a packet that takes this link now.
+---@return boolean
+function methods:drops()
+  if self.cuts == 0 then
+    return false
+  end
+  self:note "drop"
+  return true
+end
+
 ---When a segment arrives that is sent now.
 ---@param now number
 ---@param bytes integer
@@ -144,6 +161,7 @@ function methods:arrival(now, bytes)
   self.bytes = self.bytes + bytes
   local bandwidth = self.bandwidth
   if bandwidth then
+    self:note "bandwidth"
     local free_at = self.free_at
     left = (free_at > now and free_at or now) + bytes / bandwidth
     self.free_at = left
@@ -155,6 +173,9 @@ end
 ---@return number seconds
 function methods:delay()
   local net = self.from.net
+  if self.latency ~= self.base.latency then
+    self:note "latency"
+  end
   if net.is_steady then
     local period = net.world.now // STEADY
     if self.period ~= period or self.drawn_from ~= self.latency then
@@ -169,7 +190,7 @@ end
 
 ---Whether segments pass: no fault cuts it, and there is somebody to take them.
 function methods:carries()
-  return self.cuts == 0 and not self.to.down
+  return not self:drops() and not self.to.down
 end
 
 return M

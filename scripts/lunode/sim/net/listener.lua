@@ -71,6 +71,7 @@ function methods:accept()
   if #self.queue == 0 then
     return nil, "EAGAIN"
   elseif self.host.accept_failures > 0 then
+    self.host:note "accept"
     return nil, "EMFILE"
   end
   return table.remove(self.queue, 1)

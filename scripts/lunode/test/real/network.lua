@@ -28,8 +28,10 @@ END
 ]]
 
 -- A blackhole route would give the router's own clients EINVAL, so table 9 leads to a device that nobody reads.
+-- Without IPv6's own traffic, that device counts exactly the dropped packets.
 local ROUTER = NAMESPACE .. [[
 echo 1 >ip_forward
+{ echo 1 >../ipv6/conf/default/disable_ipv6; } 2>/dev/null || :
 ip -batch - <<END
 addr add {router}/32 dev lo scope global
 link add sink arp off up type veth peer name drain
@@ -120,6 +122,12 @@ function M.drop(wanted)
   if lines[1] then
     shell("echo '{lines}' | ip -batch -", { lines = table.concat(lines, "\n") })
   end
+end
+
+---@return integer  the packets that the rules have dropped so far
+function M.dropped()
+  local counters = assert(tmp.read "/proc/net/dev")
+  return assert(math.tointeger(counters:match("sink:%s*" .. ("%d+%s+"):rep(9) .. "(%d+)")))
 end
 
 ---Removes the names, the rules and the local addresses. The links end with their hosts.

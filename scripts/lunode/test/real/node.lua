@@ -17,6 +17,7 @@ local wait = require "lunode.test.wait"
 local M = {}
 
 local SHARED = fields.set "note output where"
+local FOREGROUND = "a server must stay in the foreground, and not run as a daemon"
 local MAX_PAUSE = 0.5 -- seconds between looks at a port
 
 ---@class lunode.test.real.node: lunode.sim.node
@@ -249,6 +250,27 @@ local function is_unexpected(self, program)
   return program.code ~= 0 or self.port ~= nil
 end
 
+-- A server that turns into a daemon exits with 0, and the end of its life kills the daemon.
+local function warn_of_daemon(self, program)
+  if program.code == 0 and not self.script and self.stopped_boot ~= self.boot and self.host:signal "CONT" > 0 then
+    self.world.warnings["daemon " .. self.name] = ("the command of %s exited and left processes, which were killed; %s")
+      :format(self.name, FOREGROUND)
+  end
+end
+
+local function explain_exit(self, program)
+  if program.code == 0 then
+    return (" (%s)"):format(FOREGROUND)
+  end
+  for i = 2, #self.source do
+    local word = tostring(self.source[i])
+    if word:find "^[^/]" and fs.kind(word) == "file" and not fs.kind(self.dir .. "/" .. word) then
+      return (" (%s is in the project, but a node runs in a directory of its own; give an absolute path)"):format(word)
+    end
+  end
+  return ""
+end
+
 ---Takes its output and its errors, and notices its end.
 function methods:poll()
   local program = self.program
@@ -262,6 +284,7 @@ function methods:poll()
   end
   self.member.is_stopping = not self:is_ready() or self.stopped_boot == self.boot
   if program.code then
+    warn_of_daemon(self, program)
     end_life(self, program)
     self.exit_code = program.code
     self:note("exit", program.code ~= 0 and "code " .. program.code or nil)
@@ -270,13 +293,19 @@ function methods:poll()
       self.failed_exit = { at = self.world.now, code = program.code, output = words ~= "" and words or nil }
     end
     if is_unexpected(self, program) then
-      local hint = program.code == 0 and " (a server must stay in the foreground, and not run as a daemon)" or ""
+      local hint = explain_exit(self, program)
       fail(self, ("it has exited with code %d%s:\n%s"):format(program.code, hint, program:last_words()))
     end
   end
 end
 
 -- ---------------------------------------------------------------- faults
+
+---@return boolean
+function methods:is_running()
+  self:poll()
+  return self.state ~= "ended"
+end
 
 ---Makes a function run in a process of its own, as faults need.
 function methods:require_process()

@@ -44,6 +44,17 @@ local function anchored(search_path)
   return table.concat(templates, ";")
 end
 
+-- As with a script, a relative path of the program that is not in the node's directory starts at the project's.
+-- Arguments stay as they are: a server would write to the project's file that one of them happens to name.
+local function located(command)
+  local words = { table.unpack(command.words) }
+  local path = words[1]
+  if path:find "^[^/]+/" and not fs.kind(command.dir .. "/" .. path) and fs.kind(path) then
+    words[1] = fs.absolute(path)
+  end
+  return words
+end
+
 local function under_agent(command, dir)
   local is_there = fs.kind(command.dir .. "/" .. command.script) == "file"
   local words = { "run", is_there and command.script or fs.absolute(command.script) }
@@ -63,7 +74,7 @@ end
 function M.start(command)
   local dir = command.script and tmp.dir()
   local words = { cwd = command.dir, env = command.env }
-  for _, part in ipairs { command.wrapper or {}, command.words or under_agent(command, dir) } do
+  for _, part in ipairs { command.wrapper or {}, command.words and located(command) or under_agent(command, dir) } do
     table.move(part, 1, #part, #words + 1, words)
   end
   local reader = dir and channel.reader(dir .. "/events")

@@ -15,14 +15,14 @@ local DELAY = 0.1 -- seconds by which a line's time may be late
 
 local function faults(world, at)
   local lines = {}
-  for _, fault in ipairs(world.fault_log) do
-    if fault.began_at <= at then
-      table.insert(lines, ("  %8.3f to %.3f s  %s (%s)"):format(fault.began_at, fault.ended_at or world.now, fault.text,
-        table.concat(fault.names, ", ")))
+  for _, effect in ipairs(world.effects.all) do
+    if effect.began_at <= at then
+      table.insert(lines, ("  %8.3f to %.3f s  %s (%s)%s"):format(effect.began_at, effect.ended_at or world.now,
+        effect.fault.text, table.concat(effect.fault.names, ", "), effect.has_hit and "" or "; it hit nothing"))
     end
   end
   if not lines[1] then
-    return ("no scheduled faults until %.3f s"):format(at)
+    return ("no faults until %.3f s"):format(at)
   end
   return ("the faults until %.3f s:\n%s"):format(at, table.concat(lines, "\n"))
 end

@@ -16,7 +16,7 @@ local function new_world(options)
   return world
 end
 
-local function run_seed(self, name, seed)
+local function run_seed(self, name, seed, count)
   local cpu = os.clock()
   if self.is_used then -- `attempt` would clean up only after it has made the world, and so delete that too
     self.is_used = false
@@ -24,7 +24,7 @@ local function run_seed(self, name, seed)
     cleanup.begin_test()
     harness.run_hooks "before_each"
   end
-  local result = seeds.attempt(self, seed)
+  local result = seeds.attempt(self, seed, nil, nil, function(world) world.seed_count = count end)
   local world = result.world
   world:close()
   if not self.is_real and world.refusal and (result.text or ""):find(world.refusal, 1, true) then
@@ -39,6 +39,11 @@ local function run_seed(self, name, seed)
   end
 end
 
+-- A sim_it may rely on its number of seeds for these, and --real runs only one by default.
+local function needs_many_seeds(warning)
+  return warning:find "^no seed reached: " or warning:find "^in every seed, the requested fault "
+end
+
 local function run_all(self, name)
   assert(options_of_run.sandbox, "real_it needs `lunode test`, which gives it a network of its own")
   local options = self.options
@@ -46,11 +51,13 @@ local function run_all(self, name)
     world = options.world, seeds = self.is_real and options.seeds or 1, full = self.is_real and options.full or 1,
   } }
   for index = 0, count - 1 do
-    run_seed(self, name, seed_at(index))
+    run_seed(self, name, seed_at(index), count)
   end
-  if self.is_real and not options_of_run.seed then -- a sim_it relies on many seeds to reach everything
-    seeds.check_warnings(self, self.tally:warnings("", name))
+  local warnings, has_all_seeds = {}, self.is_real or options_of_run.seeds
+  for _, warning in ipairs(options_of_run.seed and {} or self.tally:warnings("", name)) do
+    warnings[#warnings + 1] = (has_all_seeds or not needs_many_seeds(warning)) and warning or nil
   end
+  seeds.check_warnings(self, warnings)
 end
 
 ---@param what "sim_it"|"real_it"

@@ -11,6 +11,7 @@ local body = require "lunode.test.body"
 local channel = require "lunode.test.channel"
 local clusters = require "lunode.test.real.cluster"
 local collections = require "lunode.collections"
+local effects = require "lunode.sim.effects"
 local explore = require "lunode.test.real.explore"
 local fields = require "lunode.sim.fields"
 local handles = require "lunode.test.handles"
@@ -49,9 +50,9 @@ local LONG_WAIT = 60 -- seconds; a busy machine extends a shorter one up to this
 ---@field plan table?  of the workload
 ---@field logs string  a directory with a file for each node
 ---@field log_files table<string, file*>  by node
----@field is_real true
 ---@field start_limit number  seconds for a node to start, by patience.now()
 ---@field private began number?  by loop.now()
+---@field private dropped integer  packets, at the last look
 ---@field private polled number
 ---@field private noted number
 ---@field private deadline number  by patience.now()
@@ -112,7 +113,28 @@ local function apply_cuts(self)
       end
     end
   end
+  for _, fault in ipairs(self.net.active) do -- the test's body is a client too, but has no links
+    for _, host in ipairs(kinds.by_name[fault.kind].cuts_clients and fault.nodes or {}) do
+      if not host.node:is_local() then
+        wanted["iif lo to " .. host.address] = true
+        wanted[("from %s to %s"):format(host.address, network.ROUTER)] = true
+      end
+    end
+  end
   network.drop(wanted)
+end
+
+-- The kernel has one counter for all rules, so a dropped packet counts for each partition that lasts.
+local function observe_drops(self)
+  local before = self.dropped
+  self.dropped = network.dropped()
+  for _, effect in ipairs(self.dropped > before and { table.unpack(self.effects.unobserved) } or {}) do
+    for _, subjects in ipairs { effect.fault.links, effect.fault.nodes } do
+      for _, subject in ipairs(subjects) do
+        effects.note(self, "drop", subject)
+      end
+    end
+  end
 end
 
 local function restrict_net(self)
@@ -120,6 +142,7 @@ local function restrict_net(self)
   local function applied(fault)
     local finish = fault.finish
     function fault.finish(...)
+      observe_drops(self)
       finish(...)
       apply_cuts(self)
     end
@@ -127,9 +150,13 @@ local function restrict_net(self)
     return fault
   end
   self:restrict(self.net, "world.net", SHARED_BY_NET, {
-    partition = function(net, options) return applied(base.partition(net, options)) end,
+    partition = function(net, options)
+      observe_drops(self)
+      return applied(base.partition(net, options))
+    end,
     fault = function(net, options)
       explore.check_kinds(self, { options.kind })
+      observe_drops(self)
       return applied(base.fault(net, options))
     end,
   })
@@ -280,6 +307,9 @@ end
 
 local function poll(self)
   self.polled = loop.now()
+  if self.effects.unobserved[1] then
+    observe_drops(self)
+  end
   for _, node in ipairs(self.nodes) do
     node:poll()
   end
@@ -463,7 +493,7 @@ function M.new(options)
   local self = sim_worlds.new(collections.merge({ compare = false }, options))
   self.is_real, self.now, self.polled, self.noted = true, nil, 0, 0
   self.deadline = patience.now() + TIMEOUTS * body.timeout
-  self.start_limit = START
+  self.start_limit, self.dropped = START, network.dropped()
   self.logs, self.log_files = tmp.dir(), {}
   self.tasks = collections.merge({}, scheduler.live)
   self.on_error = loop.on_error(function(text) self:take_failure({ name = "in the spec's process" }, text, true) end)

@@ -1,0 +1,219 @@
+-- One test for each way to pass while testing nothing. Each warns, and fails under --strict. Its twin tests something,
+-- and passes without a warning.
+
+local fs = require "lunode.fs"
+local kit = require "spec.test.kit"
+local real = require "spec.support.real"
+local tmp = require "lunode.test.tmp"
+
+local PRELUDE = [[
+  local function idle() require("lunode.loop").timer(1000, print) end
+  local function chatty(peer)
+    local socket = require("lunode.udp").bind("0.0.0.0", 7, { on_message = function() end })
+    require("lunode.loop").timer(0.02, function() socket:send("x", peer, 7) end, 0.02)
+  end
+  local function pair(world, fn)
+    world:node("a", fn, { "127.1.0.2" })
+    world:node("b", fn, { "127.1.0.1" })
+    world:run(0.05)
+  end
+  local function ended(world, source)
+    local node = world:node("a", source)
+    assert(world:run_until(function() return node.state == "ended" end))
+  end
+  local function cut(world, fn, options)
+    pair(world, fn)
+    local fault = world:partition(options)
+    world:run(0.1)
+    assert(world:run_until(function() return fn == idle or fault.effect.has_hit end))
+  end
+  local function read(world)
+    local h = require("lunode.sim.history").new { world = world }
+    h:ok(h:invoke("ann", "read", "x"))
+    assert(h:check "register")
+  end
+]]
+
+-- Each has a warning, a body, and the words for its %s in the empty test and in the twin.
+local IN_BOTH = {
+  { "hit nothing: kill counts only if the process runs", "ended(world, function() end)", 'world:node("a", idle)',
+    [[%s world:kill "a" world:run(0.05)]] },
+  { "hit nothing: split counts only if it drops a packet", "idle", "chatty",
+    [[cut(world, %s, { { "a" }, { "b" } })]] },
+  { "no operation met a fault", "", "read(world)",
+    [[pair(world, idle) read(world) world:fault { kind = "pause", duration = 0.01 } world:run(0.05) %s]] },
+  { "ignores the option seconds; the options of pause are nodes, duration", "seconds", "duration",
+    [[pair(world, idle) world:fault { kind = "pause", %s = 2 } world:run(0.05)]] },
+  { "ignores the option flapping", ", flapping = 1", "",
+    [[cut(world, chatty, { isolate = "a"%s })]] },
+  { "node a never ran", "", "world:run(0.05)", [[world:node("a", idle) %s]] },
+  { "the world did not run after explore or swarm", "", "world:run(2)",
+    [[pair(world, idle) world:swarm { duration = 1, kinds = { "pause" } } %s]] },
+}
+
+local SIMULATED = {
+  { "ignores the option loss; the options of latency are", '"latency", latency = 0.01', '"udp"',
+    [[pair(world, chatty) world:fault { kind = %s, nodes = "a", loss = 1 } world:run(1)]] },
+  { "the world did not run after any fault", "", "world:run(1)", [[pair(world, idle) world:crash "a" %s]] },
+  { "no fault of explore or swarm hit anything", "function() end", "idle",
+    [[pair(world, %s) world:swarm { duration = 5, kinds = { "kill" } } world:run(5)]] },
+  { "the requested fault disk_eio hit nothing", '"disk_eio"', '"pause"',
+    [[pair(world, idle) world:explore { duration = 5, kinds = { "kill", %s } } world:run(5)]] },
+  { "node a was refused the C module 'lfs'", "", '"lfs"',
+    [[world:node("a", function() pcall(require, "lfs") end, {}, { pure = { %s } }) world:run(1)]] },
+  { "found the module 'prices' in src/prices.lua", "shop", "idle", [[world:node("a", "%s.lua") world:run(1)]] },
+}
+
+local REAL = {
+  { "the command of a exited and left processes", "sleep 600 &", "true", [[ended(world, { "sh", "-c", "%s" })]] },
+}
+
+describe("an empty test", function()
+  kit.prepare()
+  before_each(function()
+    assert(fs.make_directory(kit.dir .. "/src"))
+    tmp.write(kit.dir .. "/src/prices.lua", "")
+    tmp.write(kit.dir .. "/shop.lua", 'require "prices"')
+    tmp.write(kit.dir .. "/idle.lua", "")
+  end)
+
+  local function check(lists, words)
+    local tests, warnings = { PRELUDE }, {}
+    for _, list in ipairs(lists) do
+      for _, case in ipairs(list) do
+        table.insert(warnings, case[1])
+        for i, name in ipairs { "empty", "twin" } do
+          table.insert(tests, ('sim_it("%s %d.", { seeds = 2 }, function(world) %s end)'):format(name, #warnings,
+            case[4]:format(case[1 + i])))
+        end
+      end
+    end
+    local text = table.concat(tests, "\n")
+    local out = kit.passes(text, ("%d passed"):format(#warnings), { "--filter", "empty", table.unpack(words) })
+    local _, strict = kit.run(text, { "--strict", table.unpack(words) })
+    for i, warning in ipairs(warnings) do
+      kit.has(warning, out:match(("empty %d%%.: [^\n]*(.*)"):format(i)):gsub("\n%S.*", "") .. "")
+      kit.has(("FAILED spec/x_spec.lua: empty %d."):format(i), strict)
+    end
+    kit.has(("\n%d passed, %d failed\n"):format(#warnings, #warnings), strict)
+  end
+
+  it("warns in the simulator, and fails under --strict", function()
+    check({ IN_BOTH, SIMULATED }, {})
+  end)
+
+  it("warns on real processes, and fails under --real --strict", function()
+    real.require_sandbox()
+    check({ IN_BOTH, REAL }, { "--real" })
+  end)
+
+  it("is counted as such in the summary", function()
+    local out = kit.passes(PRELUDE .. [[
+      sim_it("a", { seeds = 1 }, function(world)
+        pair(world, idle) read(world)
+        world:kill "a" world:kill "a" read(world)
+        world:kill "b" world:run(1)
+      end)]], "1 passed")
+    kit.has("; 3 injected, 1 effective faults, 2 operations succeeded, 1 of them during the faults", out)
+  end)
+
+  it("fails a strict run if it is skipped as a library, and may be the project's own", function()
+    assert(os.remove(kit.dir .. "/spec"))
+    tmp.write(kit.dir .. "/app_spec.lua", 'it("starts", function() end)')
+    local function run(dir, ...)
+      assert(fs.make_directories(kit.dir .. "/" .. dir))
+      tmp.write(("%s/%s/auth-dev-1.rockspec"):format(kit.dir, dir), "")
+      tmp.write(("%s/%s/auth_spec.lua"):format(kit.dir, dir), 'it("fails", error)')
+      return kit.run({}, { ... })
+    end
+    assert.equal(0, (run("vendor/auth", "--strict")))
+    assert.equal(0, (run "libs/auth"))
+    local code, out = run("libs/auth", "--strict")
+    assert.equal(1, code)
+    kit.has("the specs in libs/auth were skipped, and may be the project's own", out)
+  end)
+end)
+
+describe("a workload", function()
+  -- The lists are in the spec's process. An append to one that was idle for so many seconds destroys it.
+  local function check(model, idle_seconds, seconds)
+    local world, data, used_at = require("lunode.sim").new(), {}, {}
+    world:node("n1", function() require("lunode.loop").timer(1000, print) end)
+    local workload = world:workload({ "n1:1" }, model, { protocol = function(_, name, key, value)
+      if name ~= "read" then
+        data[key] = world.now < (used_at[key] or 0) + idle_seconds and data[key] or {}
+        table.insert(data[key], value)
+      end
+      used_at[key] = world.now
+      return { table.unpack(data[key] or {}) }
+    end })
+    world:run(seconds)
+    local ok, err = pcall(workload.check, workload)
+    return ok and "passed" or err
+  end
+
+  it("returns to every other key that has been idle for ten seconds", function()
+    local world = { now = 0 }
+    local revisits = require("lunode.sim.workload_revisits").new(world, { "k1", "k2", "k3", "k4" })
+    world.now = 9
+    assert.equal("k4", revisits:redirect "k4")
+    world.now = 10
+    assert.same({ "k1", "k3", "k4" }, { revisits:redirect "k4", revisits:redirect "k4", revisits:redirect "k4" })
+  end)
+
+  for model, violation in pairs { list = "not linearizable", eventual_set = "lost write" } do
+    it("returns to old keys of a " .. model, function()
+      assert.equal("passed", check(model, math.huge, 15))
+      assert.matches(violation, check(model, 2, 4))
+      assert.matches(violation, check(model, 6, 15))
+    end)
+  end
+
+  for _, model in ipairs { "register", "eventual_set" } do
+    it("reads back the final writes of a " .. model, function()
+      local world, data, workload = require("lunode.sim").new(), {}, nil
+      world:node("n1", function() require("lunode.loop").timer(1000, print) end)
+      workload = world:workload({ "n1:1" }, model, { protocol = function(_, name, key, value)
+        if name ~= "read" and not workload.plan.unread then -- it drops only the final writes
+          data[key] = model == "register" and value or { value, table.unpack(data[key] or {}) }
+        end
+        return data[key]
+      end })
+      assert.error_matches(function() workload:check() end, model == "register" and "not linear" or "lost write")
+    end)
+  end
+end)
+
+describe("a function of the spec that a node calls", function()
+  kit.prepare()
+
+  it("repeats with the seed, in another process too", function()
+    local text = [[local helpers = {}
+      function helpers.draw()
+        local keys = {}
+        for key, value in pairs { a = 1, b = 2, c = 3, d = 4, e = 5, f = 6, g = false, "x" } do
+          keys[#keys + 1] = key .. tostring(value)
+        end
+        return ("drew %d %d %s %s"):format(math.random(1 << 40), os.time(), os.date "%c", table.concat(keys))
+      end
+      local function run(world)
+        local drawn
+        world:node("n", function() drawn = helpers.draw() end)
+        world:run(1)
+        return drawn
+      end
+      sim_it("a", { seeds = 1 }, function(world) print(run(world), math.random(1 << 40)) end)
+      it("b", function() print(run(require("lunode.sim").new())) end)]]
+    local function drawn()
+      return kit.passes(text, "2 passed"):match "drew [^\n]*\ndrew [^\n]*"
+    end
+    assert.matches(" 1700000000 .* 1xa1b2c3d4e5f6gfalse", drawn())
+    assert.equal(drawn(), drawn())
+  end)
+
+  it("is named in the report if it may not repeat", function()
+    kit.fails([[local function visit() for _ in pairs { [{}] = 1, [{}] = 2 } do end end
+      sim_it("a", function(world) world:node("n", function() visit() error "a bug" end) world:run(1) end)]],
+      "the seed may not repeat: a node has called a function of the spec, and spec/x_spec.lua:1 traverses", "0 passed")
+  end)
+end)
