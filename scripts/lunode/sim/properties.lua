@@ -2,8 +2,10 @@
 -- schedule nothing by themselves, so adding a property does not change a seed's run.
 
 local decoded = require "lunode.sim.decoded"
+local effects = require "lunode.sim.effects"
 local fault_objects = require "lunode.sim.fault"
 local fields = require "lunode.sim.fields"
+local kinds = require "lunode.sim.kinds"
 local marks = require "lunode.sim.marks"
 local oversights = require "lunode.sim.oversights"
 local sorted = require "lunode.sorted"
@@ -227,11 +229,8 @@ function M.finish(world)
   if world.planned_at then
     exercised["the world did not run after explore or swarm"] = world.now > world.planned_at
     exercised["no fault of explore or swarm fired"] = world.counts.faults > 0 or world.now == world.planned_at
-    local counts = world.counts -- a fault can affect the operations that follow it, and the data of earlier ones
-    exercised["no operation met a fault: all succeeded before the first one, or after the last"] = counts.faults == 0
-      or counts.succeeded == 0 or counts.succeeded > counts.before_faults
-      and (counts.until_calm > 0 or (world.faults[1] or world.net.active[1]) ~= nil)
   end
+  effects.judge(world)
   for _, warning in pairs(world.unchecked_histories) do
     world.warnings[warning] = warning
   end
@@ -250,7 +249,7 @@ function methods:hold(from, to)
       error(("world:hold: the messages from %s to %s are already held"):format(a.name, b.name), 2)
     end
   end
-  return fault_objects.begin(self.net.faults.hold, self, self.net, self.faults, {
+  return fault_objects.begin(kinds.by_name.hold, self, self.net, self.faults, {
     kind = "hold", nodes = { a, b }, names = { a.name, b.name }, text = "messages are held", link = link,
     from = {}, to = {}, links = { link },
   })
