@@ -158,7 +158,7 @@ function methods:refusal(session, entry)
   elseif loop.now() < ticket.refuses_until then
     ticket.deadline = nil
     local is_down = node.cluster and needs_leader(node, session, entry)
-    return is_down and errors.DOWN or LOADING
+    return is_down and errors.for_member(errors.DOWN, node.cluster) or LOADING
   end
   ticket.deadline = ticket.deadline or loop.now() + node.writes.patience
   session.order:gate(true) -- the size limits for what follows depend on whether a held AUTH succeeds

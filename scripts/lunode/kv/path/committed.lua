@@ -64,6 +64,7 @@ end
 ---@param err lunode.resp.raw
 function M.refuse(node, request, err)
   local count = request.count or 1
+  err = errors.for_member(err, node.cluster)
   M.count_refusal(node, request, err)
   M.finish(node, request, resp.encode(err, request.protocol):rep(count), count, errors.refusal_of(err))
 end
