@@ -89,7 +89,7 @@ return require("lunode.node").define {
       get = function(_, key)
         if type(key) ~= "string" then return nil, "the key must be a string" end
         for _, id in ipairs(owners(self.members, key, COPIES + 1)) do -- the last may not have handed it over yet
-          local entry = self.peers:call(id, "get", { key })
+          local entry = self.peers:call(id, "get", { key }, { inherit_deadline = true })
           if entry and entry.expires > loop.time() then return entry.value end
         end
       end,

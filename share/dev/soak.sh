@@ -6,13 +6,19 @@ fresh_matrix() {
 		build/release/bin/lunode test --timeout 3600 --filter 'answers as' spec/kv/matrix_spec.lua
 }
 
+# Overloads each kind of queue in cases that no earlier run has drawn. A failure prints its case.
+fresh_overload() {
+	OVERLOAD_FIRST=$(date +%s) OVERLOAD_SEEDS=${OVERLOAD_SEEDS:-20} \
+		build/release/bin/lunode test --timeout 3600 spec/overload/generated_spec.lua
+}
+
 # soak [DURATION [ARG…]]: the report has the seeds and the CPU time covered, and the command that replays a failure.
 soak() {
 	duration=${1:-1h}
 	[ "$#" -eq 0 ] || shift
 	case $duration in *[0-9]) duration=${duration}h ;; esac
 	build release
-	[ "$#" -gt 0 ] || fresh_matrix || return
+	[ "$#" -gt 0 ] || { fresh_matrix && fresh_overload; } || return
 	set -- "${@:-spec/workloads}"
 	[ "$1" = real ] || exec build/release/bin/lunode test --for "$duration" --jobs "$jobs" --random --timeout 600 "$@"
 	ends=$(($(date +%s) + $(echo "$duration" | awk '{ print int($0 * (/h$/ ? 3600 : /m$/ ? 60 : 1)) }')))

@@ -198,12 +198,43 @@ it("a link takes a burst after the timeout of a slow handler", function()
   end))
 end)
 
+local SERVICE = [[
+  local function work(ctx, seconds)
+    compute(seconds or 0.05)
+    ctx.store:put("last", ctx.now)
+    return "done"
+  end
+  return require("lunode.service").define { name = "app", write = { work = work }, read = {
+    look = function(_, seconds) compute(seconds) return "done" end } }]]
+
+for _, name in ipairs { "work", "look" } do
+  it("a service answers many cheap calls behind a few costly ones: " .. name, function()
+    local addresses = queues.computing_service(world, SERVICE, 1)
+    assert.equal("ok", run(world, 12, function(require, burst)
+      require("lunode.task").sleep(2)
+      local peer = require("lunode.rpc").peer(addresses[1])
+      return burst(table.move(repeated(0, 300), 1, 300, 31, repeated(0.1, 30)), function(seconds)
+        return peer:call(name, { seconds })
+      end)
+    end))
+  end)
+end
+
+it("a service answers a burst that takes longer than a minute, if its client waits for it", function()
+  local addresses = queues.computing_service(world, SERVICE, 1)
+  assert.equal("ok", run(world, 80, function(require, burst)
+    require("lunode.task").sleep(2)
+    local client = require("lunode.service").connect(addresses, { timeout = 75 })
+    return burst(repeated(2, 35), function(seconds) return client:work(seconds) end)
+  end))
+end)
+
 it("a service serves a fixed number of clients that each wait for most of their timeout", function()
-  local addresses = queues.start_service(world)
+  local addresses = queues.computing_service(world, SERVICE)
   assert.equal("ok", run(world, 12, function(require, burst)
     require("lunode.task").sleep(4)
     local client = require("lunode.service").connect(addresses, { timeout = 2 })
-    return burst(repeated(3, 0.7 * 2 * queues.CAPACITY), function(count)
+    return burst(repeated(3, 28), function(count)
       for _ = 2, count do
         local result, err = client:work()
         if not result then return nil, err end

@@ -1,77 +1,99 @@
--- The queues that capacity_spec.lua overloads. Each has a modeled cost that allows CAPACITY calls a second.
+-- The kinds of queue that generated_spec.lua overloads.
 --
--- `open(world)` starts the servers. It returns a function that runs on the client's node, and makes the function that
--- performs one call with TIMEOUT. That returns whether it has succeeded, and whether a failure is definite.
+-- `open(world, case)` starts the servers. It returns a function that runs on the client's node, and makes the function
+-- that performs one call, "costly" or "cheap". That returns a true value if the call has succeeded.
 
 local service = require "lunode.service"
 local tmp = require "lunode.test.tmp"
 
-local M = { CAPACITY = 20, TIMEOUT = 1 }
+local M = {}
 
-local TIMEOUT, SLOTS = M.TIMEOUT, 4
-local SECONDS = SLOTS / M.CAPACITY -- for which a call occupies a slot
-local BYTES = 2000 -- of a call that is limited by a link
-local BANDWIDTH = (BYTES + 100) * M.CAPACITY -- with room for headers and heartbeats
+local HEADERS = 150 -- bytes of a call beside its payload
+local PIPES = 0.0075 -- seconds: the mean delay of a simulated worker's call and reply, during which it is occupied
 
-local function work()
-  require("lunode.task").sleep(SECONDS)
-  return "done"
-end
-
-local WITH_WORKERS = { workers = { job = { work = work } } }
-
-local function outcome(result, err)
-  return result ~= nil, err and err.definite
-end
-
-local function rpc_client()
-  local peer = require("lunode.rpc").peer("n1:7000", { timeout = TIMEOUT })
-  return function() return outcome(peer:call "work") end
-end
-
-local function http_client(options)
-  return function()
-    local client = require("lunode.http").client("http://n1:80", options)
+local function sleepers(case)
+  local function sleeper(work)
+    local seconds = (work - case.overhead) * case.slots
     return function()
-      local response, _, _, is_unsent = client:request("GET", "/")
-      return response and response.status == 200, is_unsent
+      require("lunode.task").sleep(seconds)
+      return "done"
+    end
+  end
+  return { costly = sleeper(case.costly), cheap = sleeper(case.cheap) }
+end
+
+local function with_workers(case) return { workers = { job = sleepers(case) } } end
+
+local function in_workers(case, prefix)
+  local pool = require("lunode.workers").start("job", { count = case.slots })
+  return {
+    [prefix .. "costly"] = function() return pool:call "costly" end,
+    [prefix .. "cheap"] = function() return pool:call "cheap" end,
+  }
+end
+
+local function rpc_client(case)
+  return function()
+    local peer = require("lunode.rpc").peer("n1:7000", { timeout = case.timeout })
+    return function(name) return peer:call(name) end
+  end
+end
+
+local function http_client(case, connections, method, port)
+  return function()
+    local options = { timeout = case.timeout, max_connections = connections }
+    local client = require("lunode.http").client("http://n1:" .. (port or 80), options)
+    return function(name)
+      local response = client:request(method or "GET", "/" .. name)
+      return response and response.status == 200
     end
   end
 end
 
-local function limit_links(world, count)
-  for i = 1, count do
-    for j = i + 1, count do
-      world.net:between("n" .. i, "n" .. j, { bandwidth = BANDWIDTH })
+local function service_client(case, addresses, is_sized)
+  return function()
+    local client = require("lunode.service").connect(addresses, { timeout = case.timeout })
+    return function(name)
+      return client:call(name, { is_sized and ("x"):rep(case[name] * case.bandwidth // 1 - HEADERS) or nil })
     end
   end
 end
 
-local function custom_node(world, count, start)
-  local script = ([[
-    local payload = ("x"):rep(%d)
-    return require("lunode.node").define { name = "app", start = function(self) %s end }]]):format(BYTES, start)
-  world:cluster(tmp.write(tmp.dir() .. "/app.lua", script), count)
-  limit_links(world, count)
+local function set_links(case, names, bandwidth)
+  for i = 1, #names do
+    for j = i + 1, #names do
+      table.insert(case.links, { names[i], names[j], { latency = case.trip / 2, bandwidth = bandwidth } })
+    end
+  end
 end
 
--- The empty loop lets the runner look at the clock, and end its time slice, as it does in real work.
-local SERVICE = [[
-  local function work(ctx)
-    for _ = 1, 5 do
-      require("lunode.loop").compute(%g)
-      for _ = 1, 3000 do end
-    end
-    ctx.store:put("last", ctx.now)
-    return "done"
-  end
-  return require("lunode.service").define {
-    name = "app", settings = { port = 9000 }, write = { work = work },
-    protocol = { port = "port", decoder = "line", request = function(client) client:call "work" end },
-  }]]
+local function payloads(case)
+  return ("local sizes = { costly = %d, cheap = %d }\n"):format(case.size - HEADERS, case.size // 16 - HEADERS)
+end
 
-function M.start_service(world)
-  local addresses = service.simulate(world, tmp.write(tmp.dir() .. "/app.lua", SERVICE:format(1 / M.CAPACITY / 5)))
+local function custom_node(world, case, names, body)
+  world:cluster(tmp.write(tmp.dir() .. "/app.lua", payloads(case) .. ([[
+    local timeout, is_reply = %g, %s
+    return require("lunode.node").define { name = "app", start = function(self)
+      %s
+      self:serve { costly = function() return work "costly" end, cheap = function() return work "cheap" end }
+    end }]]):format(case.timeout, case.is_reply, body)), #names)
+  set_links(case, names, case.bandwidth)
+  return rpc_client(case)
+end
+
+-- Starts a service with HTTP, whose definition can use `compute(seconds)`. The empty loop lets
+-- the runner look at the clock, and end its time slice, as it does in real work.
+function M.computing_service(world, definition, members)
+  local addresses = service.simulate(world, tmp.write(tmp.dir() .. "/app.lua", [[
+    local function compute(seconds)
+      local steps = math.ceil(seconds / 0.03)
+      for _ = 1, steps do
+        require("lunode.loop").compute(seconds / steps)
+        for _ = 1, 3000 do end
+      end
+    end
+    ]] .. definition), members, { http = true })
   for _, node in ipairs(world.nodes) do
     function node.loop.module.compute(seconds)
       node.loop.lag = node.loop.lag + seconds
@@ -80,104 +102,99 @@ function M.start_service(world)
   return addresses
 end
 
--- A protocol has no deadlines, so its backpressure ends at the client: a call fails if no connection is free.
-local function protocol_client()
-  local task, free = require "lunode.task", {}
-  for i = 1, 8 do
-    free[i] = assert(task.connect("n" .. i % 3 + 1, 9000))
-  end
-  return function()
-    local stream = table.remove(free)
-    if not stream then
-      return false, true
+local function computing_service(world, case, section, members)
+  local addresses = M.computing_service(world, ([[
+    local function work(seconds)
+      return function(ctx)
+        compute(seconds)
+        return %s and ctx.store:put("last", ctx.now) or "done"
+      end
     end
-    stream:write "work\n"
-    local line = task.with_timeout(TIMEOUT, stream.read_line, stream)
-    free[#free + 1] = line and stream
-    return line == "done", false
+    return require("lunode.service").define { name = "app", %s = { costly = work(%g), cheap = work(%g) } }
+    ]]):format(section == "write", section, case.costly, case.cheap), members)
+  for _, node in ipairs(world.nodes) do
+    set_links(case, { "client", node.name })
   end
+  return addresses
 end
 
-M.list = {
-  {
-    name = "workers", limit = "4 workers", client = WITH_WORKERS,
-    open = function()
-      return function()
-        local pool = require("lunode.workers").start("job", { count = SLOTS, timeout = TIMEOUT })
-        return function() return outcome(pool:call "work") end
-      end
-    end,
-  },
-  {
-    name = "RPC server", limit = "`concurrency = 4`",
-    open = function(world)
-      world:node("n1", function(seconds)
-        local function sleep()
-          require("lunode.task").sleep(seconds)
-          return "done"
-        end
-        assert(require("lunode.rpc").serve("0.0.0.0:7000", { work = sleep }, { concurrency = SLOTS }))
-      end, { SECONDS })
-      return rpc_client
-    end,
-  },
-  {
-    name = "HTTP client", limit = "`max_connections = 4`",
-    open = function(world)
-      world:node("n1", function()
-        assert(require("lunode.http").listen("0.0.0.0:80", { ["GET /"] = function()
-          require("lunode.task").sleep(SECONDS)
-          return "done"
-        end }))
-      end)
-      return http_client { max_connections = SLOTS, timeout = TIMEOUT }
-    end,
-  },
-  {
-    name = "HTTP server", limit = "4 workers; clients hang up",
-    open = function(world)
-      world:node("n1", function()
-        local pool = require("lunode.workers").start("job", { count = SLOTS })
-        assert(require("lunode.http").listen("0.0.0.0:80", { ["GET /"] = function() return (pool:call "work") end }))
-      end, {}, WITH_WORKERS)
-      return http_client { max_connections = 1000, timeout = TIMEOUT }
-    end,
-  },
-  {
-    name = "`peers:call`", limit = "the link to the peer",
-    open = function(world)
-      custom_node(world, 2, [[
-        self.peers:serve { take = function() return "done" end }
-        self:serve { work = function() return self.peers:call("n2", "take", { payload }) end }]])
-      return rpc_client
-    end,
-  },
-  {
-    name = "`propose`", limit = "the links to the followers",
-    open = function(world)
-      custom_node(world, 3, [[
-        local raft = self:replicate { forward = true, state = {}, apply = function() return "done" end }
-        self:serve { work = function() return raft:propose { payload } end }]])
-      return rpc_client
-    end,
-  },
-  {
-    name = "service", limit = "the leader's CPU",
-    open = function(world)
-      local addresses = M.start_service(world)
-      return function()
-        local client = require("lunode.service").connect(addresses, { timeout = TIMEOUT })
-        return function() return outcome(client:work()) end
-      end
-    end,
-  },
-  {
-    name = "protocol", limit = "the leader's CPU; 8 connections",
-    open = function(world)
-      M.start_service(world)
-      return protocol_client
-    end,
-  },
+-- `trips`: the round trips that a call needs at most. `max_trip`: seconds that the members' elections tolerate.
+-- `overhead`: seconds of each call's work that are not its handler's. `stores`: its memory grows with successes.
+M.KINDS = {
+  { name = "workers", trips = 0, overhead = PIPES, client = with_workers, open = function(_, case)
+    return function()
+      local pool = require("lunode.workers").start("job", { count = case.slots, timeout = case.timeout })
+      return function(name) return pool:call(name) end
+    end
+  end },
+  { name = "RPC server", trips = 1, open = function(world, case)
+    world:node("n1", function()
+      assert(require("lunode.rpc").serve("0.0.0.0:7000", sleepers(case), { concurrency = case.slots }))
+    end)
+    set_links(case, { "client", "n1" })
+    return rpc_client(case)
+  end },
+  { name = "workers behind RPC", trips = 1, overhead = PIPES, open = function(world, case)
+    world:node("n1", function()
+      assert(require("lunode.rpc").serve("0.0.0.0:7000", in_workers(case, ""), { concurrency = 1000 }))
+    end, {}, with_workers(case))
+    set_links(case, { "client", "n1" })
+    return rpc_client(case)
+  end },
+  { name = "RPC replies", trips = 1, open = function(world, case)
+    world:node("n1", function()
+      local function reply(size) return function() return ("x"):rep(size - 50) end end
+      assert(require("lunode.rpc").serve("0.0.0.0:7000", { costly = reply(case.size), cheap = reply(case.size // 16) }))
+    end)
+    set_links(case, { "client", "n1" }, case.bandwidth)
+    return rpc_client(case)
+  end },
+  { name = "HTTP client", trips = 0, max_trip = 0.001, open = function(world, case)
+    world:node("n1", function()
+      local handlers = sleepers(case)
+      local routes = { ["GET /costly"] = handlers.costly, ["GET /cheap"] = handlers.cheap }
+      assert(require("lunode.http").listen("0.0.0.0:80", routes))
+    end)
+    return http_client(case, case.slots)
+  end },
+  { name = "workers behind HTTP", trips = 2, overhead = PIPES, open = function(world, case)
+    world:node("n1", function()
+      assert(require("lunode.http").listen("0.0.0.0:80", in_workers(case, "GET /")))
+    end, {}, with_workers(case))
+    set_links(case, { "client", "n1" })
+    return http_client(case, 1000)
+  end },
+  { name = "peers", trips = 1, open = function(world, case)
+    return custom_node(world, case, { "n1", "n2" }, [[
+      self.peers:serve { take = function(_, size) return is_reply and ("x"):rep(size) or "done" end }
+      local function work(name)
+        local argument = is_reply and sizes[name] or ("x"):rep(sizes[name])
+        local result, err = self.peers:call("n2", "take", { argument }, { timeout = timeout, inherit_deadline = true })
+        return result and "done", err
+      end]])
+  end },
+  { name = "propose", trips = 2, max_trip = 0.1, stores = true, open = function(world, case)
+    return custom_node(world, case, { "n1", "n2", "n3" }, [[
+      local raft = self:replicate { forward = true, state = {}, apply = function() return "done" end }
+      local function work(name) return raft:propose { ("x"):rep(sizes[name]) } end]])
+  end },
+  { name = "service writes", trips = 1, open = function(world, case)
+    return service_client(case, computing_service(world, case, "write", 3))
+  end },
+  { name = "service reads", trips = 1, open = function(world, case)
+    return service_client(case, computing_service(world, case, "read", 1))
+  end },
+  { name = "service HTTP", trips = 2, open = function(world, case)
+    computing_service(world, case, "write", 1)
+    return http_client(case, 1000, "POST", 8000)
+  end },
+  { name = "service links", trips = 3, max_trip = 0.1, stores = true, open = function(world, case)
+    local addresses = service.simulate(world, tmp.write(tmp.dir() .. "/app.lua", [[
+      local function put(ctx, text) ctx.store:put(tostring(ctx:id()), text) return "done" end
+      return require("lunode.service").define { name = "app", write = { costly = put, cheap = put } }]]))
+    set_links(case, { "n1", "n2", "n3" }, case.bandwidth)
+    return service_client(case, addresses, true)
+  end },
 }
 
 return M

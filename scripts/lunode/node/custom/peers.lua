@@ -5,6 +5,7 @@ local calls = require "lunode.rpc.calls"
 local errors = require "lunode.rpc.errors"
 local ignored = require "lunode.ignored"
 local link = require "lunode.node.custom.link"
+local loop = require "lunode.loop"
 local membership = require "lunode.node.custom.membership"
 local rpc_options = require "lunode.rpc.options"
 local scheduler = require "lunode.task.scheduler"
@@ -37,6 +38,8 @@ end
 
 ---@class lunode.node.call_options
 ---@field timeout? number  seconds (default 1)
+---@field inherit_deadline? boolean  shortens `timeout` to the task's deadline, such as that of the handler which makes
+---  the call (default false: the call continues on the other member after its caller has given up)
 ---@field members? string[]  `all` and `quorum`: the ids to call (default: all members)
 ---@field count? integer  `quorum`: the number of successful replies to wait for (default: a majority of `members`;
 ---  required with `discover`)
@@ -49,9 +52,11 @@ end
 local MAX_ARGS = 255
 local MAX_NAME, MAX_SEEDS = 255, 1024
 local RETRY_PAUSE = 0.001 -- seconds before a refusal is returned, so that a script that retries at once does not spin
-local TIMEOUT, MEMBERS = { "seconds", link.TIMEOUT }, { "table" }
-local CALL, ALL = { timeout = TIMEOUT }, { timeout = TIMEOUT, members = MEMBERS }
-local QUORUM = { timeout = TIMEOUT, members = MEMBERS, count = { "count" } }
+local MIN_TIMEOUT = 0.001 -- seconds
+local TIMEOUT, INHERIT, MEMBERS = { "seconds", link.TIMEOUT }, { "boolean", false }, { "table" }
+local CALL = { timeout = TIMEOUT, inherit_deadline = INHERIT }
+local ALL = { timeout = TIMEOUT, inherit_deadline = INHERIT, members = MEMBERS }
+local QUORUM = { timeout = TIMEOUT, inherit_deadline = INHERIT, members = MEMBERS, count = { "count" } }
 
 ---@return lunode.node.custom.member
 local function member_of(self, what)
@@ -86,11 +91,19 @@ local function are_valid(options, known)
   for name, value in next, options do -- any order gives the same answer
     if not (known[name] and (name == "members" and type(value) == "table"
       or name == "timeout" and type(value) == "number" and value > 0 and value < math.huge
-      or name == "count" and math_type(value) == "integer" and value > 0)) then
+      or name == "count" and math_type(value) == "integer" and value > 0
+      or name == "inherit_deadline" and type(value) == "boolean")) then
       return false
     end
   end
   return true
+end
+
+local function timeout_of(options, waiter)
+  if not (options.inherit_deadline and waiter.scope) then
+    return options.timeout
+  end
+  return math.min(options.timeout or link.TIMEOUT, math.max(waiter.scope.deadline - loop.clock(), MIN_TIMEOUT))
 end
 
 -- Whether the keys are 1 … n.
@@ -207,7 +220,7 @@ end
 local function gather(member, what, waiter, name, args, options, count)
   local ids, outgoing = options.members or member.ids, member.links.outgoing
   check_members(member, what, ids, count)
-  local request, bytes = link.request(name, params_of(args), options.timeout, on_reply,
+  local request, bytes = link.request(name, params_of(args), timeout_of(options, waiter), on_reply,
     waiter.origin == member.links.gate)
   local replies, failures, total = { nil, nil }, {}, #ids -- with room for the usual majority
   request.replies, request.failures, request.count, request.pending = replies, failures, count, total
@@ -291,7 +304,7 @@ function methods:call(id, name, args, options)
     rpc_options.check(options, CALL, "peers:call")
   end
   local waiter, to = scheduler.waiter "peers:call", member.links.outgoing[id]
-  local request, bytes = link.request(name, params_of(args), options and options.timeout, on_only_reply,
+  local request, bytes = link.request(name, params_of(args), options and timeout_of(options, waiter), on_only_reply,
     waiter.origin == member.links.gate)
   local err = not to and not_connected(id) or to:send(request, bytes)
   bytes = "" -- luacheck: ignore 311 (a waiting task must not keep them)

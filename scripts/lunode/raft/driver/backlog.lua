@@ -5,11 +5,14 @@ local congestion = require "lunode.rpc.congestion"
 local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
 local scheduler = require "lunode.task.scheduler"
+local table_machine = require "lunode.raft.driver.table_machine"
 local task = require "lunode.task"
 
 local M = {}
 
 local MIN_BACKLOG = 8 -- proposals
+local DELAY = 1 / 2 -- of a timeout: the delay that proposals have under overload
+local ENTRY = require("lunode.raft.driver.requests").ENTRY
 
 ---@alias lunode.raft.propose fun(payload: any, fn: function?, context: any, prefix: string?): any, any, any
 
@@ -17,14 +20,17 @@ local MIN_BACKLOG = 8 -- proposals
 ---@field private submit lunode.raft.propose
 ---@field private congestion lunode.rpc.congestion
 ---@field private pending integer
----@field private done integer  proposals that have ended
+---@field private bytes integer  of the pending proposals
+---@field private done integer  bytes of those that have ended
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.backlog" }
 
 ---@param submit lunode.raft.propose
 ---@return lunode.raft.backlog
 function M.new(submit)
-  return setmetatable({ submit = submit, congestion = congestion.new(MIN_BACKLOG), pending = 0, done = 0 }, metatable)
+  return setmetatable({
+    submit = submit, congestion = congestion.new(DELAY), pending = 0, bytes = 0, done = 0,
+  }, metatable)
 end
 
 ---As the driver's `propose` without a callback.
@@ -39,20 +45,17 @@ function methods:propose(payload, context, prefix)
     return self.submit(payload, nil, context, prefix)
   end
   scheduler.check_wait()
-  local timeout = deadline - loop.clock()
-  if self.congestion.since and self.congestion:refuses(self.done, self.pending, timeout) then
+  if self.congestion:refuses(self.done, self.bytes, deadline - loop.clock(), self.pending < MIN_BACKLOG) then
     task.sleep(0) -- the caller may retry in a loop
     return nil, errors.definite("EBUSY", ("%d proposals are waiting, so this one would time out"):format(self.pending))
   end
-  local event = task.event()
+  local event, bytes = task.event(), 0
   self.submit(payload, function(result, err, code)
-    self.pending, self.done = self.pending - 1, self.done + 1
-    if not err and loop.now() > deadline - timeout / 2 then
-      self.congestion:suspect(self.done, self.pending)
-    end
+    self.pending, self.bytes, self.done = self.pending - 1, self.bytes - bytes, self.done + bytes
     event:resolve(result, err, code)
   end, context, prefix)
-  self.pending = self.pending + 1
+  bytes = ENTRY + (type(payload) == "string" and #payload or table_machine.last_size)
+  self.pending, self.bytes = self.pending + 1, self.bytes + bytes
   local result, err, code = event:wait()
   if code then
     return nil, err, code

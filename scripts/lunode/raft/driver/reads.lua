@@ -128,6 +128,13 @@ function methods:add(deadline, fn)
   end
 end
 
+---Calls `fn` once an index that is known to be committed is applied.
+---@param index integer
+---@param fn fun(ok: true?, err: lunode.rpc.error?)
+function methods:add_confirmed(index, fn)
+  self.confirmed[#self.confirmed + 1] = { fn, false, index = index }
+end
+
 function methods:submit()
   self.last_id = self.last_id + 1
   self.asked[self.last_id], self.fresh = self.fresh, {}

@@ -148,6 +148,8 @@ local function work(self)
     end
   end
   self.forwarding:flush()
+  self.writer.shedding:stamp(self.writer.queue, self.writer.head)
+  self.reads.shedding:stamp(self.reads.ready, self.reads.head)
 end
 
 ---REQUIRES: called before the driver has registered its own hook, which then submits what this one proposes.

@@ -1,0 +1,150 @@
+-- Moving bytes are a sign of life, and their absence is noticed as soon as ever.
+
+local queues = require "spec.overload.queues"
+local service = require "lunode.service"
+local sim = require "lunode.sim"
+local tmp = require "lunode.test.tmp"
+
+local SERVICE = [[return require("lunode.service").define { name = "app",
+  write = { put = function(ctx, key, text) ctx.store:put(key, text) return #text end },
+  read = {
+    export = function(_, size) return ("x"):rep(size) end,
+    think = function(_, seconds) compute(seconds) return "done" end,
+  } }]]
+
+local world
+before_each(function() world = sim.new { seed = 1, trace = 0 } end)
+
+-- Runs `fn(require)` in a task on a client. Returns the seconds that it has taken, and its results.
+local function run(fn)
+  local result
+  world:node("client", function()
+    require("lunode.task").spawn(function()
+      local began = require("lunode.loop").now()
+      local value, err = fn(require)
+      result = { require("lunode.loop").now() - began, value, err }
+    end)
+  end)
+  for _ = 1, 60 do
+    world:run(1)
+    if result then return table.unpack(result, 1, 3) end
+  end
+  error "the client has not finished"
+end
+
+local function start(members)
+  local addresses = queues.computing_service(world, SERVICE, members)
+  world:run(4)
+  table.sort(addresses, function(a, b) -- the leader first
+    local function leads(address) return world:get(address:match "%w+"):output():find "role=leader" and 1 or 0 end
+    return leads(a) > leads(b)
+  end)
+  return addresses
+end
+
+describe("a service's client stays with a member", function()
+  local CALLS = {
+    ["that sends it a long result"] = { "export", 900000 },
+    ["that receives long arguments"] = { "put", "key", ("x"):rep(900000) },
+    ["that runs a long operation"] = { "think", 9 },
+  }
+  for name, call in pairs(CALLS) do
+    it(name, function()
+      local addresses = start(1)
+      local seconds, result, err = run(function(require)
+        local client = require("lunode.service").connect(addresses, { timeout = 25 })
+        assert(client:think(0))
+        world.net:between("client", "n1", { bandwidth = 100000 })
+        return client:call(call[1], { table.unpack(call, 2) })
+      end)
+      assert(result, err)
+      assert(seconds < 10, seconds)
+    end)
+  end
+end)
+
+describe("a service's client leaves within five seconds a leader that is", function()
+  local FAULTS = {
+    paused = function(name) world:get(name):pause() end,
+    partitioned = function(name)
+      for _, other in ipairs { "n1", "n2", "n3" } do
+        if other ~= name then world.net:partition { { name }, { other } } end
+      end
+    end,
+  }
+  for name, fault in pairs(FAULTS) do
+    it(name, function()
+      local addresses = start(3)
+      local seconds, result, err = run(function(require)
+        local client = require("lunode.service").connect(addresses, { timeout = 60 })
+        assert(client:put("key", ""))
+        world:at(world.now, function() fault(addresses[1]:match "%w+") end)
+        require("lunode.task").sleep(0.001)
+        return client:put("key", "text")
+      end)
+      assert.equal(4, result, err)
+      assert(seconds > 1 and seconds < 5.2, seconds)
+    end)
+  end
+end)
+
+it("a member tells its progress only to a client that has authenticated", function()
+  service.simulate(world, tmp.write(tmp.dir() .. "/app.lua", SERVICE), 1, { requirepass = "secret" })
+  world:run(2)
+  local _, answers = run(function(require)
+    local peer = require("lunode.rpc").peer "n1:7000"
+    local before = peer:call("$/ping", { "progress" })
+    assert(peer:call("service.auth", { "secret" }))
+    return { before, (peer:call("$/ping", { "progress" })) }
+  end)
+  assert.same({ true, { working = true } }, answers)
+end)
+
+for at, role in ipairs { "leader", "follower" } do
+  it("a burst that fills the members' links for many seconds causes no election or failure at a " .. role, function()
+    local addresses = start(3)
+    for _, pair in ipairs { { "n1", "n2" }, { "n1", "n3" }, { "n2", "n3" } } do
+      world.net:between(pair[1], pair[2], { bandwidth = 100000 })
+    end
+    local log = world:get("n1"):output()
+    local seconds, done = run(function(require)
+      local task, tasks, done = require "lunode.task", {}, 0
+      local client = require("lunode.service").connect({ addresses[at], addresses[3] }, { timeout = 20 })
+      for i = 1, 30 do
+        tasks[i] = task.spawn(client.put, client, "key" .. i, ("x"):rep(i == 1 and 400000 or 30000))
+      end
+      for _, each in ipairs(tasks) do
+        done = done + (each:join() and 1 or 0)
+      end
+      return done
+    end)
+    assert.equal(30, done, seconds)
+    assert.equal(log, world:get("n1"):output())
+  end)
+end
+
+describe("a call between members", function()
+  for _, method in ipairs { "call", "all", "quorum" } do
+    it("has its caller's deadline only with inherit_deadline: " .. method, function()
+      local cluster = world:cluster(tmp.write(tmp.dir() .. "/app.lua", [[
+        return require("lunode.node").define { name = "app", start = function(self)
+          local loop = require "lunode.loop"
+          self.peers:serve { work = function(ctx, name) self.state[name] = ctx.deadline - loop.now() end }
+          self:serve { relay = function(_, method, name)
+            local options = { timeout = 10, inherit_deadline = name == "inherited" }
+            if method == "call" then return self.peers:call("n2", "work", { name }, options) end
+            self.peers[method](self.peers, "work", { name }, options)
+          end }
+        end }]]), 2)
+      world:run(2)
+      run(function(require)
+        local peer = require("lunode.rpc").peer("n1:7000", { timeout = 0.5 })
+        peer:call("relay", { method, "inherited" })
+        peer:call("relay", { method, "own" })
+      end)
+      local state = cluster:get("n2").state
+      assert.near(0.5, state.inherited, 0.05)
+      assert.near(10, state.own, 0.05)
+    end)
+  end
+end)
