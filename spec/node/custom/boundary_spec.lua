@@ -114,7 +114,6 @@ describe("a deploy of a machine", function()
   for _, version in ipairs { 1, 2 } do
     it("gives the old code no snapshot of the new code, whose version is " .. version, function()
       start "snapshot machine"
-      run.keeps_apply = true
       run:deploy(run:new_app(), QUIET)
       run:write()
       run:deploy(run:new_app { version = version, has_new_snapshot = true }, { point = "try n2", act = function()
@@ -124,6 +123,29 @@ describe("a deploy of a machine", function()
       run:check()
     end)
   end
+
+  it("leaves the entries of a higher version to the new release, even before the log names that", function()
+    run:deploy(run:new_app(), QUIET)
+    run:stop { members[2], members[3] }
+    world:run(3)
+    run:deploy(run:new_app { version = 2 }, DISTURBED)
+    local is_logging = false
+    world:on_load(function(_, name, module)
+      if name == "lunode.raft.core.membership" then
+        local change = module.change
+        function module.change(...) return is_logging and change(...) end
+      end
+    end)
+    world:kill(members[1].node)
+    run:start_all()
+    world:run(4)
+    for _ = 1, 6 do
+      run:write()
+    end
+    assert.same({ 2, 2, 2 }, run:running())
+    is_logging = true
+    run:check()
+  end)
 
   it("advises no rollback while the members that lack it are down", function()
     run:deploy(run:new_app(), QUIET)

@@ -264,7 +264,9 @@ local function deploy_without_quorum(run)
     end
   end
   run.world:run(3)
-  assert(run:deploy(run:new_app(), { is_disturbed = true }) == 0, "a deploy without a quorum fails")
+  local app = run:new_app()
+  app.version = app.version + run.random:integer(0, 1)
+  assert(run:deploy(app, { is_disturbed = true }) == 0, "a deploy without a quorum fails")
   run:start_all()
   for _ = 1, 8 do
     run:start_calls()

@@ -7,9 +7,6 @@
 -- A member applies no command with other code than the log names. If it runs a later release, it waits for a snapshot,
 -- or runs the earlier release up to the boundary. That alone is correct. The leader also holds proposals during a
 -- trial, so that a member normally switches once.
---
--- A member never returns to a lower `version` for this. The new code has promised to apply the older commands as
--- before, and may have converted the state.
 
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -60,7 +57,10 @@ function methods:has_right_code()
   local member, logged = self.member, self.driver:applied_release()
   local staged = member.staged
   if staged and staged.undo then
-    return not staged.has_boundary or staged.raises_version or name_of(logged) == staged.name
+    return not staged.has_boundary or name_of(logged) == staged.name
+  end
+  if self.is_back then -- after a deploy without a leader, the log can use a higher version before it names the release
+    return member:running() == name_of(logged) and self.version <= self.replicated:version()
   end
   local newest = assert(stores.newest(member.store, logged))
   return member:running() == name_of(logged) or not newest.has_boundary or self.waived == generation_of(logged)
@@ -162,16 +162,15 @@ end
 -- The member has committed a later release than the one that the next command needs.
 local function finish_earlier(self, logged)
   local driver, label = self.driver, messages.label(name_of(logged))
-  if self.replicated:version() > self.version then
-    self.waived = generation_of(logged)
-    return
-  end
   local err = switch_back(self, logged)
   if not err then
     self.is_back = true
     logger.info("deploy: %s runs until its entries are applied", label)
   elseif self.replicated:has_failed_at_next() or not ask_for_snapshot(self, logged) then
     self.waived = generation_of(logged)
+    if self.is_back then -- to a still earlier release
+      return_to_committed(self)
+    end
     if driver:config().release then -- a restored cluster has none
       logger.warn("deploy: the entries after %d belong to %s, but %s applies them, because %s", driver.applied, label,
         messages.label(self.member:running()), err:match "[^\n]*")
@@ -195,6 +194,9 @@ local function unblock(self)
     return member:undo_trial()
   elseif is_newer(logged, member.store) then
     return member:follow()
+  elseif self.is_back and member:running() == name_of(logged) then
+    self.waived = generation_of(logged)
+    return return_to_committed(self)
   elseif is_newer(member.store, logged) and not expects_snapshot(self, logged) then
     finish_earlier(self, logged)
   end
