@@ -47,6 +47,20 @@ describe_both("a request", function(world)
     end
   end)
 
+  it("leaves the name is_trusted to the script", function()
+    local http = world:require "lunode.http"
+    world:await(function()
+      local server <close> = assert(http.listen(world.address .. ":0", {
+        ["GET /"] = function(request)
+          request.is_trusted = request.is_trusted == nil
+          return { request.is_trusted, request.peer }
+        end,
+      }))
+      local options = { source = world.address, headers = { ["X-Forwarded-For"] = "192.0.2.1" } }
+      assert.equal(('[true,"%s"]'):format(world.address), http.get("http://" .. server:address(), options).body)
+    end)
+  end)
+
   it("has the client's certificate only if the server has verified it", function()
     local ca, issue = certificate.authority()
     local own, alice = issue "server", issue "alice"

@@ -69,7 +69,6 @@ end
 ---@field headers table<string, string>  by lower-case name; repeated headers are joined with ", "
 ---@field peer string      the client's address, without a port; see also `trusted_proxies` and `proxy_protocol`
 ---@field certificate lunode.certificate?  the client's, if the server has verified one (`tls.ca`)
----@field private is_trusted function|false  whether an address is in `trusted_proxies`
 ---@field private reader lunode.http.reader
 ---@field private old boolean        HTTP/1.0
 ---@field private size integer       bytes of the body so far
@@ -109,9 +108,9 @@ local LAZY = {
     self.params = {}
     return self.params
   end,
-  peer = function(self)
+  peer = function(self, _, is_trusted)
     local peer = self.reader.peer
-    return self.is_trusted and forwarded.client(peer, self.headers["x-forwarded-for"], self.is_trusted) or peer
+    return is_trusted and forwarded.client(peer, self.headers["x-forwarded-for"], is_trusted) or peer
   end,
   certificate = function(self)
     local reader = self.reader -- it keeps the result for the connection's other requests
@@ -139,8 +138,9 @@ function M.class(options, cors)
     max_body = options.max_body, body_timeout = options.body_timeout, cors = cors or false, old = false, size = 0,
     left = 0, complete = true, expects = false, keep = true, begun = false, unframed = false,
     max_fields = options.max_fields,
-    is_trusted = options.trusted_proxies and networks.new(options.trusted_proxies, "trusted_proxies") or false,
   }
+  -- This is not a field, because scripts keep their own fields in a request.
+  local is_trusted = options.trusted_proxies and networks.new(options.trusted_proxies, "trusted_proxies")
   collections.merge(shared, methods)
   return {
     __name = "lunode.http.request",
@@ -148,7 +148,7 @@ function M.class(options, cors)
     __index = function(self, name)
       local value = shared[name]
       if value == nil and LAZY[name] then
-        return LAZY[name](self, name)
+        return LAZY[name](self, name, is_trusted)
       end
       return value
     end,
