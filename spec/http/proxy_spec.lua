@@ -29,6 +29,16 @@ describe("the option proxy", function()
     assert.equal(4, proxy_port("https://a.test", { no_proxy = "*" }, "http://proxy:4"))
   end)
 
+  it("works with a callback", function()
+    local world, err = sim.new(), nil
+    world:node("proxy", function() end)
+    world:node("client", function(callback)
+      require("lunode.http").get("https://a.test", { proxy = "http://proxy:1", callback = callback })
+    end, { function(_, message) err = message end })
+    world:run(1)
+    assert.matches("through the proxy proxy:1", err)
+  end)
+
   it("goes directly to the servers in no_proxy", function()
     for _, case in ipairs {
       { "*", "a.test", true }, { "b.test, A.test", "a.TEST", true }, { "a.test", "x.a.test", true },
