@@ -46,6 +46,15 @@ describe("a saved session with real peers", function()
     assert.matches("\n0 passed, 1 failed\n", replay(dir, { SECRET_1 = "sesame" }))
   end)
 
+  it("has no password of a forward proxy", function()
+    local text = save(tmp.dir(), [[
+      c = http.client("https://a.test", { proxy = "http://bob:open/sesame@127.0.0.1:1" })
+      p = "sesame two"
+      c = http.client("https://a.test", { proxy = "http://bob:" .. http.escape(p) .. "@127.0.0.1:1" })]])
+    assert.not_matches("sesame", text)
+    assert.matches("bob:.*SECRET_1.*SECRET_2", text)
+  end)
+
   it("waits for a reply that a person has read at once, runs its files, and ignores HTTP's headers", function()
     local dir, count = tmp.dir(), 0
     local web = closed_later(http.listen("127.0.0.1:0", { ["GET /"] = function()

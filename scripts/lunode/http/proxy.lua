@@ -6,6 +6,7 @@ local collections = require "lunode.collections"
 local endpoint = require "lunode.task.endpoint"
 local networks = require "lunode.networks"
 local options = require "lunode.rpc.options"
+local secrets = require "lunode.secrets"
 local task = require "lunode.task"
 local urls = require "lunode.http.url"
 
@@ -27,6 +28,10 @@ local DENIED = { ["401"] = true, ["403"] = true, ["407"] = true }
 local function parse(text, source)
   local scheme, rest = text:match "^(%w+)://(.*)$"
   local credentials, host = (rest or text):match "^(.*)@([^@]*)$"
+  local password = credentials and credentials:match ":(.*)"
+  if password and secrets.on_sent then
+    secrets.on_sent { proxy_password = { password, urls.unescape(password) } }
+  end
   local url = (scheme or "http"):lower() == "http" and urls.parse("http://" .. (host or rest or text))
   if not url or url.target ~= "/" then
     error(("%s must be %s; a proxy with TLS or SOCKS is not supported"):format(source, FORM), 0)
