@@ -45,6 +45,31 @@ describe("a new discovered member", function()
     assert.equal("m1 m2", first_ready_state(cluster, b.address).members)
   end)
 
+  it("waits only five seconds for the resolver if it has found members without it", function()
+    local world, cluster = start {}
+    world.net.lookup_time = 40
+    local options = { ["cluster-init"] = "m1=127.1.0.2:7001,m2=127.1.0.3:7001" }
+    local a = cluster:start("a", options)
+    cluster:start("b", options)
+    world:run(4)
+    assert.matches("searching for the other members", cluster:state(a.address).body)
+    world:run(2)
+    assert.is_true(cluster:state(a.address).is_ready)
+  end)
+
+  it("is soon ready if each seed is a second address of one member", function()
+    local world, cluster = start(ALL, { seed = "a:7001" })
+    local addresses = {}
+    for i = 1, 9 do
+      addresses[i] = world.net:virtual_address("nat" .. i, { ALL[i % 3 + 1] })
+    end
+    world.net:name(hosts.NAME, addresses)
+    cluster:agree(ALL)
+    cluster:start "d"
+    world:run(2.5)
+    assert.is_true(cluster:state("d").is_ready)
+  end)
+
   it("does not take a lone member out of service by refusing it", function()
     for _, mistake in ipairs { { ["cluster-secret"] = ("t"):rep(32) }, { cluster = "test" } } do
       local world, cluster = start { "a" }

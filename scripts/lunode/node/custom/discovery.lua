@@ -221,7 +221,7 @@ end
 ---Whether the first search is still in progress. It ends when every address has been tried once.
 ---@return boolean
 function methods:is_searching()
-  if self.search_ends and self.seeds:has_unresolved() then
+  if self.search_ends and self.seeds:has_unresolved(not self.member.ids[2]) then
     self.search_ends = loop.now() + FIRST_SEARCH
   elseif self.search_ends and (loop.now() >= self.search_ends or not has_untried(self)) then
     self.search_ends, self.has_told = nil, {}

@@ -100,7 +100,7 @@ local function own_address(who, visited)
   return address
 end
 
-local visit_due
+local visit
 
 local function on_answer(self, place, who)
   local address = own_address(who, place.address)
@@ -108,15 +108,16 @@ local function on_answer(self, place, who)
   place.who, place.is_indirect = who, address ~= place.address
   if place.is_indirect and self.finder:is_member(who) then
     place.confirmations = place.confirmations + 1
-    place.due = loop.now() + (is_reached(self, place) and MAX_PAUSE or 0)
-    return visit_due(self)
+    place.due = loop.now() + MAX_PAUSE
+    -- These visits are outside the round's budget, or each such address would delay readiness by almost a round.
+    return not is_reached(self, place) and visit(self, place)
   elseif is_repeated and (place.visits + 1) % FALLBACK == 0 then -- its own address may be private, or wrong
     address = place.address
   end
   end_visit(place, self.finder:on_found(address, who), true)
 end
 
-local function visit(self, place)
+function visit(self, place)
   local address = place.address
   local fault = self.finder:address_fault(address)
   if fault then
@@ -145,7 +146,7 @@ local function is_due_earlier(one, other)
   return one.due < other.due
 end
 
-function visit_due(self)
+local function visit_due(self)
   local due, now = {}, loop.now()
   for address, place in pairs(self.places) do -- sorted below
     local has_member = is_reached(self, place)
@@ -277,11 +278,16 @@ function methods:refusal()
   end
 end
 
+local function is_slow(seed)
+  return seed.lookup and loop.now() > seed.asked_at + SLOW_LOOKUP
+end
+
 ---Whether the first lookup of a seed has not ended.
+---@param is_alone boolean  otherwise a slow lookup does not count, because the other members name the rest
 ---@return boolean
-function methods:has_unresolved()
+function methods:has_unresolved(is_alone)
   for _, seed in ipairs(self.seeds) do
-    if not seed.answered_at then
+    if not seed.answered_at and (is_alone or not is_slow(seed)) then
       return true
     end
   end
@@ -306,8 +312,7 @@ end
 function methods:unreached(is_alone)
   local unreached, ipv4, ipv6 = {}, 0, 0
   for _, seed in ipairs(self.seeds) do
-    local is_failing = seed.problem or seed.lookup and loop.now() > seed.asked_at + SLOW_LOOKUP
-    if not seed.addresses[1] or is_alone and is_failing then
+    if not seed.addresses[1] or is_alone and (seed.problem or is_slow(seed)) then
       unreached[#unreached + 1] = seed.text
       ipv4, ipv6 = ipv4 - 1, ipv6 - 1
     end
