@@ -63,6 +63,12 @@ describe("the option proxy", function()
     end
   end)
 
+  it("does not take a misspelled word for a host", function()
+    for _, option in ipairs { "env", true } do
+      assert.matches('must be .*, "environment" or false', (select(2, get("https://a.test", { proxy = option }))))
+    end
+  end)
+
   it("gives up on a proxy that is silent, leaves, or speaks another protocol", function()
     for answer, code in pairs { [""] = "ETIMEDOUT", ["HTTP/1.1 2"] = "EOF", ["-ERR what\r\n\r\n"] = "EPROTO" } do
       local _, _, err, actual = get("https://a.test", { proxy = "http://proxy:3128" }, nil, function()
