@@ -43,7 +43,7 @@ describe("the README", function()
     local vote = { "repl", "-e", ('peer("%s:7002"):vote "lua"'):format(host) }
     assert.same({ 0, "1\n", "" }, { lunode.run(vote) })
     tmp.write(dir .. "/votes.lua", (script:gsub("%+ 1", "+ 10")))
-    local code, out, err = lunode.run { "deploy", "--directory", "votes.lua", "votes", cwd = dir, seconds = 120 }
+    local code, out, err = lunode.run { "deploy", "votes.lua", "votes", cwd = dir, seconds = 120 }
     assert.equal(0, code, out .. err)
     assert.same({ 0, "11\n", "" }, { lunode.run(vote) })
   end)
