@@ -234,6 +234,20 @@ describe("a member's lifecycle:", function()
       assert.is_false(world.exercised['no write of "k2" succeeded'])
     end
   end)
+
+  it("a key that was in use only during an outage is not reported, because its final write succeeds", function()
+    local cluster, world = started(nil, 'if name == "write" and self.state.is_down then return nil, "refused" end')
+    local workload = cluster:workload "register"
+    for _, is_down in ipairs { true, false } do
+      for _, id in ipairs(cluster.ids) do
+        cluster:get(id).state.is_down = is_down
+      end
+      world:run(3)
+    end
+    assert.is_false(world.exercised['no write of "k1" succeeded'])
+    workload:check()
+    assert.is_true(world.exercised['no write of "k1" succeeded'])
+  end)
 end)
 
 describe("the simulator is not kinder than a host:", function()
