@@ -42,6 +42,8 @@ local IN_BOTH = {
     [[cut(world, %s, { { "a" }, { "b" } })]] },
   { "no operation met a fault", "", "read(world)",
     [[pair(world, idle) read(world) world:fault { kind = "pause", duration = 0.01 } world:run(0.05) %s]] },
+  { "no operation met a fault", "", "read(world)",
+    [[pair(world, idle) read(world) world:restart "a" world:run(0.05) %s]] },
   { "ignores the option seconds; the options of pause are nodes, duration", "seconds", "duration",
     [[pair(world, idle) world:fault { kind = "pause", %s = 2 } world:run(0.05)]] },
   { "ignores the option flapping", ", flapping = 1", "",
@@ -115,6 +117,28 @@ describe("an empty test", function()
         world:kill "b" world:run(1)
       end)]], "1 passed")
     kit.has("; 3 injected, 1 effective faults, 2 operations succeeded, 1 of them during the faults", out)
+  end)
+
+  it("is not one whose only effective fault is the restart of a running node", function()
+    local out = kit.passes(PRELUDE .. [[
+      sim_it("a", { seeds = 1, strict = true }, function(world)
+        pair(world, idle) read(world)
+        world:restart "a" read(world)
+        world:kill "b" world:restart "b" world:run(1)
+      end)]], "1 passed")
+    kit.has("; 2 injected, 1 effective faults", out)
+  end)
+
+  it("counts the SIGKILL at the end of a terminate as a part of that fault", function()
+    local world = require("lunode.sim").new()
+    local node = world:node("a", function()
+      require("lunode.loop").signal("TERM", function() end)
+      require("lunode.loop").timer(1000, print)
+    end)
+    world:run(1)
+    world:fault { kind = "terminate", duration = 1 }
+    world:run(2)
+    assert.same({ 2, 1 }, { node.boot, world.counts.faults })
   end)
 
   it("fails a strict run if it is skipped as a library, and may be the project's own", function()

@@ -119,6 +119,7 @@ add {
   end),
   finish = each(function(node, fault)
     if fault.ended[node] == node.boot and not node.is_lost then
+      node:signal "KILL" -- `restart` would count this as another fault
       node.world:restart(node)
     end
   end),
