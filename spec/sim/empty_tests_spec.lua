@@ -57,6 +57,8 @@ local SIMULATED = {
   { "ignores the option loss; the options of latency are", '"latency", latency = 0.01', '"udp"',
     [[pair(world, chatty) world:fault { kind = %s, nodes = "a", loss = 1 } world:run(1)]] },
   { "the world did not run after any fault", "", "world:run(1)", [[pair(world, idle) world:crash "a" %s]] },
+  { "hit nothing: pause counts only if", "", "world:run(1)",
+    [[pair(world, idle) world:pause "a" %s world:resume "a" world:run(1)]] },
   { "no fault of explore or swarm hit anything", "function() end", "idle",
     [[pair(world, %s) world:swarm { duration = 5, kinds = { "kill" } } world:run(5)]] },
   { "the requested fault disk_eio hit nothing", '"disk_eio"', '"pause"',
@@ -107,6 +109,14 @@ describe("an empty test", function()
   it("warns on real processes, and fails under --real --strict", function()
     real.require_sandbox()
     check({ IN_BOTH, REAL }, { "--real" })
+  end)
+
+  it("is not one that blocks during a real pause", function()
+    real.require_sandbox()
+    kit.passes([[real_it("a", { strict = true }, function(world)
+      world:node("a", { "sleep", 600 }) world:run(0)
+      world:pause "a" os.execute "true" world:resume "a" world:run(0.05)
+    end)]], "1 passed")
   end)
 
   it("is counted as such in the summary", function()

@@ -11,6 +11,7 @@ local function warnings(fn)
   end
   world:run(0.1)
   fn(world)
+  require("lunode.sim.effects").judge(world)
   for warning, is_true in pairs(world.oversights) do
     list[#list + 1] = is_true and warning or nil
   end

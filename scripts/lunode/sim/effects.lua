@@ -21,6 +21,7 @@ local UNTESTED = {
 ---@field at_start? fun(node: lunode.sim.node, fault: table): boolean?  whether it hits the node; nil if `event` decides
 ---@field event? string  see `note`
 ---@field until_up? boolean  it is over as soon as all its nodes run again
+---@field needs_time? boolean  it does nothing if it ends at the instant at which it began
 ---@field is_lasting? boolean  its consequences remain after its end
 ---@field is_step? boolean  a directed test waits for it, as for `world:when`
 
@@ -52,15 +53,10 @@ local function remove(list, effect)
   end
 end
 
--- A line of the spec gets a warning if none of its faults hits.
-local function report(world, effect)
-  local kind, place = effect.kind, effect.place
-  if place and kind.effect.is_step then
-    local warning = ("no event matched the %s at %s"):format(kind.name, place)
+local function report_step(world, effect)
+  if effect.place and effect.kind.effect.is_step then
+    local warning = ("no event matched the %s at %s"):format(effect.kind.name, effect.place)
     world.exercised[warning] = world.exercised[warning] or effect.has_hit
-  elseif place then
-    local warning = ("the fault at %s hit nothing: %s counts only if %s"):format(place, kind.name, kind.effect.text)
-    world.oversights[warning] = world.oversights[warning] ~= false and not effect.has_hit
   end
 end
 
@@ -90,7 +86,7 @@ function M.begin(world, kind, fault)
   if rule.event and may_follow and not effect.has_hit then
     table.insert(effects.unobserved, effect)
   end
-  report(world, effect)
+  report_step(world, effect)
   return effect
 end
 
@@ -101,6 +97,10 @@ function M.finish(world, effect)
     return
   end
   effect.ended_at, effect.after = world.now, collections.merge({}, world.counts)
+  -- A real world's clock stands still while the spec blocks, although time passes.
+  if effect.kind.effect.needs_time and effect.ended_at == effect.began_at and not world.is_real then
+    effect.has_hit = false
+  end
   remove(world.effects.open, effect)
   if not effect.kind.effect.is_lasting then
     remove(world.effects.unobserved, effect)
@@ -113,7 +113,7 @@ function M.hit(world, effect)
   if not effect.has_hit then
     effect.has_hit = true
     remove(world.effects.unobserved, effect)
-    report(world, effect)
+    report_step(world, effect)
   end
 end
 
@@ -216,6 +216,11 @@ function M.judge(world)
     hits[#hits + 1] = effect.has_hit and effect or nil
     if effect.fault.id then
       require_once("no fault of explore or swarm hit anything", effect.has_hit)
+    elseif effect.place and not effect.kind.effect.is_step then
+      -- A line of the spec gets a warning if none of its faults hits.
+      local warning = ("the fault at %s hit nothing: %s counts only if %s"):format(effect.place, effect.kind.name,
+        effect.kind.effect.text)
+      world.oversights[warning] = world.oversights[warning] ~= false and not effect.has_hit
     end
     if effect.requested then
       require_once(("the requested fault %s hit nothing"):format(effect.requested), effect.has_hit)

@@ -59,7 +59,7 @@ add {
 add {
   name = "pause", summary = "SIGSTOP, and SIGCONT at the end", verb = "paused",
   options = "nodes duration", takes_down = true, is_visible = true,
-  effect = { text = RUNS, at_start = is_up, until_up = true },
+  effect = { text = RUNS .. ", and time passes", at_start = is_up, until_up = true, needs_time = true },
   begin = each(function(node, fault)
     fault.ended[node] = node.state == "up" and node.boot or nil
     node:pause()
