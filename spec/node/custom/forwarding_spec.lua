@@ -110,6 +110,59 @@ describe("a proposal on a follower", function()
   end)
 end)
 
+describe("a leader that stops gracefully", function()
+  local LOAD = [[
+local task = require "lunode.task"
+return require("lunode.node").define { name = "test", start = function(self)
+  local state = self.state
+  state.raft = self:replicate { forward = true, state = {}, apply = function() return true end }
+  state.successes, state.errors = 0, {}
+  for _ = 1, 4 do
+    task.spawn(function()
+      while true do
+        if state.is_loaded then
+          local _, err = state.raft:propose "entry"
+          state.successes = state.successes + (err and 0 or 1)
+          state.errors[#state.errors + 1] = err and err.code .. ": " .. err.message
+        end
+        task.sleep(0.05 * math.random()) -- the rate of the load
+      end
+    end)
+  end
+end }]]
+
+  for name, slow_down in pairs {
+    ["if its successor has the fastest disk"] = function(world, leader, follower)
+      world:fault { kind = "disk_latency", nodes = { leader, follower }, seconds = 0.03, duration = 10 }
+    end,
+    ["if a follower learns late of its successor"] = function(world, _, follower)
+      world:fault { kind = "latency", nodes = { follower }, latency = 0.04, duration = 10 }
+    end,
+  } do
+    sim_it("fails no forwarded proposal " .. name, { seeds = 2 }, function(world)
+      local cluster, leader = world:cluster(tmp.write(tmp.dir() .. "/node.lua", LOAD), 3), nil
+      world:eventually("a leader", function()
+        leader = cluster:get "n1" and cluster:get("n1").state.raft:status().leader
+        return leader
+      end)
+      world:run(0.5)
+      local followers = { leader == "n1" and "n2" or "n1", leader == "n3" and "n2" or "n3" }
+      local function proposals_succeed()
+        for _, id in ipairs(followers) do
+          local state = cluster:get(id).state
+          state.is_loaded, state.successes = true, 0
+          world:eventually("proposals succeed", function() return state.successes >= 8 end)
+          assert.same({}, state.errors)
+        end
+      end
+      slow_down(world, leader, followers[1])
+      proposals_succeed()
+      cluster:stop(leader)
+      proposals_succeed()
+    end)
+  end
+end)
+
 describe("a read on a follower", function()
   it("waits for the next leader", function()
     local world, leader, follower, read = start { forward = false }

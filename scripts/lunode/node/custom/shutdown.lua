@@ -51,9 +51,7 @@ function M.run(self)
     task.sleep(POLL)
   until not self.links:is_busy() or loop.now() >= deadline
   if self.replicated and not self.closed then
-    return self.replicated:stop(function()
-      self:close()
-    end)
+    self.replicated:stop()
   end
   self:close()
 end
