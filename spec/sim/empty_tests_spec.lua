@@ -202,7 +202,7 @@ describe("a function of the spec that a node calls", function()
         world:run(1)
         return drawn
       end
-      sim_it("a", { seeds = 1 }, function(world) print(run(world), math.random(1 << 40)) end)
+      sim_it("a", { seeds = 1 }, function(world) print(run(world)) end)
       it("b", function() print(run(require("lunode.sim").new())) end)]]
     local function drawn()
       return kit.passes(text, "2 passed"):match "drew [^\n]*\ndrew [^\n]*"

@@ -2,7 +2,7 @@
 -- globals. So that the seed still repeats, these then follow the node that runs:
 --
 --   require                   gives it the node's modules of lunode
---   math.random               draws the node's numbers
+--   math.random               draws the node's numbers, unless it has seeded Lua's own generator
 --   os.time, os.date          read the node's clock
 --   pairs                     has a fixed order
 --
@@ -14,7 +14,8 @@ local M = {}
 
 local LIBRARY = debug.getinfo(1, "S").source:match "^(@.*/)sim/spec_globals%.lua$" or "\0"
 
-local pairs, random, clock, date, time = pairs, math.random, os.clock, os.date, os.time
+local pairs, random, randomseed = pairs, math.random, math.randomseed
+local clock, date, time = os.clock, os.date, os.time
 
 local running ---@type lunode.sim.world?
 
@@ -36,18 +37,26 @@ local function note(caller, what)
 end
 
 local function lent_random(...)
-  local node = running and running.current
-  return (node and node.env.math.random or random)(...)
+  local node = running and not running.is_seeded and running.current
+  return (node and node.lent.random or random)(...)
+end
+
+-- The test's body may give the same seed, and expect the same numbers.
+local function lent_randomseed(...)
+  if running then
+    running.is_seeded = select("#", ...) > 0
+  end
+  return randomseed(...)
 end
 
 local function lent_time(fields)
   local node = fields == nil and running and running.current
-  return (node and node.env.os.time or time)(fields)
+  return (node and node.lent.time or time)(fields)
 end
 
 local function lent_date(format, at)
   local node = at == nil and running and running.current
-  return (node and node.env.os.date or date)(format, at)
+  return (node and node.lent.date or date)(format, at)
 end
 
 -- A spec may measure its nodes' CPU time with it, so it stays the real one.
@@ -95,8 +104,9 @@ end
 
 -- Each has a table, a field, its original value and its replacement.
 local LENT = {
-  { _G, "pairs", pairs, lent_pairs }, { math, "random", random, lent_random }, { os, "clock", clock, lent_clock },
-  { os, "date", date, lent_date }, { os, "time", time, lent_time },
+  { _G, "pairs", pairs, lent_pairs },
+  { math, "random", random, lent_random }, { math, "randomseed", randomseed, lent_randomseed },
+  { os, "clock", clock, lent_clock }, { os, "date", date, lent_date }, { os, "time", time, lent_time },
 }
 
 ---Replaces the globals, except those for which the spec has stubs.

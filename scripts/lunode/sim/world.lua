@@ -50,6 +50,7 @@ local M = {}
 ---  and the operations of histories that have begun, ended and succeeded
 ---@field effects lunode.sim.effects  what the faults have done
 ---@field unrepeatable string?  why the seed may not repeat; see lunode.sim.spec_globals
+---@field is_seeded boolean?  a function of the spec has called `math.randomseed` with a seed while the world ran
 ---@field warnings table<string, string>  by subject: the runner prints the first of each from a seed that passes
 ---@field exercised table<string, boolean>  by the warning that the runner prints if no seed makes it true
 ---@field oversights table<string, boolean>  by the warning that the runner prints if it is true in every seed

@@ -198,7 +198,6 @@ local function attempt(self, seed, keep, records, attach)
   local options = collections.merge({}, self.options.world)
   keep = keep or options.keep
   options.seed, options.keep = seed, keep
-  math.randomseed(seed) -- for the body, and for its callbacks outside of nodes
   collections.merge(decide.counts, { histories = 0, undecided = 0, violated = 0, empty = 0 })
   options.trace = records or options_of_run.trace and MAX_RECORDS or options.trace
   local result = { seed = seed, keep = keep, world = (self.new_world or simulated_world)(options), late = false }
@@ -231,7 +230,6 @@ local function attempt(self, seed, keep, records, attach)
   ok = try(harness.run_hooks, "after_each") and ok and try(check_seed, self, result)
   decide.undecided_passes, decide.unchecked_histories, harness.on_assertion = false, nil, nil
   text_file.on_spec_module = nil
-  math.randomseed()
   if ok then
     return result
   elseif is_pending(result.err) then
