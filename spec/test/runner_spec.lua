@@ -320,10 +320,15 @@ describe("a run of specs", function()
     local text = [[local h before_each(function() h = require("lunode.sim.history").new() end)
       it("is empty", function() h:unknown(h:invoke(1, "read", "x")) assert(h:check "register") end)
       it("is violated", function() h:ok(h:invoke(1, "read", "x"), 5) h:check "register" end)
+      it("is undecided", function()
+        for _, op in ipairs { h:invoke(1, "write", "x", 1), h:invoke(2, "write", "x", 2) } do h:ok(op) end
+        h:ok(h:invoke(1, "read", "x"), 1)
+        assert.equal("EUNDECIDED", (select(3, h:check("register", { steps = 1 }))))
+      end)
       it("is unchecked", function() h:ok(h:invoke(1, "read", "x"), 5) end)
       it("is checked", function() h:ok(h:invoke(1, "read", "x")) assert(h:check "register") end)]]
-    assert.matches("were empty.*did not fail the test.*never checked", kit.passes(text, "4 passed"))
-    kit.fails(text, "a strict test has warnings: 1 of 1 histories were empty", "2 passed, 2 failed", { "--strict" })
+    assert.matches("were empty.*did not fail the test.*never checked", kit.passes(text, "5 passed"))
+    kit.fails(text, "a strict test has warnings: 1 of 1 histories were empty", "3 passed, 2 failed", { "--strict" })
   end)
 
   it("lets a real node of describe_both read the project's files, without its stores", function()

@@ -13,6 +13,7 @@ local CONVENTIONAL = { "_spec%.lua$" }
 local BUSTED_PATTERN = "_spec" -- its default
 local VENDORED = collections.set_of { "lua_modules", "node_modules", "third_party", "vendor" }
 local DEPENDENCIES = collections.set_of { "deps", "external", "lib", "libs" } -- these may have the project's code too
+local OWN_PACKAGES = collections.set_of { "lib", "libs" }
 local TESTS = collections.set_of { "spec", "specs", "test", "tests" } -- the project's own, whatever they contain
 local DOUBT = "--strict: the specs in %s were skipped, and may be the project's own; name the directories to test, "
   .. "as in `lunode test .` or `lunode test spec`, or move libraries to vendor/"
@@ -50,7 +51,8 @@ end
 
 -- A project may keep its own packages in libs/, each with a rockspec. A submodule is a repository of its own.
 local function may_be_own(dir)
-  return fs.kind(dir) == "directory" and not VENDORED[dir:match "[^/]*$"] and not fs.kind(dir .. "/.git")
+  local parent, name = dir:match "([^/]*)/([^/]*)$"
+  return OWN_PACKAGES[parent] and fs.kind(dir) == "directory" and not VENDORED[name] and not fs.kind(dir .. "/.git")
 end
 
 -- Why a search of the whole project skips a file: the outermost library that contains it, or the file itself if it is

@@ -1,5 +1,6 @@
 -- Gives the histories of a plain `it` the warnings that sim_it has: empty, undecided, violated in vain, never checked.
--- All but a violation fail it under --strict: a plain test may expect one, and has no option `allow`.
+-- They fail it under --strict, except for a verdict that `check` has returned: a plain test may expect that, and has no
+-- option `allow`.
 
 local collections = require "lunode.collections"
 local decide = require "lunode.sim.history.decide"
@@ -21,7 +22,7 @@ end
 ---@param warning string
 ---@return boolean
 function M.is_advisory(warning)
-  return warning:find "had a violation" ~= nil
+  return (warning:find "had a violation" or warning:find "were undecided") ~= nil
 end
 
 ---@return string[] warnings
