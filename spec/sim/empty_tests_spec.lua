@@ -27,9 +27,10 @@ local PRELUDE = [[
     world:run(0.1)
     assert(world:run_until(function() return fn == idle or fault.effect.has_hit end))
   end
-  local function read(world)
+  local function read(world, meanwhile)
     local h = require("lunode.sim.history").new { world = world }
     h:ok(h:invoke("ann", "read", "x"))
+    if meanwhile then meanwhile() end
     assert(h:check "register")
   end
 ]]
@@ -41,7 +42,8 @@ local IN_BOTH = {
   { "hit nothing: split counts only if it drops a packet", "idle", "chatty",
     [[cut(world, %s, { { "a" }, { "b" } })]] },
   { "no operation met a fault", "", "read(world)",
-    [[pair(world, idle) read(world) world:fault { kind = "pause", duration = 0.01 } world:run(0.05) %s]] },
+    [[pair(world, idle)
+      read(world, function() world:fault { kind = "pause", duration = 0.01 } world:run(0.05) end) %s]] },
   { "ignores the option seconds; the options of pause are nodes, duration", "seconds", "duration",
     [[pair(world, idle) world:fault { kind = "pause", %s = 2 } world:run(0.05)]] },
   { "ignores the option flapping", ", flapping = 1", "",
@@ -111,8 +113,8 @@ describe("an empty test", function()
     local out = kit.passes(PRELUDE .. [[
       sim_it("a", { seeds = 1 }, function(world)
         pair(world, idle) read(world)
-        world:kill "a" world:kill "a" read(world)
-        world:kill "b" world:run(1)
+        world:kill "a" world:kill "a"
+        read(world, function() world:kill "b" world:run(1) end)
       end)]], "1 passed")
     kit.has("; 3 injected, 1 effective faults, 2 operations succeeded, 1 of them during the faults", out)
   end)
@@ -127,6 +129,7 @@ describe("an empty test", function()
       return kit.run({}, { ... })
     end
     assert.equal(0, (run("vendor/auth", "--strict")))
+    assert.equal(0, (run("deps/auth", "--strict")))
     assert.equal(0, (run "libs/auth"))
     local code, out = run("libs/auth", "--strict")
     assert.equal(1, code)

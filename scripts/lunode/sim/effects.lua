@@ -22,12 +22,14 @@ local UNTESTED = {
 ---@field event? string  see `note`
 ---@field until_up? boolean  it is over as soon as all its nodes run again
 ---@field is_lasting? boolean  its consequences remain after its end
+---@field outlives_sender? boolean  its event counts also after the sender has ended
 ---@field is_step? boolean  a directed test waits for it, as for `world:when`
 
 ---@class lunode.sim.effect
 ---@field kind lunode.sim.kind
 ---@field fault table  with `nodes`, `names` and `text`, and perhaps `links` and `id`
 ---@field has_hit boolean
+---@field is_lasting boolean?  as for its kind
 ---@field began_at number
 ---@field ended_at number?
 ---@field before table  `world.counts` and the world's steps at its start
@@ -52,6 +54,14 @@ local function remove(list, effect)
   end
 end
 
+local function has_target(fault)
+  local sides = 0
+  for _, group in ipairs(fault.groups or {}) do
+    sides = sides + (group[1] and 1 or 0)
+  end
+  return fault.nodes[1] or fault.from and fault.from[1] or sides > 1
+end
+
 -- A line of the spec gets a warning if none of its faults hits.
 local function report(world, effect)
   local kind, place = effect.kind, effect.place
@@ -59,8 +69,14 @@ local function report(world, effect)
     local warning = ("no event matched the %s at %s"):format(kind.name, place)
     world.exercised[warning] = world.exercised[warning] or effect.has_hit
   elseif place then
-    local warning = ("the fault at %s hit nothing: %s counts only if %s"):format(place, kind.name, kind.effect.text)
-    world.oversights[warning] = world.oversights[warning] ~= false and not effect.has_hit
+    local missed = ("the fault at %s hit nothing: %s counts only if %s"):format(place, kind.name, kind.effect.text)
+    local empty = ("the fault at %s hit nothing: it names no node, or a side is empty"):format(place)
+    if effect.has_hit then
+      world.oversights[missed], world.oversights[empty] = false, false
+    else
+      local warning = has_target(effect.fault) and missed or empty
+      world.oversights[warning] = world.oversights[warning] ~= false
+    end
   end
 end
 
@@ -74,7 +90,7 @@ end
 function M.begin(world, kind, fault)
   local rule, effects = assert(kind.effect), world.effects
   local effect = {
-    kind = kind, fault = fault, has_hit = false, began_at = world.now,
+    kind = kind, fault = fault, has_hit = false, is_lasting = rule.is_lasting, began_at = world.now,
     before = collections.merge({ steps = world.steps }, world.counts),
     place = not fault.id and ignored.position() or nil,
   }
@@ -102,7 +118,7 @@ function M.finish(world, effect)
   end
   effect.ended_at, effect.after = world.now, collections.merge({}, world.counts)
   remove(world.effects.open, effect)
-  if not effect.kind.effect.is_lasting then
+  if not (effect.is_lasting or effect.kind.effect.event == "boot") then -- the spec may start the node later
     remove(world.effects.unobserved, effect)
   end
 end
@@ -136,8 +152,8 @@ function M.note(world, event, subject)
   local unobserved = world.effects.unobserved
   for i = #unobserved, 1, -1 do
     local effect = unobserved[i]
-    local fault = effect.fault
-    if effect.kind.effect.event == event and M.is_running(subject)
+    local fault, rule = effect.fault, effect.kind.effect
+    if rule.event == event and M.is_running(rule.outlives_sender and subject.to or subject)
       and collections.index_of(subject.from and fault.links or fault.nodes, subject) then
       M.hit(world, effect)
     end
@@ -167,16 +183,28 @@ end
 -- ---------------------------------------------------------------- verdicts
 
 local function is_before_operations(effect)
-  return effect.after ~= nil and effect.after.calls == 0 and not effect.kind.effect.is_lasting
+  return effect.after ~= nil and effect.after.calls == 0 and not effect.is_lasting
+end
+
+-- The body calls such a node without running the world.
+local function has_driven_node(fault)
+  for _, target in ipairs(fault.nodes) do
+    if not (target.node or target).source then
+      return true
+    end
+  end
+  return false
 end
 
 -- A fault can affect the operations that follow it, and the data of earlier ones. Without a history, the world cannot
--- know what the test checks, so it is enough that it has run.
+-- know what the test checks, so it is enough that it has run. That also holds once the test is done with its histories
+-- and goes on with faults of its own.
 local function was_tested(world, effect)
-  if world.counts.calls == 0 then
-    return world.now > effect.began_at or world.steps > effect.before.steps
+  local counts, before = world.counts, effect.before
+  if counts.calls == 0 or effect.place and counts.checks == before.checks then
+    return world.now > effect.began_at or world.steps > before.steps or has_driven_node(effect.fault)
   end
-  return world.counts.returns > effect.before.returns and not is_before_operations(effect)
+  return counts.returns > before.returns and not is_before_operations(effect)
 end
 
 ---@param world lunode.sim.world

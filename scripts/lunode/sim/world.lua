@@ -46,8 +46,8 @@ local M = {}
 ---@field watch? fun()    called now and then while it runs: for who limits the real time that it takes
 ---@field calls integer  into nodes' code: timers, deliveries, connects, …
 ---@field steps integer  events so far
----@field counts {faults: integer, calls: integer, returns: integer, succeeded: integer}  the faults that were injected,
----  and the operations of histories that have begun, ended and succeeded
+---@field counts {faults: integer, calls: integer, returns: integer, succeeded: integer, checks: integer}  the faults
+---  that were injected, the operations of histories that have begun, ended and succeeded, and their checks
 ---@field effects lunode.sim.effects  what the faults have done
 ---@field unrepeatable string?  why the seed may not repeat; see lunode.sim.spec_globals
 ---@field is_seeded boolean?  a function of the spec has called `math.randomseed` with a seed while the world ran
@@ -147,7 +147,7 @@ function M.new(options)
     unchecked_histories = {}, -- a warning for each
     calm_seeds = 7,
     planned_at = nil, -- when explore or swarm was last called
-    counts = { faults = 0, calls = 0, returns = 0, succeeded = 0 },
+    counts = { faults = 0, calls = 0, returns = 0, succeeded = 0, checks = 0 },
     traffic = {},
     fault_log = {},
     timed_out_at = nil, -- when run_until last gave up

@@ -201,7 +201,7 @@ add {
 add {
   name = "hold", summary = "TCP data and datagrams in one direction wait for the end", verb = "held",
   options = "from to duration", check = needs_ends, cuts = true, is_visible = true,
-  effect = { text = "it holds a message between running nodes", event = "hold" },
+  effect = { text = "it holds a message for a running node", event = "hold", outlives_sender = true },
   begin = function(net, fault)
     each_link(net, fault.from, fault.to, function(link) table.insert(fault.links, link) end)
     for _, link in ipairs(fault.links) do
@@ -420,7 +420,7 @@ end
 add {
   name = "reset", summary = "connections are reset",
   options = "nodes", check = needs_nodes, at_once = true,
-  effect = { text = CONNECTED },
+  effect = { text = CONNECTED, is_lasting = true },
   begin = function(_, fault)
     each_connection(fault, function(socket)
       socket:sever()
