@@ -230,6 +230,35 @@ it("a fault ends when its nodes run again, also before its planned end", functio
   assert.same({ 1, 2, 3, 5 }, { kill.began_at, kill.ended_at, pause.began_at, pause.ended_at })
 end)
 
+describe("a fault of a link", function()
+  local world
+  before_each(function()
+    world = sim.new()
+    world:node("a", function() require("lunode.udp").bind("0.0.0.0", 7, { on_message = function() end }) end)
+    world:node("b", function()
+      local socket = require("lunode.udp").bind("0.0.0.0", 7, { on_message = function() end })
+      require("lunode.loop").timer(2, function() socket:send("x", "127.1.0.1", 7) end)
+    end)
+  end)
+
+  it("does not count for a packet that a later fault holds", function()
+    local early = world:fault { kind = "hold", from = { "b" }, to = { "a" }, duration = 1 }
+    world:run(1.5)
+    local late = world:hold("b", "a")
+    world:run(1)
+    assert.same({ false, true }, { early.effect.has_hit, late.effect.has_hit })
+  end)
+
+  it("that waits for a datagram is a step that must happen", function()
+    world:fault { kind = "drop_datagram", from = { "b" }, to = { "a" } }
+    local warning, has_happened = next(world.exercised)
+    assert.matches("^no event matched the drop_datagram at ", warning)
+    assert.is_false(has_happened)
+    world:run(3)
+    assert.is_true(world.exercised[warning])
+  end)
+end)
+
 -- `lunode test --rewrite` updates it.
 it("the manual's table has what the records say", function()
   local function explored(kind)
