@@ -23,12 +23,14 @@ local UNTESTED = {
 ---@field until_up? boolean  it is over as soon as all its nodes run again
 ---@field needs_time? boolean  it does nothing if it ends at the instant at which it began
 ---@field is_lasting? boolean  its consequences remain after its end
+---@field outlives_sender? boolean  its event counts also after the sender has ended
 ---@field is_step? boolean  a directed test waits for it, as for `world:when`
 
 ---@class lunode.sim.effect
 ---@field kind lunode.sim.kind
 ---@field fault table  with `nodes`, `names` and `text`, and perhaps `links` and `id`
 ---@field has_hit boolean
+---@field is_lasting boolean?  as for its kind
 ---@field began_at number
 ---@field ended_at number?
 ---@field before table  `world.counts` and the world's steps at its start
@@ -70,7 +72,7 @@ end
 function M.begin(world, kind, fault)
   local rule, effects = assert(kind.effect), world.effects
   local effect = {
-    kind = kind, fault = fault, has_hit = false, began_at = world.now,
+    kind = kind, fault = fault, has_hit = false, is_lasting = rule.is_lasting, began_at = world.now,
     before = collections.merge({ steps = world.steps }, world.counts),
     place = not fault.id and ignored.position() or nil,
   }
@@ -102,7 +104,7 @@ function M.finish(world, effect)
     effect.has_hit = false
   end
   remove(world.effects.open, effect)
-  if not effect.kind.effect.is_lasting then
+  if not (effect.is_lasting or effect.kind.effect.event == "boot") then -- the spec may start the node later
     remove(world.effects.unobserved, effect)
   end
 end
@@ -136,8 +138,8 @@ function M.note(world, event, subject)
   local unobserved = world.effects.unobserved
   for i = #unobserved, 1, -1 do
     local effect = unobserved[i]
-    local fault = effect.fault
-    if effect.kind.effect.event == event and M.is_running(subject)
+    local fault, rule = effect.fault, effect.kind.effect
+    if rule.event == event and M.is_running(rule.outlives_sender and subject.to or subject)
       and collections.index_of(subject.from and fault.links or fault.nodes, subject) then
       M.hit(world, effect)
     end
@@ -167,16 +169,41 @@ end
 -- ---------------------------------------------------------------- verdicts
 
 local function is_before_operations(effect)
-  return effect.after ~= nil and effect.after.calls == 0 and not effect.kind.effect.is_lasting
+  return effect.after ~= nil and effect.after.calls == 0 and not effect.is_lasting
+end
+
+-- The body calls such a node without running the world.
+local function has_driven_node(fault)
+  for _, target in ipairs(fault.nodes) do
+    if not (target.node or target).source then
+      return true
+    end
+  end
+  return false
+end
+
+local function has_run_since(world, effect)
+  return world.now > effect.began_at or world.steps > effect.before.steps or has_driven_node(effect.fault)
 end
 
 -- A fault can affect the operations that follow it, and the data of earlier ones. Without a history, the world cannot
 -- know what the test checks, so it is enough that it has run.
 local function was_tested(world, effect)
   if world.counts.calls == 0 then
-    return world.now > effect.began_at or world.steps > effect.before.steps
+    return has_run_since(world, effect)
   end
   return world.counts.returns > effect.before.returns and not is_before_operations(effect)
+end
+
+-- A test that is done with its histories may go on with faults and assertions of its own. Nothing shows whether it
+-- does, so such a fault is not counted, but causes no warning either.
+local function may_have_tested(world, hits)
+  for _, effect in ipairs(hits) do
+    if effect.place and world.counts.checks == effect.before.checks and has_run_since(world, effect) then
+      return true
+    end
+  end
+  return M.count(world) > 0
 end
 
 ---@param world lunode.sim.world
@@ -204,6 +231,27 @@ local function why_untested(world, hits)
   return are_early and UNTESTED.early or UNTESTED.unmet
 end
 
+local function has_target(fault)
+  local sides = 0
+  for _, group in ipairs(fault.groups or {}) do
+    sides = sides + (group[1] and 1 or 0)
+  end
+  return fault.nodes[1] or fault.from and fault.from[1] or sides > 1
+end
+
+-- A line of the spec gets a warning if none of its faults hits.
+local function report_miss(world, effect)
+  local kind, place = effect.kind, effect.place
+  local missed = ("the fault at %s hit nothing: %s counts only if %s"):format(place, kind.name, kind.effect.text)
+  local empty = ("the fault at %s hit nothing: it names no node, or a side is empty"):format(place)
+  if effect.has_hit then
+    world.oversights[missed], world.oversights[empty] = false, false
+  else
+    local warning = has_target(effect.fault) and missed or empty
+    world.oversights[warning] = world.oversights[warning] ~= false
+  end
+end
+
 ---Adds the warnings about the faults of a test that has ended. Chance may leave one seed's faults without effect, so
 ---the runner prints them only if no seed does better.
 ---@param world lunode.sim.world
@@ -217,16 +265,13 @@ function M.judge(world)
     if effect.fault.id then
       require_once("no fault of explore or swarm hit anything", effect.has_hit)
     elseif effect.place and not effect.kind.effect.is_step then
-      -- A line of the spec gets a warning if none of its faults hits.
-      local warning = ("the fault at %s hit nothing: %s counts only if %s"):format(effect.place, effect.kind.name,
-        effect.kind.effect.text)
-      world.oversights[warning] = world.oversights[warning] ~= false and not effect.has_hit
+      report_miss(world, effect)
     end
     if effect.requested then
       require_once(("the requested fault %s hit nothing"):format(effect.requested), effect.has_hit)
     end
   end
-  if hits[1] and M.count(world) == 0 then
+  if hits[1] and not may_have_tested(world, hits) then
     exercised[why_untested(world, hits)] = false
   elseif hits[1] then
     for _, warning in pairs(UNTESTED) do
