@@ -12,8 +12,12 @@ local SERVICE = ([[
     return "done"
   end
   return require("lunode.service").define {
-    name = "app", settings = { port = 9000 }, write = { work = work },
-    read = { count = function(ctx) return ctx.store:get "count" or 0 end },
+    name = "app", settings = { port = 9000 },
+    write = { work = work, set = function(ctx, value) return ctx.store:put("value", value) or "done" end },
+    read = {
+      count = function(ctx) return ctx.store:get "count" or 0 end,
+      get = function(ctx) return ctx.store:get "value" end,
+    },
     protocol = { port = "port", decoder = "line", request = function(client) client:call "work" end },
   }]]):format(COST)
 
@@ -53,8 +57,8 @@ end
 
 local REQUESTS = {
   HTTP = { 8000, "POST /work HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n", "^HTTP/1.1 200" },
-  Redis = { 6379, "*1\r\n$4\r\nwork\r\n", "done" },
-  ["foreign RPC"] = { 7000, "\x94\x00\x01\xa4work\x90", "done" },
+  Redis = { 6379, "*1\r\n$4\r\nwork\r\n", "done", first = "*2\r\n$3\r\nset\r\n$5\r\nfirst\r\n" },
+  ["foreign RPC"] = { 7000, "\x94\x00\x01\xa4work\x90", "done", first = "\x94\x00\x01\xa3set\x91\xa5first" },
 }
 
 -- Makes a call on a connection of its own, and hangs up after `patience` seconds.
@@ -93,6 +97,7 @@ for _, role in ipairs { "leader", "follower" } do
             patient = patient or i > 4 * 3 / COST and task.spawn(call, require, host, request, 30)
             task.sleep(COST / 3)
           end
+          task.sleep(1) -- for the last calls
           local is_served = patient:join()
           return done, is_served
         end)
@@ -113,6 +118,46 @@ for _, role in ipairs { "leader", "follower" } do
         return count(require, host)
       end))
     end)
+
+    for _, length in ipairs { 1, 10 } do
+      it(("pipelines of %d from Redis clients that close their sending side later"):format(length), function()
+        assert.equal(40, run(role, function(require, host)
+          local task = require "lunode.task"
+          for _ = 1, 40 // length do
+            task.spawn(function()
+              local stream = assert(task.connect(host, 6379))
+              stream:write(REQUESTS.Redis[2]:rep(length))
+              task.sleep(0.2)
+              stream:shutdown()
+              repeat until not stream:read()
+            end)
+          end
+          task.sleep(1)
+          return count(require, host)
+        end))
+      end)
+    end
+
+    for _, protocol in ipairs { "Redis", "foreign RPC" } do
+      it(("the call of a %s client that has closed at once, before later calls"):format(protocol), function()
+        assert.equal("second", run(role, function(require, host)
+          local task = require "lunode.task"
+          local peer = require("lunode.rpc").peer(host .. ":7000", { timeout = 30 })
+          for _ = 1, 40 do
+            peer:notify "work"
+          end
+          task.sleep(0.1)
+          local stream = assert(task.connect(host, REQUESTS[protocol][1]))
+          stream:write(REQUESTS[protocol].first)
+          stream:close()
+          task.spawn(call, require, host, REQUESTS.HTTP, 1)
+          task.sleep(0.3)
+          assert(peer:call("set", { "second" }))
+          task.sleep(2)
+          return peer:call "get"
+        end))
+      end)
+    end
 
     it("the commands of a single Redis client that closes later", function()
       assert.equal(40, run(role, function(require, host)
