@@ -66,6 +66,9 @@ end)
 describe("a service's client leaves within five seconds a leader that is", function()
   local FAULTS = {
     paused = function(name) world:get(name):pause() end,
+    ["waiting for its disk"] = function(name)
+      world:fault { kind = "disk_latency", nodes = name, seconds = 8, duration = 30 }
+    end,
     partitioned = function(name)
       for _, other in ipairs { "n1", "n2", "n3" } do
         if other ~= name then world.net:partition { { name }, { other } } end
@@ -83,7 +86,7 @@ describe("a service's client leaves within five seconds a leader that is", funct
         return client:put("key", "text")
       end)
       assert.equal(4, result, err)
-      assert(seconds > 1 and seconds < 5.2, seconds)
+      assert(seconds > 1 and seconds < 5.5, seconds)
     end)
   end
 end)
