@@ -119,7 +119,7 @@ describe("when another group's leader freezes", function()
       assert.equal(#client.commands, #client.replies)
     end
     assert.matches("^UNKNOWN", clients[1].replies[1].err)
-    assert.matches("^CLUSTERDOWN", clients[2].replies[1].err)
+    assert.matches("^CLUSTERDOWN This node cannot reach", clients[2].replies[1].err)
     assert.same({ 1 }, ask(world, "g2-1", { "DEL", KEY }))
     ask(world, survivor, { "RPUSH", KEY .. "jobs", "job" })
     assert.same({ KEY .. "jobs", "job" }, popper:reply())
@@ -216,7 +216,7 @@ describe("a subscriber of a shard channel", function()
   sim_it("is refused while the channel's group is down", { seeds = 1 }, function(world)
     kit.start(world, { g1 = 1, g2 = 1 })
     world:pause "g1-1"
-    assert.matches("^CLUSTERDOWN", subscribe(world, "g2-1", "SSUBSCRIBE", KEY).reply)
+    assert.matches("^CLUSTERDOWN This node cannot reach", subscribe(world, "g2-1", "SSUBSCRIBE", KEY).reply)
   end)
 end)
 

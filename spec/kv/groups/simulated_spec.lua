@@ -151,7 +151,8 @@ describe("a node of one of many groups", function()
       }
       world:crash "g2-1"
       for _, words in ipairs(changes) do
-        assert.matches("^CLUSTERDOWN Only some shards have", kv_kit.ask_at(world, first, words)[1].err, words[1])
+        local err = kv_kit.ask_at(world, first, words)[1].err
+        assert.matches("^CLUSTERDOWN Only some shards have .* is unavailable", err, words[1])
       end
       world:restart "g2-1"
       kit.wait(world, groups)

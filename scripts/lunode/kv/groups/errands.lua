@@ -75,7 +75,7 @@ function M.offer(router, group, entry, args)
   send(router, group, entry, args, ignore, 2, BRIEFLY)
 end
 
-local NOT_EXECUTED = { CLUSTERDOWN = "has no leader or is behind", MISCONF = "has a full disk", TRYAGAIN = "is busy" }
+local NOT_EXECUTED = { CLUSTERDOWN = "is unavailable", MISCONF = "has a full disk", TRYAGAIN = "is busy" }
 
 ---The error for a command that several shards have answered, if any has failed. A refusal says that nothing was
 ---executed, which is untrue for a write that another shard has accepted.

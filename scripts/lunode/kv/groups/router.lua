@@ -413,7 +413,7 @@ function methods:send(call)
   elseif call.is_early and call.session.closed then -- it may have been turned out: kv.groups.common
     return
   elseif not call.entry.write and call.number < route.in_doubt then -- it might see that later write
-    return self:finish(call, resp.encode(errors.DOWN))
+    return self:finish(call, resp.encode(errors.UNREACHABLE))
   elseif must_wait(self, call, route) then
     return park(self, call, 0)
   elseif not call.whole and key_slots.of(call.entry, call.args) == false then
@@ -551,14 +551,14 @@ end
 function methods:was_lost(call, was_sent, address)
   self.groups:is_gone(address)
   if not call.session then
-    return call.on_done and call.on_done(resp.encode(errors.DOWN))
+    return call.on_done and call.on_done(resp.encode(errors.UNREACHABLE))
   end
   call.order:land(1)
   if was_sent and call.entry.write then
     route_of(call).in_doubt = call.number
     return self:finish(call, resp.encode(errors.UNKNOWN))
   end
-  conclude(self, call, resp.encode(errors.DOWN), errors.refusal_of(errors.DOWN))
+  conclude(self, call, resp.encode(errors.UNREACHABLE), errors.refusal_of(errors.UNREACHABLE))
 end
 
 -- ---------------------------------------------------------------- what other modules ask

@@ -314,7 +314,7 @@ function methods:admit()
     if is_ready then
       self.router:run_locally(call)
     elseif loop.now() >= call.deadline then
-      self.router:finish(call, resp.encode(errors.DOWN))
+      self.router:finish(call, resp.encode(errors.UNREACHABLE))
       self.changes = nil
     else
       self.waiting[#self.waiting + 1] = call
