@@ -63,6 +63,24 @@ describe("a service's client stays with a member", function()
   end
 end)
 
+it("a service's client stays with a member that answers its other calls when one call times out", function()
+  local addresses = start(3)
+  world:get(addresses[2]:match "%w+"):pause()
+  local seconds, result, err = run(function(require)
+    local task, client = require "lunode.task", require("lunode.service").connect(addresses)
+    assert(client:think(0))
+    local short = task.spawn(client.think, client, 0.1)
+    local long = task.spawn(function()
+      task.sleep(0.05)
+      return client:call("think", { 1 }, { timeout = 0.5 })
+    end)
+    assert(short:join() and not long:join())
+    return client:put("key", "text")
+  end)
+  assert.equal(4, result, err)
+  assert(seconds < 2, seconds)
+end)
+
 describe("a service's client leaves within five seconds a leader that is", function()
   local FAULTS = {
     paused = function(name) world:get(name):pause() end,
