@@ -141,6 +141,25 @@ for at, role in ipairs { "leader", "follower" } do
   end)
 end
 
+it("a new leader commits a part of a backlog that is too large for its links", function()
+  local addresses = start(3)
+  for _, pair in ipairs { { "n1", "n2" }, { "n1", "n3" }, { "n2", "n3" } } do
+    world.net:between(pair[1], pair[2], { bandwidth = 100000 })
+  end
+  local _, done = run(function(require)
+    local task, tasks, done = require "lunode.task", {}, 0
+    local client = require("lunode.service").connect({ addresses[1] }, { timeout = 8 })
+    for i = 1, 90 do
+      tasks[i] = task.spawn(client.put, client, "key" .. i, ("x"):rep(20000))
+    end
+    for _, each in ipairs(tasks) do
+      done = done + (each:join() and 1 or 0)
+    end
+    return done
+  end)
+  assert(done >= 30, done) -- the links carry 40
+end)
+
 describe("a call between members", function()
   for _, method in ipairs { "call", "all", "quorum" } do
     it("has its caller's deadline only with inherit_deadline: " .. method, function()
