@@ -81,6 +81,25 @@ it("a service's client stays with a member that answers its other calls when one
   assert(seconds < 2, seconds)
 end)
 
+it("a service's client stays with a member when a burst fills its own send queue", function()
+  local addresses = start(3)
+  world:get(addresses[2]:match "%w+"):pause()
+  local seconds, done = run(function(require)
+    local task, tasks, done = require "lunode.task", {}, 0
+    local client = require("lunode.service").connect(addresses)
+    assert(client:think(0))
+    for i = 1, 8 do
+      tasks[i] = task.spawn(client.put, client, "key", ("x"):rep(300000))
+    end
+    for _, each in ipairs(tasks) do
+      done = done + (each:join() and 1 or 0)
+    end
+    return done
+  end)
+  assert.equal(8, done)
+  assert(seconds < 2, seconds)
+end)
+
 describe("a service's client leaves within five seconds a leader that is", function()
   local FAULTS = {
     paused = function(name) world:get(name):pause() end,
