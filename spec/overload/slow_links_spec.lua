@@ -63,6 +63,43 @@ describe("a service's client stays with a member", function()
   end
 end)
 
+it("a service's client stays with a member that answers its other calls when one call times out", function()
+  local addresses = start(3)
+  world:get(addresses[2]:match "%w+"):pause()
+  local seconds, result, err = run(function(require)
+    local task, client = require "lunode.task", require("lunode.service").connect(addresses)
+    assert(client:think(0))
+    local short = task.spawn(client.think, client, 0.1)
+    local long = task.spawn(function()
+      task.sleep(0.05)
+      return client:call("think", { 1 }, { timeout = 0.5 })
+    end)
+    assert(short:join() and not long:join())
+    return client:put("key", "text")
+  end)
+  assert.equal(4, result, err)
+  assert(seconds < 2, seconds)
+end)
+
+it("a service's client stays with a member when a burst fills its own send queue", function()
+  local addresses = start(3)
+  world:get(addresses[2]:match "%w+"):pause()
+  local seconds, done = run(function(require)
+    local task, tasks, done = require "lunode.task", {}, 0
+    local client = require("lunode.service").connect(addresses)
+    assert(client:think(0))
+    for i = 1, 8 do
+      tasks[i] = task.spawn(client.put, client, "key", ("x"):rep(300000))
+    end
+    for _, each in ipairs(tasks) do
+      done = done + (each:join() and 1 or 0)
+    end
+    return done
+  end)
+  assert.equal(8, done)
+  assert(seconds < 2, seconds)
+end)
+
 describe("a service's client leaves within five seconds a leader that is", function()
   local FAULTS = {
     paused = function(name) world:get(name):pause() end,
@@ -125,6 +162,25 @@ for at, role in ipairs { "leader", "follower" } do
     assert.equal(log, world:get("n1"):output())
   end)
 end
+
+it("a new leader commits a part of a backlog that is too large for its links", function()
+  local addresses = start(3)
+  for _, pair in ipairs { { "n1", "n2" }, { "n1", "n3" }, { "n2", "n3" } } do
+    world.net:between(pair[1], pair[2], { bandwidth = 100000 })
+  end
+  local _, done = run(function(require)
+    local task, tasks, done = require "lunode.task", {}, 0
+    local client = require("lunode.service").connect({ addresses[1] }, { timeout = 8 })
+    for i = 1, 90 do
+      tasks[i] = task.spawn(client.put, client, "key" .. i, ("x"):rep(20000))
+    end
+    for _, each in ipairs(tasks) do
+      done = done + (each:join() and 1 or 0)
+    end
+    return done
+  end)
+  assert(done >= 30, done) -- the links carry 40
+end)
 
 describe("a call between members", function()
   for _, method in ipairs { "call", "all", "quorum" } do
