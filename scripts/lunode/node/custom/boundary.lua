@@ -75,6 +75,8 @@ function methods:may_apply(version)
   self.is_blocked = not self:has_right_code()
   if self.is_blocked and not was_blocked then
     schedule(self)
+  elseif not self.is_blocked and self.member:running() ~= name_of(self.driver:applied_release()) then
+    self.replicated.code:note_unnamed()
   end
   return not self.is_blocked
 end

@@ -19,6 +19,7 @@ local QUIET, AGAIN = 10, 300 -- seconds before the states are compared, and afte
 ---@field version integer
 ---@field first integer?  nil: none
 ---@field last integer?
+---@field is_named boolean?  it is a release, and has applied only entries at whose index the log names it
 ---@field verified integer?  all members had the same state after this entry
 
 ---One member's part of a comparison of the states.
@@ -135,14 +136,18 @@ end
 ---@param id string
 ---@param version integer
 ---@param is_trial boolean?  the code may yet be refused
-function methods:switch(id, version, is_trial)
+---@param is_release boolean
+function methods:switch(id, version, is_trial, is_release)
   self.unconfirmed = nil
   if is_trial and version > self.current.version then -- one entry of that version would prevent the undo
-    self.unconfirmed = { id = id, version = version }
+    self.unconfirmed = { id = id, version = version, is_named = is_release }
     return
   end
   if id ~= self.current.id then
     self.previous, self.current = self.current.first and self.current or self.previous, { id = id, version = version }
+  end
+  if not self.current.first then
+    self.current.is_named = is_release
   end
   self.current.version, self.probe = version, nil
   self.driver:set_format(self.driver.id, version)
@@ -154,7 +159,7 @@ end
 function methods:confirm()
   local code = self.unconfirmed
   if code then
-    self:switch(code.id, code.version)
+    self:switch(code.id, code.version, false, code.is_named)
   end
 end
 
@@ -168,6 +173,15 @@ function methods:will_apply(index)
   if not span.first or index < span.first then
     span.first = index
     self:keep()
+  end
+end
+
+---The code is about to apply an entry for which the log does not name it.
+function methods:note_unnamed()
+  if self.current.is_named then
+    self.current.is_named = false
+    self:keep()
+    self.facts:tell_all()
   end
 end
 
@@ -189,9 +203,11 @@ function methods:forget()
   self.facts:tell_all()
 end
 
--- Scripts with different versions agree on an entry, because `apply` follows the entry's version.
+-- Scripts with different versions agree on an entry, because `apply` follows the entry's version. The log names only
+-- one release for an entry, even if a span had to be assumed after a crash.
 local function overlap(own, other)
-  if own.first and other and other.id ~= own.id and other.version == own.version then
+  if own.first and other and other.id ~= own.id and other.version == own.version
+    and not (own.is_named and other.is_named) then
     local first = math.max(own.first, other.first, (own.verified or 0) + 1)
     return first <= math.min(own.last, other.last) and first or nil
   end
