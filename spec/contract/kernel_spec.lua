@@ -264,19 +264,20 @@ local function contract(world)
   end)
 
   describe("addresses", function()
-    it("of a connection that was reset: the peer is no more, ours is still there", function()
+    it("of a connection that was reset: both are still there", function()
       local seen
       local client, server = pair {
         on_close = function(conn)
-          seen = { select("#", conn:sock()), (select(3, conn:peer())) }
+          seen = { select("#", conn:sock()), conn:peer() }
         end,
       }
+      local expected = { 2, server:sock() }
       unread(client, server)
       server:abort()
       till(function()
         return seen
       end)
-      assert.same({ 2, "ENOTCONN" }, seen)
+      assert.same(expected, seen)
     end)
 
     it("include the peer while the input from before a reset is delivered", function()
