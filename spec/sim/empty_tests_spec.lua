@@ -65,6 +65,10 @@ local SIMULATED = {
     [[pair(world, %s) world:swarm { duration = 5, kinds = { "kill" } } world:run(5)]] },
   { "the requested fault disk_eio hit nothing", '"disk_eio"', '"pause"',
     [[pair(world, idle) world:explore { duration = 5, kinds = { "kill", %s } } world:run(5)]] },
+  { "no write succeeded, so that class is untested", "fail", "ok",
+    [[local h = require("lunode.sim.history").new { world = world }
+      for i = 1, 5 do h:%s(h:invoke("ann", "write", "x", i)) end
+      h:ok(h:invoke("ann", "read", "y")) assert(h:check "register")]] },
   { "node a was refused the C module 'lfs'", "", '"lfs"',
     [[world:node("a", function() pcall(require, "lfs") end, {}, { pure = { %s } }) world:run(1)]] },
   { "found the module 'prices' in src/prices.lua", "shop", "idle", [[world:node("a", "%s.lua") world:run(1)]] },

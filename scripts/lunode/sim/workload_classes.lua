@@ -25,12 +25,13 @@ end
 
 ---@param world lunode.sim.world
 ---@param operations lunode.sim.history.operation[]
----@param write string  the model's operation that writes. `workload:check` has errors for it, and for reads
+---@param write string?  of a workload: the operation that writes. `workload:check` has errors for it, and for reads
 function M.check(world, operations, write)
   local attempts, has_succeeded = {}, {}
   for _, op in ipairs(operations) do
-    local class = op.name ~= write and op.name ~= "read" and op.name
-    if op.name == "transaction" then
+    local is_reported = write and (op.name == write or op.name == "read")
+    local class = not is_reported and op.name
+    if write and op.name == "transaction" then
       class = class_of_transaction(op.args[1])
     end
     if class then
