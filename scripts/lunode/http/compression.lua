@@ -72,9 +72,13 @@ function M.apply(request, body, status, headers)
     own["Content-Type"] = kind
   end
   -- A 304 needs the headers of its 200 (section 15.4.5), whose size and type it need not tell.
-  local is_worthwhile = status == 304 or streams and not given["content-length"] or bytes and #bytes >= MIN_BYTES
-  local content_type = given["content-type"] or kind or status == 304 and "text/plain" or ""
-  if not (is_worthwhile and is_text(content_type) and may_transform(status, given)) then
+  local is_worthwhile, content_type = bytes ~= nil and #bytes >= MIN_BYTES, given["content-type"] or kind
+  if status == 304 then
+    is_worthwhile, content_type = true, content_type or "text/plain"
+  elseif streams then
+    is_worthwhile = not given["content-length"]
+  end
+  if not (is_worthwhile and is_text(content_type or "") and may_transform(status, given)) then
     return bytes or body, status, own
   end
   own.Vary = given.vary and given.vary .. ", Accept-Encoding" or "Accept-Encoding"
