@@ -138,7 +138,7 @@ function M.note(world, event, subject)
   local unobserved = world.effects.unobserved
   for i = #unobserved, 1, -1 do
     local effect = unobserved[i]
-    local fault, rule = effect.fault, effect.kind.effect
+    local fault, rule = effect.fault, assert(effect.kind.effect)
     if rule.event == event and M.is_running(rule.outlives_sender and subject.to or subject)
       and collections.index_of(subject.from and fault.links or fault.nodes, subject) then
       M.hit(world, effect)
