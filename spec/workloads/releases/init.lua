@@ -449,7 +449,9 @@ function M.start_after_deploy(world, kind, is_replaced, is_first)
   if not is_first then
     insist(run, { number = 1, version = 1 })
   end
-  miss_deploy(run, 2, is_first and is_replaced)
+  if not (is_first and is_replaced) then -- no member may stop before a replacement has become a voter
+    miss_deploy(run, 2, false)
+  end
   miss_deploy(run, 3, is_replaced)
 end
 
