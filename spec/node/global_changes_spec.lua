@@ -32,6 +32,19 @@ describe("the changes of the globals", function()
     assert.same({ 2, nil, false, strict }, { shared.rates.card, shared.old, shared.new, getmetatable(shared.rates) })
   end)
 
+  it("include a table's fields if their code takes over again", function()
+    local first = changes
+    change(function() shared.util = { fee = 1 } end)
+    first:keep()
+    changes = global_changes.new()
+    change(function() shared.util.fee = 2 end)
+    first:supersede(changes)
+    changes:keep()
+    assert.equal(2, shared.util.fee)
+    first:keep()
+    assert.equal(1, shared.util.fee)
+  end)
+
   it("stay if other code has assigned since, or if the code has taken over", function()
     change(function() shared.rates.card, shared.old = 2, false end)
     shared.rates.card = 3

@@ -244,7 +244,19 @@ function methods:keep()
 end
 
 ---Other code takes over. These changes stay, and are made again if their code takes over after that.
-function methods:supersede()
+---So are the values that the other code replaces, as in a table that this code has created.
+---@param successor lunode.node.global_changes  in effect, and not yet kept
+function methods:supersede(successor)
+  local is_own = {} -- by target and key
+  for _, change in ipairs(self.list) do
+    is_own[change.target] = is_own[change.target] or {}
+    is_own[change.target][change.key] = true
+  end
+  for _, change in ipairs(successor.list) do
+    if change.old ~= nil and not (is_own[change.target] or {})[change.key] then
+      self.list[#self.list + 1] = { target = change.target, key = change.key, new = change.old, is_lasting = false }
+    end
+  end
   self.is_undone, self.is_kept = true, false
 end
 
