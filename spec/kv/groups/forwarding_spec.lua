@@ -97,6 +97,23 @@ describe("a node that passes commands on", function()
     assert.same(expected, client.replies)
   end)
 
+  sim_it("does not repeat a refused read after a later write has succeeded", { seeds = 1 }, function(world)
+    local moving, key = kit.start(world, { g1 = 1, g2 = 1 }), kit.key(5)
+    local client, health = session.open(world, moving.places[2]), moving.groups.g1:is_up("g1-1").health
+    client:call { "GET", key }
+    world:fault { kind = "disk_latency", nodes = { "g1-1" }, seconds = 0.2, duration = 1 }
+    client:send { "SET", key, "earlier" }
+    client:send { "GET", key }
+    client:send { "SET", key, "later" }
+    world:run(0.05) -- the writes are in the log
+    health.refusal = "this member is removed"
+    assert(world:run_until(function() return client.replies[2] end, 5))
+    health.refusal = nil
+    client:reply()
+    assert.same({ { ok = "OK" }, { ok = "OK" } }, { client.replies[2], client.replies[4] })
+    assert.matches("^CLUSTERDOWN .*not executed", client.replies[3].err or client.replies[3])
+  end)
+
   sim_it("does not forward to itself after it has lost the leadership", { seeds = 1 }, function(world)
     local moving = kit.start(world, { g1 = 2 }, { cross_slot = true })
     local leader = moving.groups.g1:leader()

@@ -68,7 +68,7 @@ local MOST_BYTES = 64 << 20 -- of commands under way to one node: past it, clien
 ---@field kind any  of the requests in flight; nil: ordinary ones. A request of another kind waits for them
 ---@field guarded table<integer, integer>  slot → a request for several slots (kv.groups.order)
 ---@field stalled table<integer, integer>  slot → the first parked request
----@field in_doubt integer  the last write whose link was lost
+---@field in_doubt integer  the last write that may have overtaken a read: its link was lost, or the read was refused
 ---@field delay number  before the parked requests are retried
 ---@field timer lunode.timer?
 
@@ -467,8 +467,12 @@ end
 
 local function conclude(self, call, bytes, refusal)
   local delay, route = refusal and delay_of(self, call, refusal), call.order.route
-  if not (delay or refusal or call.entry.write) and route and order.follows(route.stalled, call) then
-    call.deadline, delay = call.deadline or loop.now() + self.node.writes.patience, 0
+  if not refusal and route and order.follows(route.stalled, call) then
+    if call.entry.write then -- it has overtaken a refused read
+      route.in_doubt = math.max(route.in_doubt, call.number)
+    else
+      call.deadline, delay = call.deadline or loop.now() + self.node.writes.patience, 0
+    end
   end
   if delay then
     park(self, call, delay)
