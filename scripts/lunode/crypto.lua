@@ -34,7 +34,10 @@ local function check(value, what, name, size)
 end
 
 local function digest_of(name)
-  return DIGESTS[name] or type(name) == "string" and #name < 8 and DIGESTS[name:lower():gsub("^sha%-", "sha")]
+  if type(name) ~= "string" or #name >= 8 then
+    return nil
+  end
+  return DIGESTS[name] or DIGESTS[name:lower():gsub("^sha%-", "sha")]
 end
 
 local function check_digest(name, what)

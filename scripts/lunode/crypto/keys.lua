@@ -92,8 +92,10 @@ end
 local function params_of(jwk)
   if jwk.kty == "RSA" then
     local params = { n = required(jwk, "n"), e = required(jwk, "e"), d = jwk.d and required(jwk, "d") }
-    for _, names in ipairs(jwk.d and jwk.p and RSA_FACTORS or {}) do
-      params[names[2]] = required(jwk, names[1])
+    if jwk.d and jwk.p then
+      for _, names in ipairs(RSA_FACTORS) do
+        params[names[2]] = required(jwk, names[1])
+      end
     end
     return "RSA", params
   elseif jwk.kty == "EC" and COORDINATE_BYTES[jwk.crv] then
