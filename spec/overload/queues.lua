@@ -85,7 +85,12 @@ end
 -- Starts a service with HTTP, whose definition can use `compute(seconds)`. The empty loop lets
 -- the runner look at the clock, and end its time slice, as it does in real work.
 function M.computing_service(world, definition, members)
-  local addresses = service.simulate(world, tmp.write(tmp.dir() .. "/app.lua", [[
+  world:on_load(function(node) -- a restarted node has a new loop
+    function node.loop.module.compute(seconds)
+      node.loop.lag = node.loop.lag + seconds
+    end
+  end)
+  return (service.simulate(world, tmp.write(tmp.dir() .. "/app.lua", [[
     local function compute(seconds)
       local steps = math.ceil(seconds / 0.03)
       for _ = 1, steps do
@@ -93,13 +98,7 @@ function M.computing_service(world, definition, members)
         for _ = 1, 3000 do end
       end
     end
-    ]] .. definition), members, { http = true })
-  for _, node in ipairs(world.nodes) do
-    function node.loop.module.compute(seconds)
-      node.loop.lag = node.loop.lag + seconds
-    end
-  end
-  return addresses
+    ]] .. definition), members, { http = true }))
 end
 
 local function computing_service(world, case, section, members)
