@@ -22,7 +22,7 @@ local SERVICE = ([[
   }]]):format(COST)
 
 -- Runs `fn(require, host)` in a task on a client, with a member of that role.
-local function run(role, fn)
+local function run(role, fn, latency)
   local world, result = sim.new { seed = 1, trace = 0 }, nil
   world:on_load(function(_, name, module)
     local start = name == "lunode.service.member" and module.start
@@ -42,6 +42,9 @@ local function run(role, fn)
   world:node("client", function()
     require("lunode.task").spawn(function() result = { fn(require, assert(host)) } end)
   end)
+  if latency then
+    world.net:between("client", host, { latency = latency })
+  end
   for _ = 1, 60 do
     world:run(1)
     if result then return table.unpack(result) end
@@ -182,6 +185,23 @@ for _, role in ipairs { "leader", "follower" } do
     end)
   end)
 end
+
+it("the leader allows for the round trip between a follower and its distant client", function()
+  local LOAD = 1.5 -- so little that no call waits at the follower
+  local done = run("follower", function(require, host)
+    local task, peer, done = require "lunode.task", require("lunode.rpc").peer(host .. ":7000", { timeout = 1 }), 0
+    for i = 1, LOAD * 7 / COST do
+      task.spawn(function()
+        local ok = peer:call "work"
+        done = done + (ok and i > LOAD * 2 / COST and 1 or 0)
+      end)
+      task.sleep(COST / LOAD)
+    end
+    task.sleep(1) -- for the last calls
+    return done
+  end, 0.1)
+  assert(done >= 0.9 * 5 / COST, done .. " calls succeeded")
+end)
 
 it("a protocol keeps its capacity for a pool of connections", function()
   local done = run("follower", function(require, host)

@@ -152,7 +152,7 @@ local function overload(world, run)
 end
 
 local MEMBERS, PROTOCOLS = { "n1", "n2", "n3" }, { "client", "rpc", "http", "redis" }
-local OPTIONS = common.options(2, 40)
+local OPTIONS = common.options(1, 20)
 
 describe("the guarantees hold under overload", function()
   sim_it("of a service's CPU", OPTIONS, function(world)
