@@ -65,12 +65,11 @@ M.settings = settings.view(function() end)
 ---  (--topology). An operation sees only the rows of its own key
 ---@field tags? boolean  false makes braces ordinary characters in shard keys. By default, all keys that contain the
 ---  same `{tag}` share their rows, which is unsafe for names that users choose
----@field spread? boolean  older name of `sharded`, and the only one that version 0.1.0 accepts
+---@field spread? boolean  older name of `sharded`
 ---@field watch? string[]  prefixes of the rows that clients may watch; "" for all rows
 ---@field metrics? fun(ctx: lunode.service.context): table<string, number>  returns custom metrics, which are exported
 ---  with the member's own
----@field figures? fun(ctx: lunode.service.context): table<string, number>  older name of `metrics`, and the only one
----  that version 0.1.0 accepts
+---@field figures? fun(ctx: lunode.service.context): table<string, number>  older name of `metrics`
 ---@field panels? string[]  read operations whose results are shown as tables on the status page (`--http`). They are
 ---  called without arguments, and return a list of records or a map of names to values
 ---@field check? fun(ctx: lunode.service.context): string[]?  returns the problems that it finds in the rows, for

@@ -7,7 +7,9 @@ local tmp = require "lunode.test.tmp"
 
 local LIBRARY = lunode.bin:gsub("bin/lunode$", "liblunode.so")
 local CMAKE = tmp.read "CMakeLists.txt"
-local RELEASES = { "a093453", "a52a55f", "42858d0a", "8d8b2fbf", "b12de32b", "5804374b", "ea1a502e", "b1f2c090" }
+local RELEASES = {
+  "a093453", "a52a55f", "42858d0a", "8d8b2fbf", "b12de32b", "5804374b", "ea1a502e", "b1f2c090", "ba864f04",
+}
 
 local headers = {}
 for path in CMAKE:match "set%(CORE_HEADERS(.-)%)":gmatch "%S+" do

@@ -1,8 +1,8 @@
 -- The programs of 0.7.0 pass unedited with this binary.
 local programs = require "spec.released.programs"
 
-local FILES = programs.GUIDES .. [[
-  repl/tutorial service/guide_clients
+local FILES = programs.OLD_GUIDES .. programs.OLD_TUTORIALS .. [[
+  service/guide_clients
   examples examples_cluster examples_contacts examples_dynamo examples_flags examples_gossip examples_jobs examples_more
   examples_orders examples_primary_backup examples_relay examples_replicated_counter examples_services examples_webchat
   examples_beanstalkd examples_machines examples_nats

@@ -1,4 +1,4 @@
--- Rolling upgrades from 0.7.0 and 0.6.0.
+-- Rolling upgrades from 0.8.0 and 0.6.0.
 
 local data = require "spec.support.data"
 local releases = require "spec.support.releases"
@@ -6,7 +6,7 @@ local shell_page = require "spec.support.shell_page"
 local tmp = require "lunode.test.tmp"
 local upgrade = require "spec.released.upgrade"
 
-local RELEASE = "b1f2c090"
+local RELEASE = "ba864f04"
 
 upgrade.describe(RELEASE)
 
