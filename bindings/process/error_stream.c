@@ -184,6 +184,19 @@ void ln_error_stream_print(const char *format, ...) {
     }
 }
 
+void ln_error_stream_report(const char *text, size_t len) {
+    static const char prefix[] = "lunode: ";
+    size_t start = sizeof prefix - 1;
+    char *line = malloc(start + len + 1);
+    if (!line)
+        return;
+    memcpy(line, prefix, start);
+    memcpy(line + start, text, len);
+    line[start + len] = '\n';
+    ln_error_stream_write(line, start + len + 1);
+    free(line);
+}
+
 void ln_error_stream_warn(const char *format, ...) {
     char text[MAX_WARNING], line[MAX_WARNING];
     va_list arguments;

@@ -16,6 +16,9 @@ void ln_error_stream_write(const char *bytes, size_t len);
 
 void ln_error_stream_print(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
+/* Writes "lunode: ", the text and a newline as one message. The text may contain zero bytes. */
+void ln_error_stream_report(const char *text, size_t len);
+
 /* Writes a warning for code that cannot call the logger. Characters that JSON escapes become '?'.
  */
 void ln_error_stream_warn(const char *format, ...) __attribute__((format(printf, 1, 2)));

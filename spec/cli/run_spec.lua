@@ -114,6 +114,11 @@ describe("lunode run", function()
     assert.is_truthy(err:find("script.lua:2: in main chunk", 1, true), err)
   end)
 
+  it("prints all bytes of an error in the main chunk or in a task", function()
+    assert.matches("a\0b\nstack traceback:", (select(3, run "error 'a\\0b'")))
+    assert.matches("a\0b\nstack traceback:", (select(3, run "require('lunode.task').spawn(error, 'a\\0b')")))
+  end)
+
   it("lets an error object say what it is", function()
     local _, _, err = run("error(setmetatable({}, { __tostring = function() return 'told' end }))")
     assert.is_truthy(err:find("^lunode: told\n"), err)

@@ -341,6 +341,16 @@ local function contract(world)
   end)
 
   describe("an error", function()
+    it("keeps the bytes after a zero byte, in a callback and in a task", function()
+      local tell, till = teller()
+      local previous = loop.on_error(function(text) tell(text:match "(a\0%a+)\nstack traceback:" or text) end)
+      loop.timer(0, function() error "a\0callback" end)
+      till(1)
+      world.task.spawn(function() error "a\0task" end)
+      assert.equal("a\0callback a\0task", till(2))
+      loop.on_error(previous)
+    end)
+
     it("goes to on_error with its traceback, and the loop goes on", function()
       local errors = {}
       local previous = loop.on_error(function(traceback) errors[#errors + 1] = traceback end)

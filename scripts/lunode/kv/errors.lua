@@ -4,6 +4,7 @@ local codes = require "lunode.codes"
 local dispatching = require "lunode.dispatching"
 local logger = require "lunode.logger"
 local resp = require "lunode.resp"
+local tracebacks = require "lunode.traceback"
 
 local RAW = getmetatable(resp.OK)
 local INTERNAL_ERROR = resp.error("ERR internal error; the log has its traceback")
@@ -156,7 +157,7 @@ M.code = dispatching.error_code
 ---@param err any
 ---@return any
 function M.with_traceback(err)
-  return type(err) == "string" and debug.traceback(err, 2) or err
+  return type(err) == "string" and tracebacks.add(err, 2) or err
 end
 
 ---The reply to a command that raised, and whether its connection must be closed.

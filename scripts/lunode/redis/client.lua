@@ -9,6 +9,7 @@ local resp = require "lunode.resp"
 local scheduler = require "lunode.task.scheduler"
 local sessions = require "lunode.redis.session"
 local task = require "lunode.task"
+local tracebacks = require "lunode.traceback"
 
 local M = {}
 
@@ -35,7 +36,7 @@ local function on_push(self, value)
   local kind = type(value) == "table" and value[1]
   local handler = type(kind) == "string" and self.handlers[kind .. " " .. tostring(value[2])]
   if handler then
-    local ok, traceback = xpcall(handler, debug.traceback, value[#value], value[#value - 1])
+    local ok, traceback = xpcall(handler, tracebacks.add, value[#value], value[#value - 1])
     if not ok then
       loop.report(tostring(traceback))
     end

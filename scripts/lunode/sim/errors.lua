@@ -219,14 +219,14 @@ end
 ---@param err any
 ---@return string
 function M.handle(err)
-  return trim(debug.traceback(M.describe(M.blame(err)), 2))
+  return trim(M.describe(M.blame(err)) .. debug.traceback("", 2))
 end
 
 ---A message handler: strings with their traceback, other values as they are.
 ---@param err any
 ---@return any
 function M.handle_strings(err)
-  return type(err) == "string" and trim(debug.traceback(M.blame(err), 2)) or err
+  return type(err) == "string" and trim(M.blame(err) .. debug.traceback("", 2)) or err
 end
 
 ---What a coroutine has raised, with its traceback.
@@ -234,7 +234,7 @@ end
 ---@param err any
 ---@return string
 function M.of_thread(thread, err)
-  return trim(debug.traceback(thread, M.describe(M.blame(err, thread))), true)
+  return trim(M.describe(M.blame(err, thread)) .. debug.traceback(thread, ""), true)
 end
 
 ---pcall and xpcall as a node has them. A handler does not run under a budget that is spent: the error goes on as it is.

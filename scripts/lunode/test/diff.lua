@@ -130,6 +130,10 @@ end
 ---@param message string  of a failed assertion
 ---@return string  with the differing lines, where that helps
 function M.explain(message)
+  local words, frames = message:match "^(.-\nExpected:\n.-)(\nstack traceback:.*)$" -- a node's error has them
+  if words then
+    return M.explain(words) .. frames
+  end
   local got, expected = message:match "Passed in:\n(.-)\nExpected:\n(.*)$"
   if not got or not (got .. expected):find "\n.*\n.*\n.*\n" then
     return message

@@ -7,6 +7,7 @@ local errors = require "lunode.rpc.errors"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local sorted = require "lunode.sorted"
+local tracebacks = require "lunode.traceback"
 
 local M = {}
 
@@ -62,7 +63,7 @@ function M.call(fn, ...)
   if not fn then
     return
   end
-  local ok, err = xpcall(fn, debug.traceback, ...)
+  local ok, err = xpcall(fn, tracebacks.add, ...)
   if not ok then
     loop.report(err)
   end

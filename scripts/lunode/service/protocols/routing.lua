@@ -13,6 +13,7 @@ local machines = require "lunode.service.state.machine"
 local sessions = require "lunode.service.state.sessions"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
+local tracebacks = require "lunode.traceback"
 local transaction = require "lunode.service.state.transaction"
 local users = require "lunode.service.state.users"
 
@@ -146,7 +147,7 @@ end
 
 local function in_task(member, call, fn, ...)
   task.spawn(function(...)
-    local ok, outcome, err = xpcall(fn, debug.traceback, ...)
+    local ok, outcome, err = xpcall(fn, tracebacks.add, ...)
     if not ok then
       loop.report(outcome)
       outcome, err = nil, errors.indefinite("EHANDLER", "the call failed with an internal error; see the member's log")

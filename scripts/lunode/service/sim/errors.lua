@@ -9,7 +9,7 @@ local M = {}
 local function reporting(node, what, fn)
   local function report(err)
     if errors.is_mistake(err) then
-      node:fail(node.env.debug.traceback(("%s failed: %s"):format(what, err), 2))
+      node:fail(("%s failed: %s"):format(what, err) .. node.env.debug.traceback("", 2))
     end
     return err
   end
