@@ -98,6 +98,18 @@ describe("the trail", function()
     assert.matches(('transaction {{"append", %s, %s}}'):format(key, value), text, 1, true)
   end)
 
+  it("leaves out the reads that only wait for the members to converge", function()
+    local text = trail_of("eventual_set", 2, [[self:serve {
+      add = function(_, key, item) self.state[key] = { item, table.unpack(self.state[key] or {}) } return true end,
+      read = function(_, key) return self.state[key] or {} end,
+    }]])
+    local late = 0
+    for time in text:gmatch "\n +(%d+%.%d+) " do
+      late = late + (tonumber(time) > 5 and 1 or 0)
+    end
+    assert.is_true(late <= 12, text)
+  end)
+
   it("follows a number", function()
     local text = trail_of("unique_ids", 2, [[self:serve { generate = function()
       self.state.id = (self.state.id or 0) + 1
@@ -134,7 +146,7 @@ describe("the trail", function()
       datagrams[i] = msgpack.encode { "store", "key", number }
     end
     for i = 1, 150 do -- the trail leaves out the middle of the key's messages, unless they have the value
-      table.insert(datagrams, i % 3 == 0 and 1 or #datagrams + 1, msgpack.encode { "fetch", "key" })
+      table.insert(datagrams, i % 3 == 0 and 1 or #datagrams + 1, msgpack.encode { "fetch", "key", "by " .. i .. "x" })
     end
     assert.not_matches("store", trail.text(lost_write(5, datagrams)))
   end)
@@ -142,7 +154,7 @@ describe("the trail", function()
   it("counts the messages that it leaves out, which the trace page has", function()
     local datagrams = { "unrelated" }
     for i = 1, 100 do
-      datagrams[i + 1] = "SET=lost"
+      datagrams[i + 1] = "SET=lost " .. i
     end
     local world = lost_write("lost", datagrams)
     local text, included = trail.text(world), 0

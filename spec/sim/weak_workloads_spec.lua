@@ -176,7 +176,7 @@ it("the report of a lost write opens at that write", function()
   world:run(1)
   assert.error_matches(function() workload:check() end, "lost write")
   assert.equal("broadcast", world.violation.op.name)
-  assert.is_true(world.violation.at < 3 and world.violation.found_at > 60)
+  assert.is_true(world.violation.at < 3 and world.violation.witness.t > 60)
 end)
 
 describe("a totally available node", function()

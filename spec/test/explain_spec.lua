@@ -11,6 +11,92 @@ local function report(text, words)
   return out
 end
 
+local function count_lines(text)
+  return select(2, text:gsub("\n", ""))
+end
+
+describe("a long failure", function()
+  local PLAIN = [[it("a", function()
+    local lines = {}
+    for i = 1, 300 do lines[i] = "line " .. i end
+    error(table.concat(lines, "\n"))
+  end)]]
+
+  it("keeps its ends on the screen, and all lines in a file, in TAP and in JUnit", function()
+    for _, spec in ipairs { PLAIN, "sim_" .. PLAIN } do
+      local out = report(spec, { "--junit", "junit.xml" })
+      assert.is_true(count_lines(out:match "FAILED.-the whole report is in %S+\n") <= 50, out)
+      assert.matches("line 1\n.*… %d+ more lines\n.*line 300\n", out)
+      kit.has("line 150\n", kit.whole(out))
+      kit.has("line 150\n", tmp.read(kit.dir .. "/junit.xml"))
+      kit.has("line 150\n", report(spec, { "--tap" }))
+    end
+  end)
+
+  it("is cut in a long line too", function()
+    local out = report 'it("a", function() error(("é"):rep(9000) .. "end") end)'
+    assert.matches("é … %d+ more bytes\n", out)
+    kit.has("éend", kit.whole(out))
+  end)
+
+  it("is printed whole if it cannot be saved", function()
+    local printed, screen = {}, require("lunode.test.report").new()
+    screen.screen:close()
+    function screen.screen.print(_, text) table.insert(printed, text) end
+    screen.directory = kit.dir .. "/missing"
+    screen:failure("x_spec.lua", { name = "a", message = ("line\n"):rep(99) .. "end" })
+    assert.equal(100, count_lines(printed[2]))
+    kit.has("cannot be saved", printed[2])
+  end)
+
+  it("has no file if it is short", function()
+    assert.not_matches("whole report", report 'it("a", function() error "short" end)')
+  end)
+end)
+
+describe("a violated invariant", function()
+  local function event_of(body)
+    return report(([[sim_it("a", { seeds = 1 }, function(world)
+      local is_sound, last = true, nil
+      world:node("a", function()
+        require("lunode.udp").bind("0.0.0.0", 9, { on_message = function(_, data) last = data end })
+        require("lunode.loop").timer(5, function() last = "late" end)
+      end)
+      world:node("b", function()
+        local socket = require("lunode.udp").bind("0.0.0.0", 9, {})
+        for i, word in ipairs { "one", "two" } do
+          require("lunode.loop").timer(i, function() socket:send(word, "127.1.0.1", 9) end)
+        end
+      end)
+      %s
+      world:run(9)
+    end)]]):format(body)):match "is violated[^\n]*\n +(.-)\n +seed 1"
+  end
+
+  it("names the message, the timer or the fault that made it false", function()
+    assert.matches('^the event that made it false: a handled this input\n[^\n]* a  <%- b [^\n]*"two"$',
+      event_of 'world:always("x", function() return last ~= "two" end)')
+    assert.matches('^the event that made it false: a ran a timer[^\n]*\n[^\n]*"two"$',
+      event_of 'world:always("x", function() return last ~= "late" end)')
+    assert.matches("^the event that made it false:\n[^\n]*fault: crash[^\n]*\n[^\n]* a  crash$", event_of [[
+      world:at(3, world.fault, world, { kind = "crash", nodes = { "a" } })
+      world:always("x", function() return world:get("a").state == "up" end)]])
+  end)
+
+  it("names all inputs that a node has handled at once", function()
+    assert.matches('a handled 3 inputs at once\n.*"one"\n.*"two"\n.* resume$', event_of [[
+      world:at(0.5, world.fault, world, { kind = "pause", nodes = { "a" }, duration = 2 })
+      world:always("x", function() return last == nil end)]])
+  end)
+
+  it("blames no event for what the test's body or time may have done", function()
+    assert.matches("^it was already false", event_of 'world:always("x", function() return false end)')
+    assert.matches("^no event made it false", event_of 'world:always("x", function() return world.now < 4 end)')
+    assert.matches("unless the test's body did",
+      event_of 'world:always("x", function() return is_sound end) world:run(1.5) is_sound = false')
+  end)
+end)
+
 describe("the report of a seed", function()
   it("shows the transcript around a violation, even if later records have overwritten it", function()
     for check, calls in pairs {
@@ -26,8 +112,8 @@ describe("the report of a seed", function()
         world:run(200)
         assert(h:%s)
       end)]]):format(calls, check))
-      assert.matches("print 100\n.*ann.*%^  the violation\n[^\n]*print 101\n", out)
-      assert.not_matches("print 300", out)
+      assert.matches("print 100\n.*ann[^\n]*\n[^\n]*%^  the violation\n.*print 101\n", kit.whole(out))
+      assert.not_matches("print 300", out .. kit.whole(out))
     end
   end)
 
@@ -107,7 +193,7 @@ describe("the report of a seed", function()
     assert.matches("node late has exited with code 2 [^\n]*attempt to index[^\n]*\n +This error is lunode's own, "
       .. "raised at lunode/collections.lua:%d+[^\n]*\n +then the test failed: [^\n]*eventually", out)
     assert.equal(1, select(2, out:gsub("lunode's own", "")))
-    assert.matches("after the faults\n +stack traceback:\n%s+spec/x_spec.lua:10:[^\n]*\n +seed 1", out)
+    assert.matches("after the faults\nstack traceback:\n%s+spec/x_spec.lua:10:[^\n]*\nseed 1", kit.whole(out))
   end)
 
   it("fails on a property that no event has checked, and on a `when` for a node that never existed", function()
@@ -174,6 +260,21 @@ describe("the report of a seed", function()
 end)
 
 describe("a simulated service", function()
+  it("has its calls and its leader in the short report, and none of the members' own messages", function()
+    tmp.write(kit.dir .. "/s.lua", [[return require("lunode.service").define { name = "s", write = { go = type } }]])
+    local out = report [[sim_it("a", { seeds = 1 }, function(world)
+      local addresses = require("lunode.service").simulate(world, "s.lua")
+      world:node("client", function()
+        require("lunode.task").spawn(function() require("lunode.service").connect(addresses):go "far" end)
+      end)
+      world:run(5)
+      error "end"
+    end)]]
+    assert.matches('role=leader.*go "far"  %(reply', out)
+    assert.not_matches("heartbeat", out)
+    assert.not_matches("role=follower", out)
+  end)
+
   local function run(definition)
     tmp.write(kit.dir .. "/s.lua", ('return require("lunode.service").define { name = "s", %s }'):format(definition))
     return kit.run [[sim_it("runs", { seeds = 1 }, function(world)
@@ -207,6 +308,17 @@ describe("a simulated service", function()
 end)
 
 describe("luassert", function()
+  it("shows both values of a node's assertion with all their bytes, and compares no traceback", function()
+    local out = report [[sim_it("a", function(world)
+      world:node("a", function()
+        require("lunode.task").spawn(function() assert.equal("\0wanted", "\0received") end)
+      end)
+      world:run(1)
+    end)]]
+    assert.matches("\\x00received.*\\x00wanted", out)
+    assert.not_matches("%- expected", kit.whole(out))
+  end)
+
   it("works inside a node that is a function, and fails the same way each time", function()
     local out = report [[sim_it("a", function(world)
       world:node("a", function()

@@ -46,6 +46,14 @@ function M.run(specs, words)
   return code, out .. err
 end
 
+---The whole report that a printed failure names.
+---@param out string
+---@return string
+function M.whole(out)
+  local path = assert(out:match "the whole report is in (%S+)", out)
+  return assert(tmp.read(path))
+end
+
 ---@param text string
 ---@param out string
 function M.has(text, out)

@@ -178,6 +178,27 @@ local function msgpack_kind(message)
     or not LINK_UPKEEP[head or false] and (tag_of(message) or "bytes") or nil
 end
 
+local RAFT_FRAMES = { admin = true, answer = true, clock = true, founding = true, message = true, told = true }
+
+---Whether the bytes have only lunode's own messages: handshakes, keepalives, Raft, and the calls that members forward.
+---@param bytes string
+---@return boolean
+function M.is_internal(bytes)
+  local position = 1 ---@type any
+  while bytes:find("^[\x90-\x9f]", position) do
+    local message, after = msgpack.decode(bytes, position)
+    if type(message) ~= "table" then
+      return false
+    end
+    local is_hello = message[3] == "service.hello" or type(message[4]) == "table" and message[4].lunode ~= nil
+    if msgpack_kind(message) and not (is_hello or RAFT_FRAMES[message[1]]) then
+      return false
+    end
+    position = after
+  end
+  return position > #bytes
+end
+
 ---The kind of the first message in the bytes: an RPC method, "reply", a type or a first word, or else "bytes".
 ---@param bytes string
 ---@return string?  nil for the handshakes and keepalives of lunode's own connections

@@ -149,11 +149,6 @@ local function encode_plots(world)
   )) }
 end
 
-local function is_result(record, violation)
-  local op = violation.op
-  return record.t <= violation.at and record.kind == op.status and record.node == tostring(op.process)
-end
-
 local function encode_trace(world, options)
   local index, names = numbering(world)
   local all, records, content, violation = world:records(), {}, 0, nil
@@ -165,7 +160,7 @@ local function encode_trace(world, options)
     local room = content < ALL_CONTENT and CONTENT or LITTLE_CONTENT
     content = content + math.min(room, record.data and #record.data or 0)
     records[i] = encode_record(record, index, room, subject and on_trail(record))
-    violation = world.violation and is_result(record, world.violation) and i - 1 or violation
+    violation = world.violation and record == world.violation.record and i - 1 or violation
   end
   return object(table.pack(
     "seed", ("%d"):format(world.seed),

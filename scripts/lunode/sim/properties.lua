@@ -1,6 +1,7 @@
 -- The methods with which a spec states what must hold in a world, and reacts to its events. They use no randomness and
 -- schedule nothing by themselves, so adding a property does not change a seed's run.
 
+local breaches = require "lunode.sim.breach"
 local decoded = require "lunode.sim.decoded"
 local effects = require "lunode.sim.effects"
 local fault_objects = require "lunode.sim.fault"
@@ -74,16 +75,21 @@ end
 ---Checks an invariant after each event from now on. The run fails as soon as `fn` raises an error or returns false or
 ---nil, optionally followed by a reason. A function that returns nothing passes. It runs outside of all nodes. It is
 ---also called when `run` has passed time without events, and near the end of a gap of over a second between events.
----If no event follows, `sim_it` calls it at the end of the test.
+---If no event follows, `sim_it` calls it at the end of the test. The report of `sim_it` names the event that made it
+---false.
 ---@param name string
 ---@param fn fun(): any, any
 function methods:always(name, fn)
   check("always", name, fn)
+  local watch = breaches.watch(self)
   add_check(self, function()
     local holds, why = verdict(pcall(fn))
     if not holds then
-      error(("always %q is violated at %.6f s%s"):format(name, self.now, reason(why)), 0)
+      local text = ("always %q is violated at %.6f s"):format(name, self.now)
+      self.breach = watch:explain(text)
+      error(text .. reason(why), 0)
     end
+    watch:note_holding()
   end)
 end
 

@@ -54,6 +54,7 @@ local function draw(rng, list, nodes, from, to)
   local options, text = kinds.by_name[name].draw(rng, nodes)
   local at = rng:between(from, to)
   local duration = math.min(rng:between(0.05, math.max(0.1, (to - from) / 3), 2), to - at)
+  options.text = text -- the trace shows when it ends, which may be before its planned end
   if kinds.by_name[name].at_once then
     duration = nil
   else
@@ -63,7 +64,7 @@ local function draw(rng, list, nodes, from, to)
 end
 
 local function start(world, entry)
-  local options = { kind = entry.kind, duration = entry.duration, text = entry.text, id = entry.id }
+  local options = { kind = entry.kind, duration = entry.duration, id = entry.id }
   world:fault(collections.merge(options, entry.options))
 end
 
@@ -123,6 +124,8 @@ end
 ---@field kind string
 ---@field duration? number  nil for an instantaneous fault
 ---@field text string
+---@field cause? string  the event that it has waited for, unless its faults' own text names that
+---@field is_condition? boolean  it shapes the whole run, and injects no fault
 
 ---Draws a schedule of faults, and lets those happen that the world's option `keep` allows.
 ---@param world lunode.sim.world

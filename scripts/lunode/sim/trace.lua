@@ -128,15 +128,24 @@ local function sort_by_time(list)
 end
 
 ---The records that are kept, in the order of their times.
+---@param after? integer  a value that `count` has had: only the records that were added since
 ---@return lunode.sim.record[]
-function methods:records()
+function methods:records(after)
   local list, count, limit = {}, self.count, self.limit
-  for i = limit > 0 and math.max(1, count - limit + 1) or count + 1, count do
+  for i = limit > 0 and math.max((after or 0) + 1, count - limit + 1) or count + 1, count do
     local record = self.ring[(i - 1) % limit + 1]
     list[#list + 1] = type(record) == "number" and message_at(self.messages, record) or record
   end
   sort_by_time(list)
   return list
+end
+
+---Whether two records are the same one. `records` makes a new table for a message each time.
+---@param a lunode.sim.record
+---@param b lunode.sim.record
+---@return boolean
+function M.is_same(a, b)
+  return a == b or a.id ~= nil and a.id == b.id and a.kind == b.kind and a.t == b.t
 end
 
 -- ---------------------------------------------------------------- the transcript

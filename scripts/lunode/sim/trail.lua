@@ -12,6 +12,7 @@ local CARRIERS = 12 -- events with the value, at each end of their list
 local AROUND, BEFORE_END = 12, 48 -- events with the key: on each side of the value's first event, and the last ones
 local RARE, MAX_RARE = 12, 24 -- messages of one kind that count as rare, and of all such kinds
 local MAX_FAULTS = 24
+local REPEATS = 2 -- of an event, while nothing new happens; the second one may be the bug
 local SLOW = 0.02 -- seconds; a message that took longer shows when it was sent
 local PREFIX = 32 -- bytes of a string that the records of operations have
 
@@ -23,7 +24,8 @@ local RESULTS = collections.set_of { "ok", "failed", "unknown" }
 ---@field text string
 ---@field op lunode.sim.history.operation  at which the transcript and the trace page open
 ---@field at number  its end
----@field found_at number?  the end of a later operation that has revealed it
+---@field record lunode.sim.record?  of its end, or of its call if it has not ended; nil if a spec has made it up
+---@field witness lunode.sim.record?  the result of a later operation that has revealed it
 ---@field ends number  nothing that happens later belongs to it
 ---@field needles any[]  the offending values
 ---@field key any
@@ -39,6 +41,13 @@ local RESULTS = collections.set_of { "ok", "failed", "unknown" }
 ---@field requests lunode.sim.trail.event[]?  that this message answers
 ---@field is_carrier boolean?  it has the value or the key
 ---@field is_shown boolean?
+
+---The events that concern a violation.
+---@class lunode.sim.trail.leads
+---@field title string
+---@field of_key lunode.sim.trail.event[]  without repetitions, as are the next two
+---@field of_value lunode.sim.trail.event[]
+---@field by_value lunode.sim.trail.event[][]  the same, for each of the offending values
 
 -- ---------------------------------------------------------------- matching
 
@@ -170,9 +179,9 @@ local function with_key(events, has_key)
   return has_messages and list or {}
 end
 
--- Returns the events, and the values that were found. A number means little apart from its key.
+-- Returns the events, the values that were found, and the events of each. A number means little apart from its key.
 local function with_values(events, needles, has_key)
-  local carries, found = {}, {}
+  local carries, found, lists = {}, {}, {}
   for _, needle in ipairs(needles) do
     local has_value, needs_key = matcher(needle), type(needle) == "number" and has_key
     local list = filter(events, function(event)
@@ -180,10 +189,38 @@ local function with_values(events, needles, has_key)
     end)
     collections.merge(carries, collections.set_of(list))
     if list[1] and not collections.index_of(found, values.show(needle)) then
-      found[#found + 1] = values.show(needle)
+      found[#found + 1], lists[#lists + 1] = values.show(needle), list
     end
   end
-  return filter(events, function(event) return carries[event] end), found
+  return filter(events, function(event) return carries[event] end), found, lists
+end
+
+-- What an event says, whichever client it concerns.
+local function signature(world, record)
+  local function member(name)
+    local node = world.by_name[name]
+    return node and not node.is_client and name or ""
+  end
+  local content = record.data and decoded.without_upkeep(decoded.text(record.data) or record.data) or record.text
+  return ("%s %s %s %s"):format(record.kind, member(record.node), member(record.from), content)
+end
+
+---Leaves out the events that only repeat those since the last new one, such as the reads with which a workload waits
+---for the members to converge. The events from `since` on all stay.
+---@param world table
+---@param events lunode.sim.trail.event[]
+---@param since number
+---@return lunode.sim.trail.event[]
+local function without_repeats(world, events, since)
+  local is_known, counts = {}, {}
+  return filter(events, function(event)
+    local name = signature(world, event.record)
+    if not is_known[name] then
+      is_known[name], counts = true, {}
+    end
+    counts[name] = (counts[name] or 0) + 1
+    return counts[name] <= REPEATS or event.record.t >= since
+  end)
 end
 
 -- A vote or a handover does not name the key, and is often the cause.
@@ -208,11 +245,6 @@ local function show_carriers(of_value, of_key)
     local before = #filter(of_key, function(event) return event.record.t < of_value[1].record.t end)
     show(of_key, before - AROUND + 1, before + AROUND)
   end
-  for _, list in ipairs { of_value, of_key } do
-    for _, event in ipairs(list) do
-      event.is_carrier = true
-    end
-  end
 end
 
 local function title_of(found, key)
@@ -223,26 +255,49 @@ local function title_of(found, key)
   return ("%s%s, and the faults between them"):format(carried, found[1] and "" or key)
 end
 
+---Also sets `is_carrier`. REQUIRES: `world.violation` is set.
+---@param world table
+---@param events lunode.sim.trail.event[]
+---@return lunode.sim.trail.leads?  nil if no record has the value or the key
+local function leads_of(world, events)
+  local violation = world.violation ---@type lunode.sim.violation
+  local has_key = violation.key ~= nil and matcher(violation.key)
+  local of_key = has_key and with_key(events, has_key) or {}
+  local of_value, found, by_value = with_values(events, violation.needles, has_key)
+  if not (of_value[1] or of_key[1]) then
+    return nil
+  end
+  local since = violation.witness and violation.witness.t or violation.op.called_at
+  local function thin(list)
+    for _, event in ipairs(list) do
+      event.is_carrier = true
+    end
+    return without_repeats(world, list, since)
+  end
+  for i, list in ipairs(by_value) do
+    by_value[i] = thin(list)
+  end
+  local title = title_of(found, of_key[1] and values.show(violation.key))
+  return { title = title, of_key = thin(of_key), of_value = thin(of_value), by_value = by_value }
+end
+
 ---@param world table
 ---@param records lunode.sim.record[]
 ---@return lunode.sim.trail.event[] events  all, of which some are shown
 ---@return string? title  nil if none is
 local function select_events(world, records)
-  local violation = world.violation ---@type lunode.sim.violation
-  local events = events_of(records, violation.ends)
-  local has_key = violation.key ~= nil and matcher(violation.key)
-  local of_key = has_key and with_key(events, has_key) or {}
-  local of_value, found = with_values(events, violation.needles, has_key)
-  if not (of_value[1] or of_key[1]) then
+  local events = events_of(records, world.violation.ends)
+  local leads = leads_of(world, events)
+  if not leads then
     return events, nil
   end
-  show_carriers(of_value, of_key)
+  show_carriers(leads.of_value, leads.of_key)
   show_last(rare_messages(world, span_of(events, "is_shown")), MAX_RARE)
   show_last(filter(span_of(events, "is_carrier"), function(event)
     return NODE_EVENTS[event.record.kind] or event.record.phase == "begin"
   end), MAX_FAULTS)
   link_replies(world, events)
-  return events, title_of(found, of_key[1] and values.show(violation.key))
+  return events, leads.title
 end
 
 -- ---------------------------------------------------------------- text
@@ -323,5 +378,10 @@ function M.filter(world, records)
   end
   return function(record) return included[record.id or record] or false end, title
 end
+
+-- For lunode.sim.highlights.
+M.NODE_EVENTS, M.SLOW = NODE_EVENTS, SLOW
+M.events_of, M.leads_of, M.link_replies, M.remarks = events_of, leads_of, link_replies, remarks
+M.rare_messages, M.select, M.without_repeats = rare_messages, filter, without_repeats
 
 return M

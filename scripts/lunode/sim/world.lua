@@ -46,6 +46,8 @@ local M = {}
 ---@field watch? fun()    called now and then while it runs: for who limits the real time that it takes
 ---@field calls integer  into nodes' code: timers, deliveries, connects, …
 ---@field steps integer  events so far
+---@field drives integer  how often it has been run; the test's body runs in between
+---@field breach lunode.sim.breach?  of the latest `always` that has failed
 ---@field counts {faults: integer, calls: integer, returns: integer, succeeded: integer, checks: integer}  the faults
 ---  that were injected, the operations of histories that have begun, ended and succeeded, and their checks
 ---@field effects lunode.sim.effects  what the faults have done
@@ -130,6 +132,7 @@ function M.new(options)
     watch = nil,
     calls = 0,
     steps = 0,
+    drives = 0,
     failure = nil, -- what `run` has to raise
     failures = {}, -- all of them: {node, t, text}
     schedule = {}, -- of the swarm
@@ -391,7 +394,7 @@ function methods:drive(limit, predicate)
   if self.running then
     error("the world is already running: this call comes from one of its nodes or events", 3)
   end
-  self.running = true
+  self.running, self.drives = true, self.drives + 1
   local restore = spec_globals.lend(self)
   watchdog.start(self.budget)
   local ok, value = pcall(spin, self, limit, predicate)

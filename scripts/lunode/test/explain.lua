@@ -1,10 +1,13 @@
 -- The report of a seed that has failed: its faults, the tasks that were waiting, the transcript around the failure, and
--- the command that replays it.
+-- the command that replays it. Its short form is for people; see lunode.test.layout.
 
 local body = require "lunode.test.body"
 local collections = require "lunode.collections"
 local decoded = require "lunode.sim.decoded"
 local exits = require "lunode.test.exits"
+local fault_list = require "lunode.test.fault_list"
+local highlights = require "lunode.sim.highlights"
+local layout = require "lunode.test.layout"
 local options_of_run = require "lunode.test.options"
 local tmp = require "lunode.test.tmp"
 local traces = require "lunode.sim.trace"
@@ -15,7 +18,8 @@ local M = {}
 local DEFAULT_TIMEOUT = 30
 local LAST = 30 -- records at the end of a transcript
 local BEFORE, AFTER = 40, 10 -- records around a violation
-local MAX_FAULTS, MAX_STACKS, MAX_FRAMES = 40, 12, 8
+local MAX_STACKS, MAX_FRAMES = 12, 8
+local BRIEF_FRAMES = 5
 local LIBRARY = debug.getinfo(1, "S").source:match "^@(.*/)test/explain%.lua$" or "\0"
 
 ---The conditions and faults of the world's schedule that `keep` has allowed, by id.
@@ -29,36 +33,6 @@ function M.applied(attempt)
     end
   end
   return list
-end
-
-local function entry_line(entry)
-  return ("%5d  %10.3f s  %s"):format(entry.id, entry.at, entry.text)
-end
-
-local function faults(failure, original)
-  local list, drawn = M.applied(failure), #M.applied { world = original.world }
-  if drawn == 0 then
-    return "no faults were drawn"
-  elseif #list == 0 then
-    return ("%d faults were drawn, none of which is needed"):format(drawn)
-  end
-  table.sort(list, function(a, b)
-    return a.at < b.at or a.at == b.at and a.id < b.id
-  end)
-  local lines = { ("faults, %d of the %d that were drawn:"):format(#list, drawn) }
-  for i = 1, math.min(#list, MAX_FAULTS) do
-    lines[i + 1] = entry_line(list[i])
-  end
-  lines[#lines + 1] = #list > MAX_FAULTS and ("    … and %d more"):format(#list - MAX_FAULTS) or nil
-  return table.concat(lines, "\n")
-end
-
-local function limits(world)
-  local lines = { "shrinking has also limited the run:" }
-  for _, entry in ipairs(world.schedule) do
-    lines[#lines + 1] = entry.kind == "limit" and entry_line(entry) or nil
-  end
-  return lines[2] and table.concat(lines, "\n")
 end
 
 -- Returns a task's stack without the scheduler and the simulator, and whether it has a frame outside of lunode.
@@ -142,23 +116,97 @@ local function excerpt(records, position, step, count)
   return list
 end
 
-local function transcript(failure)
-  local at, records, last = M.violated_at(failure), failure.world:records(), 0
-  while at and records[last + 1] and records[last + 1].t <= at do
-    last = last + 1
+-- The `always` that has failed, if the test has failed because of it.
+---@param failure lunode.test.attempt
+---@return lunode.sim.breach?
+local function breach_of(failure)
+  local breach = failure.world.breach
+  return breach and failure.text:find(breach.text, 1, true) and breach or nil
+end
+
+---@param world table
+---@param marker lunode.sim.marker?
+local function transcript(world, marker)
+  local records, position = world:records(), nil
+  for i, record in ipairs(records) do
+    position = marker and traces.is_same(record, marker.record) and i or position
   end
-  if last == 0 then
+  if not (marker and position) then
     local shown = excerpt(records, #records, -1, LAST)
     local text = table.concat(traces.lines(shown, 1, #shown), "\n")
     return "the end of the transcript (--trace prints all of it):\n" .. text
   end
-  local shown = excerpt(records, last, -1, BEFORE)
-  local before = #shown
-  table.move(excerpt(records, last + 1, 1, AFTER), 1, AFTER, before + 1, shown)
+  local shown = excerpt(records, position - 1, -1, BEFORE)
+  local marked = #shown + 1
+  shown[marked] = records[position]
+  table.move(excerpt(records, position + 1, 1, AFTER), 1, AFTER, marked + 1, shown)
   local lines = traces.lines(shown, 1, #shown)
-  local subject = failure.world.violation.found_at and "the write" or "the violation"
-  table.insert(lines, before + 1, "   ^^^^^^^^^  " .. subject)
-  return ("the transcript around %s (--trace prints all of it):\n%s"):format(subject, table.concat(lines, "\n"))
+  table.insert(lines, marked + 1, highlights.marker_line(marker))
+  return ("the transcript around %s (--trace prints all of it):\n%s"):format(marker.subject, table.concat(lines, "\n"))
+end
+
+local function add_events(report, failure)
+  local world, breach = failure.world, breach_of(failure)
+  if M.violated_at(failure) then
+    report:add_detail(trail.text(world))
+    report:add_detail(transcript(world, highlights.marker_of(world.violation)))
+    report:add_summary(highlights.of_violation(world))
+  else
+    report:add_detail(transcript(world, breach and breach.marker))
+    report:add_summary(highlights.of_end(world, breach and breach.marker))
+  end
+end
+
+-- Returns the lines of an error apart from its tracebacks and a history's last valid order, and the tracebacks' frames.
+local function split_error(text)
+  local words, frames, block = {}, {}, nil
+  for line in text:gmatch "[^\n]+" do
+    if line:find "^%s*stack traceback:$" then
+      block = frames
+    elseif line:find "^The last valid order, of " then
+      block = {}
+    elseif block and (line:find "^%s" or line:find "^It leaves ") then
+      table.insert(block, line)
+    else
+      block = nil
+      table.insert(words, line)
+    end
+  end
+  return table.concat(words, "\n"), frames
+end
+
+local function is_framework(place)
+  for _, library in ipairs { "lunode", "busted", "luassert" } do
+    if place:find("%f[%w]" .. library .. "/[%w_/]+%.lua:") then
+      return true
+    end
+  end
+  return false
+end
+
+-- The frames of the user's code, without those that the message already names.
+local function brief_traceback(words, frames)
+  local lines = { "stack traceback:" }
+  for _, frame in ipairs(frames) do
+    local place = frame:match "^%s*(.-:%d+:)"
+    if place and not is_framework(place) and #lines <= BRIEF_FRAMES and not words:find(place, 1, true) then
+      lines[#lines + 1] = frame
+    end
+  end
+  return lines[2] and table.concat(lines, "\n")
+end
+
+---Adds what was violated.
+---@param report lunode.test.layout
+---@param failure lunode.test.attempt
+function M.add_error(report, failure)
+  local text = assert(failure.text):gsub("\nstack traceback:\n?$", "") -- it had only the runner's frames
+  text = exits.with_errors(failure.world, text)
+  local words, frames = split_error(text)
+  local traceback = brief_traceback(words, frames)
+  report:add_detail(text)
+  report:add_summary(layout.cutter(words), 2)
+  report:add_summary(traceback and layout.cutter(traceback))
 end
 
 ---@param failure lunode.test.attempt
@@ -183,36 +231,35 @@ end
 ---@param name string  the test's
 ---@param shrinking? lunode.test.simplifier  that has led to this failure
 ---@param directed? string  a test that fails in the same way
----@return string
+---@return string report
+---@return string brief  its short form
 function M.failure(failure, name, shrinking, directed)
-  local world, replaced = failure.world, shrinking and shrinking.replaced
+  local world, replaced, report = failure.world, shrinking and shrinking.replaced, layout.new()
   local original = shrinking and not replaced and shrinking.failure or failure
-  local text = assert(failure.text):gsub("\nstack traceback:\n?$", "") -- it had only the runner's frames
-  local parts = {
-    exits.with_errors(world, text),
-    ("seed %d, virtual time %.6f s; %s"):format(failure.seed, world.now, faults(failure, original)),
-  }
-  parts[#parts + 1] = limits(world)
+  local breach = breach_of(failure)
+  M.add_error(report, failure)
+  report:add(breach and breach.explanation)
+  fault_list.add(report, world, M.applied(failure), #M.applied { world = original.world },
+    M.violated_at(failure) and world.violation.ends or world.now)
   if shrinking and shrinking.is_out_of_time then
-    parts[#parts + 1] = "shrinking ran out of time, so a simpler run may fail too"
+    report:add_uncut "shrinking ran out of time, so a simpler run may fail too"
   end
-  local hangs = failure.late or world.timed_out_at == world.now and not M.violated_at(failure)
-  parts[#parts + 1] = hangs and stopped_nodes(world) or nil
-  parts[#parts + 1] = hangs and waiting_tasks(world) or nil
-  parts[#parts + 1] = M.violated_at(failure) and trail.text(world) or nil
-  parts[#parts + 1] = transcript(failure)
-  parts[#parts + 1] = directed and "this directed test fails in the same way:\n  " .. directed:gsub("\n", "\n  ")
+  if failure.late or world.timed_out_at == world.now and not M.violated_at(failure) then
+    report:add(stopped_nodes(world))
+    report:add(waiting_tasks(world))
+  end
+  add_events(report, failure)
+  report:add_detail(directed and "this directed test fails in the same way:\n  " .. directed:gsub("\n", "\n  "))
   local command = M.replay_command(failure, name)
-  parts[#parts + 1] = ("to see it again:\n  %s\nto open it at the prompt:\n  %s --repl"):format(command, command)
+  report:add_uncut(("to see it again:\n  %s\nto open it at the prompt:\n  %s --repl"):format(command, command))
   if world.unrepeatable then
-    parts[#parts + 1] = ("the seed may not repeat: a node has called a function of the spec, and %s"):format(
-      world.unrepeatable)
+    report:add_uncut("the seed may not repeat: a node has called a function of the spec, and " .. world.unrepeatable)
   end
   if replaced then -- two bugs can have the same message
-    parts[#parts + 1] = ("this plain run has replaced a failure with the same message and %d faults:\n  %s"):format(
-      #M.applied(replaced), M.replay_command(replaced, name))
+    report:add_uncut(("this plain run has replaced a failure with the same message and %d faults:\n  %s"):format(
+      #M.applied(replaced), M.replay_command(replaced, name)))
   end
-  return table.concat(parts, "\n")
+  return report:texts()
 end
 
 return M

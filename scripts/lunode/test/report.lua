@@ -1,14 +1,19 @@
--- Shows results to people: a line a file, failures in full as they happen, on a terminal one line of progress beneath.
+-- Shows results to people: a line a file, failures as they happen, and on a terminal one line of progress beneath.
+-- A failure fits on one screen; a file has the whole of a longer one.
 --
 -- A test that is `pending` is told, and counts neither as passed nor as failed.
 
+local fs = require "lunode.fs"
+local layout = require "lunode.test.layout"
 local loop = require "lunode.loop"
 local terminal = require "lunode.test.terminal"
+local tmp = require "lunode.test.tmp"
 
 local M = {}
 
 local REDRAW = 0.1 -- seconds between two lines of progress
 local LOG_EVERY = 60 -- the same for a search without a terminal
+local MESSAGE_LINES = 48 -- with the test's name and the file's, a failure has 50
 local SLOWEST = 5
 local SLOW = 1 -- seconds
 
@@ -22,6 +27,8 @@ function M.new()
     screen = terminal.new(io.stdout),
     runner = nil,
     drawn = 0, -- when progress was
+    directory = nil, -- of the whole reports; it outlives the run
+    saved = 0, -- reports
   }, metatable)
 end
 
@@ -41,12 +48,29 @@ local function indented(text)
   return (terminal.printable(text):gsub("\n", "\n    "))
 end
 
+-- Returns the path of a new file with the text.
+local function save(self, text)
+  self.directory = self.directory or assert(fs.temporary_directory "lunode-reports.")
+  self.saved = self.saved + 1
+  return tmp.write(("%s/%d.txt"):format(self.directory, self.saved), text)
+end
+
 ---@param file string
 ---@param result lunode.test.result
 function methods:failure(file, result)
-  local name = result.name == file and file or ("%s: %s"):format(file, result.name)
-  self.screen:print(self.screen:red "FAILED " .. terminal.printable(name))
-  self.screen:print("    " .. indented(result.message or "?"))
+  local name = terminal.printable(result.name == file and file or ("%s: %s"):format(file, result.name))
+  local whole = terminal.printable(result.message or "?")
+  local text = layout.shorten(terminal.printable(result.brief or whole), MESSAGE_LINES)
+  if text ~= whole then
+    local is_saved, path = pcall(save, self, ("FAILED %s\n%s\n"):format(name, whole))
+    if is_saved then
+      text = ("%s\nthe whole report is in %s"):format(text, path)
+    else
+      text = ("%s\nthis is the whole report, because it cannot be saved: %s"):format(whole, path)
+    end
+  end
+  self.screen:print(self.screen:red "FAILED " .. name)
+  self.screen:print("    " .. indented(text))
 end
 
 function methods:skipped(file, result)

@@ -324,6 +324,12 @@ local function show(result, name)
   end
 end
 
+-- The test's error is the whole report, which programs get. The runner prints the short form.
+local function fail(report, brief, addition)
+  channel.emit { kind = "report", message = report, brief = brief }
+  require("busted").fail(addition and ("%s\n%s"):format(report, addition) or report, 0)
+end
+
 -- Reports a run, and fails the test if the run has failed.
 local function conclude(self, name, result, event)
   channel.emit(event)
@@ -331,13 +337,13 @@ local function conclude(self, name, result, event)
   if not result.failed then
     return
   end
-  local best, text = result, explain.failure(result, name)
-  channel.emit { kind = "found", name = name, message = text }
+  local best, text, brief = result, explain.failure(result, name)
+  channel.emit { kind = "found", name = name, message = text, brief = brief }
   if not result.late then
-    best, text = judge(self, result, name)
+    best, text, brief = judge(self, result, name)
   end
   local shown, why = pcall(show, best, name)
-  require("busted").fail(shown and text or ("%s\n%s"):format(text, why), 0)
+  fail(text, brief, not shown and why)
 end
 
 -- A test may rely on its seed's schedule, as by asserting that a fault has happened. Then it fails in the same way in a
@@ -589,6 +595,6 @@ end
 
 -- For lunode.test.real.seeds.
 M.attempt, M.summary, M.show, M.seeds_of = attempt, summary, show, seeds_of
-M.check, M.check_warnings = check, check_warnings
+M.check, M.check_warnings, M.fail = check, check_warnings, fail
 
 return M

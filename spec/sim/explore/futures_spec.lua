@@ -51,7 +51,7 @@ describe("a search", function()
     tmp.write(kit.dir .. "/node.lua", WINDOW)
     kit.passes(spec, "1 passed")
     local _, out = kit.run(spec, SEARCH)
-    assert.matches("a killed for up to [%d.]+ ms, after a runs node.lua:6", out)
+    assert.matches("a killed, for [%d.]+ ms, after a runs node.lua:6", out)
     local seed, keep = out:match "%-%-seed (%d+) %-%-keep (%S+) "
     tmp.write(kit.dir .. "/node.lua", "-- another line\n" .. WINDOW)
     kit.fails(spec, "after a runs node.lua:7", "0 passed, 1 failed", { "--seed", seed, "--keep", keep })

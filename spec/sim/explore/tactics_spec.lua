@@ -58,7 +58,7 @@ describe("a search of calm seeds", function()
   it("holds a rare message, and prints a directed test that still fails with more heartbeats", function()
     local _, out = kit.run(('local BEAT = 0.031 sim_it("a", function(world) %s end)'):format(BODY),
       { "--for", "1h", "--seeds", "15..21", "--trace-html", "page.html" })
-    local spec = assert(out:match "fails in the same way:(.*)to see it again", out)
+    local spec = assert(kit.whole(out):match "fails in the same way:(.*)to see it again", out)
     kit.has('message = "deposit"', spec)
     assert.equal(1, select(2, spec:gsub("world:fault", "")))
     kit.has("overdrawn", tmp.read(kit.dir .. "/page.html"))

@@ -37,7 +37,8 @@ function methods:inject(options, delay)
     options.id, options.duration = entry.id, options.duration and math.min(options.duration, plan.to - at)
     local text = options.text .. (options.duration and (" for up to %.1f ms"):format(options.duration * 1000) or "")
     if not entry.duration then -- its first fault
-      entry.text = (self.cause or "") .. text
+      entry.cause = self.cause
+      entry.text = self.cause and ("after %s: %s"):format(self.cause, text) or text
     elseif not entry.text:find(text, 1, true) then
       entry.text = entry.text .. "; " .. text
     end

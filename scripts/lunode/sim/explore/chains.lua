@@ -98,7 +98,7 @@ function strike(self, cause, message)
   if rng:chance(0.8) then
     table.move(attempt:others(subject, other), 1, (#plan.nodes - 1) // 2 - 1, 2, side)
   end
-  attempt.cause = ("after %s: "):format(cause)
+  attempt.cause = cause
   if previous then
     if plan.allowed.reset and rng:chance(0.5) then
       lose_backlog(self, attempt, lag)

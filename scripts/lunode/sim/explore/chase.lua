@@ -65,6 +65,7 @@ local function move(plan, series, entry, node)
     }
   end
   local companion = M.companion_of(plan, series, entry, node, peers)
+  entry.cause = node.name .. " broadcasts"
   entry.text = ("messages %s %s are %s for up to %.1f ms, after it broadcasts%s"):format(
     table.concat(series.directions, " and "), node.name, verb, entry.duration * 1000,
     companion and "; " .. companion.text or "")

@@ -18,6 +18,8 @@ local function condition(kind, share, text, apply)
   M.list[#M.list + 1] = { kind = kind, share = share, text = text, apply = apply }
 end
 
+local TAIL = 3 -- seconds of the longest rare delay
+
 -- A race needs one link to be slower than others, so each link or each sender has its own delay, which changes.
 -- The links of clients mostly stay fast: clients then notice short inconsistencies, and keep the nodes busy.
 condition("latencies", 0.85, "uneven latencies", function(plan, rng, entry)
@@ -29,6 +31,9 @@ condition("latencies", 0.85, "uneven latencies", function(plan, rng, entry)
   local delays, changes = {}, {}
   world.traffic.slow_until = with_clients and plan.to or world.traffic.slow_until
   entry.text = ("uneven latencies of up to %.1f ms"):format(scale * 1000)
+  if tail > 0 then
+    entry.text = ("%s; %g %% of the packets are delayed for up to %d ms"):format(entry.text, tail * 100, TAIL * 1000)
+  end
   function world.net.extra_latency(link, random)
     local now, from, to = world.now, plan.targets[link.from.node], plan.targets[link.to.node]
     if now >= plan.to or link.from == link.to or not (from and to or with_clients and (from or to)) then
@@ -40,7 +45,7 @@ condition("latencies", 0.85, "uneven latencies", function(plan, rng, entry)
       delays[key] = random:chance(slow) and scale * random:float() or 0
     end
     if tail > 0 and random:chance(tail) then
-      return math.min(random:spread(0.02, 3), plan.to - now)
+      return math.min(random:spread(0.02, TAIL), plan.to - now)
     end
     return delays[key] * (1 - jitter * random:float())
   end

@@ -63,10 +63,12 @@ local function strike(self, style, entry, subject)
   if ALLOWED_BY[style.kind] then
     text = cut_off(world, style, entry, subject, peers)
   else
-    entry.faults[1] = plan:begin { kind = style.kind, nodes = { subject }, id = entry.id, duration = entry.duration }
+    entry.faults[1] = plan:begin {
+      kind = style.kind, nodes = { subject }, id = entry.id, duration = entry.duration, text = text,
+    }
   end
   local companion = peers[1] and chase.companion_of(plan, style, entry, subject, peers)
-  entry.text = ("%s for up to %.1f ms, after %s%s"):format(text, entry.duration * 1000, entry.text,
+  entry.text = ("%s for up to %.1f ms, after %s%s"):format(text, entry.duration * 1000, entry.cause,
     companion and "; " .. companion.text or "")
   return companion and plan:begin(companion)
 end
@@ -121,7 +123,8 @@ local function hit(self, node, cause)
   at = math.min(at + (style.delay or 0), plan.to)
   self.subject, self.ends, self.resumes, self.overdue = subject, at + style.duration, at + soonest, at + latest
   entry.at, entry.duration = at, math.min(style.duration, plan.to - at)
-  entry.kind, entry.text = style.kind, ("%s %s"):format(node.name, cause)
+  entry.kind, entry.cause = style.kind, ("%s %s"):format(node.name, cause)
+  entry.text = entry.cause
   plan.world:at(at, function()
     plan.world.net.extra_latency = nil -- slow links leave time for few faults
     for _, fault in ipairs(previous and self.pace ~= "outage" and previous.faults or {}) do

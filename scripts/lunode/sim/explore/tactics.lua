@@ -29,7 +29,7 @@ local function at_messages(plan, watch, kind, period, broadcast_share, fn)
     plan.world:at(at, function()
       local salt, n = attempt.rng:integer(0, math.maxinteger), attempt.rng:pick { 1, 1, 2, 3 }
       watch:await(salt, n, attempt.rng:chance(broadcast_share), function(from, to, message)
-        attempt.cause = ("after %s sends %q: "):format(from.name, message)
+        attempt.cause = ("%s sends %q"):format(from.name, message)
         fn(attempt, from, to, message)
       end)
     end)
@@ -80,7 +80,7 @@ function tactics.confine(plan, rng, watch)
     local reached, relay = table.remove(late), relays[attempt.entry.id - relays[#relays].entry.id]
     attempt:hold({ from }, late, period)
     watch:await_from(reached, message, ends, function()
-      relay.cause = ("after %s sends %q: "):format(reached.name, message)
+      relay.cause = ("%s sends %q"):format(reached.name, message)
       relay:hold({ reached }, relay:others(reached), ends - plan.world.now)
     end)
   end)
@@ -128,7 +128,7 @@ function tactics.depose(plan, rng, watch)
     if previous and not side[2] and attempt.rng:chance(0.5) then -- or no leader of the chain would ever commit
       lag = attempt.rng:spread(0.001, 0.3)
     end
-    attempt.cause = ("after %s %s: "):format(leader.name, previous and "takes over" or "leads")
+    attempt.cause = ("%s %s"):format(leader.name, previous and "takes over" or "leads")
     attempt:hold(side, rest, duration, lag)
     attempt:hold(rest, side, duration, previous and lag or attempt.rng:between(0.2, 0.4))
     for i = 0, previous and 2 or 0 do

@@ -1,8 +1,9 @@
 -- The report of a test that has failed on real processes: the faults, and each node's log near the failure.
 
-local exits = require "lunode.test.exits"
 local explain = require "lunode.test.explain"
 local fs = require "lunode.fs"
+local highlights = require "lunode.sim.highlights"
+local layout = require "lunode.test.layout"
 local options_of_run = require "lunode.test.options"
 local posix = require "lunode.posix"
 local trail = require "lunode.sim.trail"
@@ -60,28 +61,30 @@ end
 
 ---@param failure lunode.test.attempt  whose world is closed
 ---@param name string  the test's
----@return string
+---@return string report
+---@return string brief  its short form
 function M.failure(failure, name)
-  local world = failure.world
+  local world, report = failure.world, layout.new()
   local violated_at = explain.violated_at(failure)
   local at = violated_at or world.now
-  local parts = {
-    exits.with_errors(world, assert(failure.text)),
-    ("seed %d on real processes; %s"):format(failure.seed, faults(world, at)),
-  }
-  parts[#parts + 1] = violated_at and trail.text(world) or nil
+  explain.add_error(report, failure)
+  report:add(("seed %d on real processes; %s"):format(failure.seed, faults(world, at)))
+  if violated_at then
+    report:add_detail(trail.text(world))
+    report:add_summary(highlights.of_violation(world))
+  end
   for _, node in ipairs(world.nodes) do
     if world.log_files[node.name] and not node.is_client then
       local path = ("%s/%s.log"):format(world.logs, node.name)
-      table.insert(parts, ("the log of %s near %.3f s:\n%s"):format(node.name, at, excerpt(path, at)))
+      report:add(("the log of %s near %.3f s:\n%s"):format(node.name, at, excerpt(path, at)))
     end
   end
   if next(world.log_files) then
-    table.insert(parts, keep_logs(world))
+    report:add_uncut(keep_logs(world))
   end
-  table.insert(parts, ("to see it again:\n  %s --real\n  the seed repeats the faults, but not the timing"):format(
+  report:add_uncut(("to see it again:\n  %s --real\n  the seed repeats the faults, but not the timing"):format(
     explain.replay_command(failure, name)))
-  return table.concat(parts, "\n")
+  return report:texts()
 end
 
 return M

@@ -35,7 +35,7 @@ local function run_seed(self, name, seed, count)
   self.tally:add("", event)
   seeds.show(result, name)
   if result.failed then
-    require("busted").fail(require("lunode.test.real.report").failure(result, name), 0)
+    seeds.fail(require("lunode.test.real.report").failure(result, name))
   end
 end
 
