@@ -269,6 +269,15 @@ describe("lunode new node", function()
       assert.truthy(path:find "^%$" or process.run { "test", "-e", path } == 0, path)
     end
   end)
+
+  it("writes an invariant that notices two writes with one version", function()
+    local dir = tmp.dir()
+    assert.equal(0, (lunode.run { "new", "node", "cell", cwd = dir }))
+    local script = dir .. "/cell/cell.lua"
+    tmp.write(script, (tmp.read(script):gsub("tag = loop.random%b()", "tag = 1")))
+    local _, out = lunode.run { "test", "--seeds", "20", "--keep", "none", cwd = dir .. "/cell", seconds = 120 }
+    assert.matches('always "members with the same version.*the event that made it false', out)
+  end)
 end)
 
 it("a custom node's first line has its address, which the script may open later", function()
