@@ -1,5 +1,7 @@
 -- The README's code is run as it stands there, so that it cannot go stale.
 
+local browser = require "spec.support.browser"
+local compress = require "lunode.compress"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local redis = require "spec.support.redis"
@@ -16,7 +18,43 @@ local function readme_block(marker)
   error("the README has no Lua block with " .. marker)
 end
 
+local PICTURE = "docs/failing-trace.png"
+
+-- Takes a screenshot of a page, and names its run in a comment chunk before the PNG's last one.
+local function draw_picture(page, comment)
+  local path = tmp.dir() .. "/picture.png"
+  browser.dom("file://" .. page, "--screenshot=" .. path, "--window-size=1200,900", "--hide-scrollbars")
+  local png, chunk = assert(tmp.read(path)), "iTXtComment\0\0\0\0\0" .. comment
+  local crc = compress.gzip(chunk):sub(-8, -5):reverse() -- gzip has the same checksum, in the other byte order
+  tmp.write(PICTURE, png:sub(1, -13) .. (">I4"):pack(#chunk - 4) .. chunk .. crc .. png:sub(-12))
+end
+
 describe("the README", function()
+  -- If a change moves the run, copy the new lines into the README, and redraw the picture with --rewrite.
+  it("has the report, the picture and the commands of one run", function()
+    local dir, readme = tmp.dir(), assert(tmp.read "README.md")
+    tmp.write(dir .. "/register.lua", readme_block "-- register.lua")
+    tmp.write(dir .. "/register_spec.lua", readme_block "-- register_spec.lua")
+    local shown = readme:match "lines of its report:\n(\n.-\n)\n"
+    local seed, keep = shown:match "lunode test %-%-seed (%d+) %-%-keep (%S+)"
+    assert.matches(("$ lunode test --seed %s --keep %s register_spec.lua --repl"):format(seed, keep), readme, 1, true)
+    local code, out = lunode.run {
+      "test", "--seed", seed, "--keep", keep, "--trace-html", "trace.html", "register_spec.lua",
+      cwd = dir, seconds = 120,
+    }
+    assert.equal(1, code, out)
+    local position = 1
+    for lines in (shown .. "    …\n"):gmatch "(.-)    …\n" do
+      position = assert(out:find(lines, position, true), lines .. "is missing from\n" .. out)
+    end
+    assert.is_true(select(2, out:gsub("\n", "")) <= 50, out)
+    local comment = out:match "[^\n]* cannot be linearized[^\n]*" .. out:match "\n *seed [^\n]*"
+    if os.getenv "LUNODE_REWRITE" == "1" then
+      draw_picture(dir .. "/trace.html", comment)
+    end
+    assert(tmp.read(PICTURE):find(comment, 1, true), PICTURE .. " shows another run; redraw it with --rewrite")
+  end)
+
   it("has an echo server and a client that end by themselves", function()
     local path = tmp.write(tmp.dir() .. "/echo.lua", readme_block "on_read")
     assert.same({ 0, "hello\n", "" }, { lunode.run { "run", path } })

@@ -23,8 +23,8 @@ function M.start(url, ...)
     require("busted").pending "chromium is not installed (./dev test --all installs it)"
   end
   local home = tmp.dir()
-  local command = { "chromium", "--user-data-dir=" .. home .. "/profile", "--dump-dom", url, ... }
-  table.move(FLAGS, 1, #FLAGS, #command + 1, command)
+  local command = { "chromium", "--user-data-dir=" .. home .. "/profile", "--dump-dom", url, table.unpack(FLAGS) }
+  table.move({ ... }, 1, select("#", ...), #command + 1, command) -- the last of two flags counts
   if select(2, process.run { "id", "-u" }) == "0\n" then
     command[#command + 1] = "--no-sandbox" -- Chromium refuses to start its sandbox as root
   end
