@@ -375,7 +375,8 @@ function M:probe_anew(id)
   if p then
     self.session = self.session + 1
     p.session = self.session
-    p:become_probe(math.max(p.snapshot_index + 1, self.log.first))
+    -- A peer that has not answered in this term has no match yet. Starting there would send it the whole log.
+    p:become_probe(math.max(p.state == "probe" and p.next or p.snapshot_index + 1, self.log.first))
     self:replicate(p)
   end
 end
