@@ -38,8 +38,8 @@ end
 
 ---@class lunode.node.call_options
 ---@field timeout? number  seconds (default 1)
----@field inherit_deadline? boolean  shortens `timeout` to the task's deadline, such as that of the handler which makes
----  the call (default false: the call continues on the other member after its caller has given up)
+---@field inherit_deadline? boolean  the call ends on the other member when the calling task reaches its deadline or is
+---  cancelled, as a handler is whose client gives up (default false: the call continues)
 ---@field members? string[]  `all` and `quorum`: the ids to call (default: all members)
 ---@field count? integer  `quorum`: the number of successful replies to wait for (default: a majority of `members`;
 ---  required with `discover`)
@@ -151,13 +151,24 @@ local function finish(request)
 end
 
 local function leave(waiter)
-  finish(waiter.object)
+  local request = waiter.object
+  finish(request)
   waiter.object = false
+  if request.links then
+    for _, id in ipairs(type(request.to) == "table" and request.to or { request.to }) do
+      if request.links[id] then
+        request.links[id]:cancel(request)
+      end
+    end
+  end
 end
 
--- `to` is for the prompt's tasks().
-local function wait(request, waiter, to)
+-- `to` is also for the prompt's tasks().
+local function wait(member, request, waiter, to, options)
   request.task, request.to, waiter.object = waiter, to, request
+  if options and options.inherit_deadline then
+    request.links = member.links.outgoing
+  end
   local outcome = scheduler.park(waiter, leave)
   waiter.object = false
   return outcome
@@ -234,7 +245,7 @@ local function gather(member, what, waiter, name, args, options, count)
   end
   bytes = "" -- luacheck: ignore 311 (a waiting task must not keep them)
   if request.replies and total >= (count or 1) then
-    wait(request, waiter, ids)
+    wait(member, request, waiter, ids, options)
   else
     finish(request)
     task.sleep(RETRY_PAUSE)
@@ -312,7 +323,7 @@ function methods:call(id, name, args, options)
     task.sleep(RETRY_PAUSE)
     return nil, err
   end
-  return wait(request, waiter, id), request.replies or nil
+  return wait(member, request, waiter, id, options), request.replies or nil
 end
 
 ---Calls a method on all members at once, and waits until each call has succeeded or failed.
