@@ -148,6 +148,17 @@ M.KINDS = {
     set_links(case, { "client", "n1" }, case.bandwidth)
     return rpc_client(case)
   end },
+  { name = "RPC requests", trips = 1, open = function(world, case)
+    world:node("n1", function()
+      local function take() return "done" end
+      assert(require("lunode.rpc").serve("0.0.0.0:7000", { costly = take, cheap = take }))
+    end)
+    set_links(case, { "client", "n1" }, case.bandwidth)
+    return function()
+      local peer = require("lunode.rpc").peer("n1:7000", { timeout = case.timeout })
+      return function(name) return peer:call(name, { ("x"):rep(case[name] * case.bandwidth // 1 - 50) }) end
+    end
+  end },
   { name = "HTTP client", trips = 0, max_trip = 0.001, open = function(world, case)
     world:node("n1", function()
       local handlers = sleepers(case)
@@ -186,6 +197,14 @@ M.KINDS = {
   { name = "service HTTP", trips = 2, open = function(world, case)
     computing_service(world, case, "write", 1)
     return http_client(case, 1000, "POST", 8000)
+  end },
+  { name = "service client", trips = 1, open = function(world, case)
+    local addresses = service.simulate(world, tmp.write(tmp.dir() .. "/app.lua", payloads(case) .. [[
+      local function reader(size) return function(_, text) return text and "done" or ("x"):rep(size) end end
+      return require("lunode.service").define { name = "app",
+        read = { costly = reader(sizes.costly), cheap = reader(sizes.cheap) } }]]), 1)
+    set_links(case, { "client", "n1" }, case.bandwidth)
+    return service_client(case, addresses, not case.is_reply)
   end },
   { name = "service links", trips = 3, max_trip = 0.1, stores = true, open = function(world, case)
     local addresses = service.simulate(world, tmp.write(tmp.dir() .. "/app.lua", [[

@@ -182,19 +182,58 @@ it("a new leader commits a part of a backlog that is too large for its links", f
   assert(done >= 30, done) -- the links carry 40
 end)
 
+it("a leader answers reads while writes overload its links", function()
+  local addresses = start(3)
+  for _, pair in ipairs { { "n1", "n2" }, { "n1", "n3" }, { "n2", "n3" } } do
+    world.net:between(pair[1], pair[2], { bandwidth = 100000 })
+  end
+  local _, result, err = run(function(require)
+    local task, peer = require "lunode.task", require("lunode.rpc").peer(addresses[1], { timeout = 30 })
+    task.spawn(peer.call, peer, "put", { "key", ("x"):rep(500000) })
+    task.sleep(0.5)
+    return peer:call("export", { 2 })
+  end)
+  assert.equal("xx", result, err)
+end)
+
+it("a leader that has crashed is not sent its log again", function()
+  local addresses = start(3)
+  local name = addresses[1]:match "%w+"
+  local seconds, result, err = run(function(require)
+    local task, client = require "lunode.task", require("lunode.service").connect(addresses, { timeout = 30 })
+    for i = 1, 20 do
+      assert(client:put("key" .. i, ("x"):rep(100000)))
+    end
+    for _, pair in ipairs { { "n1", "n2" }, { "n1", "n3" }, { "n2", "n3" } } do
+      world.net:between(pair[1], pair[2], { bandwidth = 100000 })
+    end
+    world:at(world.now, function() world:fault { kind = "kill", nodes = name, duration = 4 } end)
+    task.sleep(5)
+    return require("lunode.service").connect({ addresses[1] }, { timeout = 30 }):export(2)
+  end)
+  assert.equal("xx", result, err)
+  assert(seconds < 8, seconds) -- the log would take 20 s
+end)
+
+local RELAY = [[
+  return require("lunode.node").define { name = "app", start = function(self)
+    self.state.finished = {}
+    self.peers:serve { work = function(ctx, name)
+      self.state[name] = ctx.deadline - require("lunode.loop").now()
+      require("lunode.task").sleep(1)
+      self.state.finished[name] = true
+    end }
+    self:serve { relay = function(_, method, name)
+      local options = { timeout = 10, inherit_deadline = name == "inherited" }
+      if method == "call" then return self.peers:call("n2", "work", { name }, options) end
+      self.peers[method](self.peers, "work", { name }, options)
+    end }
+  end }]]
+
 describe("a call between members", function()
   for _, method in ipairs { "call", "all", "quorum" } do
     it("has its caller's deadline only with inherit_deadline: " .. method, function()
-      local cluster = world:cluster(tmp.write(tmp.dir() .. "/app.lua", [[
-        return require("lunode.node").define { name = "app", start = function(self)
-          local loop = require "lunode.loop"
-          self.peers:serve { work = function(ctx, name) self.state[name] = ctx.deadline - loop.now() end }
-          self:serve { relay = function(_, method, name)
-            local options = { timeout = 10, inherit_deadline = name == "inherited" }
-            if method == "call" then return self.peers:call("n2", "work", { name }, options) end
-            self.peers[method](self.peers, "work", { name }, options)
-          end }
-        end }]]), 2)
+      local cluster = world:cluster(tmp.write(tmp.dir() .. "/app.lua", RELAY), 2)
       world:run(2)
       run(function(require)
         local peer = require("lunode.rpc").peer("n1:7000", { timeout = 0.5 })
@@ -204,6 +243,20 @@ describe("a call between members", function()
       local state = cluster:get("n2").state
       assert.near(0.5, state.inherited, 0.05)
       assert.near(10, state.own, 0.05)
+    end)
+
+    it("ends with a handler whose client hangs up only with inherit_deadline: " .. method, function()
+      local cluster = world:cluster(tmp.write(tmp.dir() .. "/app.lua", RELAY), 2)
+      world:run(2)
+      run(function(require)
+        local task, peer = require "lunode.task", require("lunode.rpc").peer("n1:7000", { timeout = 5 })
+        task.spawn(peer.call, peer, "relay", { method, "inherited" })
+        task.spawn(peer.call, peer, "relay", { method, "own" })
+        task.sleep(0.5)
+        peer:close()
+        task.sleep(2)
+      end)
+      assert.same({ own = true }, cluster:get("n2").state.finished)
     end)
   end
 end)
