@@ -74,10 +74,33 @@ describe("arrivals on a terminal", function()
     assert.equal("", s.printed())
   end)
 
+  it("are whole for an ordinary reply of many lines, or of a long one", function()
+    local s, server = open(TERMINAL), redis.server()
+    s.eval(("t = tcp(%d) t:send 'INFO everything\\r\\nCONFIG GET *\\r\\nECHO last\\r\\n'"):format(server.port))
+    s.await 'tcp t: "last\\r\\n"\n'
+    s.eval(PAIR .. " c:send(('x'):rep(30000) .. 'y\\n')")
+    s.await 'y\\n"\n'
+    s.eval(("r = redis(%d) r:subscribe 'news'"):format(server.port))
+    server:client():call("PUBLISH", "news", ("x"):rep(5000) .. "z")
+    s.await 'xz"'
+    assert.not_matches("more bytes", s.printed())
+  end)
+
+  it("are whole again when a flood has ended, or has become a trickle", function()
+    for _, after in ipairs { "", "task.spawn(function() while c:send 'drop\\n' do task.sleep(0.02) end end)" } do
+      local s = open(TERMINAL)
+      s.eval(PAIR .. " c:send(('flood\\n'):rep(9000)) " .. after)
+      s.await "… and %d+ more bytes\n"
+      s.eval "c:send(('reply\\n'):rep(500) .. 'last\\n')"
+      s.await '"last\\n"\n'
+      assert.equal(500, select(2, s.printed():gsub("reply", "")))
+    end
+  end)
+
   it("are summarized in a flood of pushes or of WebSocket messages", function()
     local s, server = open(TERMINAL), redis.server()
     s.eval(("r = redis(%d) r:subscribe 'news'"):format(server.port))
-    server:client():call("EVAL", "for i = 1, 2000 do redis.call('PUBLISH', 'news', i) end", 0)
+    server:client():call("EVAL", "for i = 1, 5000 do redis.call('PUBLISH', 'news', i) end", 0)
     s.await "redis r: … and %d+ more messages\n"
     s.eval(("w = ws '%s'"):format(serve_websocket(function(socket)
       for i = 1, 2000 do
@@ -86,7 +109,7 @@ describe("arrivals on a terminal", function()
       socket:receive()
     end)))
     s.await "ws w: … and %d+ more bytes\nws w: 1 MiB of messages is unread"
-    assert.is_true(select(2, s.printed():gsub("\n", "")) < 1000)
+    assert.is_true(select(2, s.printed():gsub("\n", "")) < 5000)
     assert.equal("true", s.eval "for i = 1, 2000 do assert(tonumber((w:read())) == i) end return true")
   end)
 end)

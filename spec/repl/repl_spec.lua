@@ -17,6 +17,15 @@ local function typed(input, ...)
 end
 
 describe("lunode repl", function()
+  it("warns of an argument that a client does not send", function()
+    local _, _, err = lunode.run { "repl", stdin = [[
+      l = listen(0) t = tcp(select(2, l:sock()))
+      t:send("head", "body")
+      t:write("head", "body")
+      udp(select(2, l:sock())):send("head", "body")]] }
+    assert.matches("tcp:send: an extra argument.*tcp:write: an extra argument.*udp:send: an extra argument", err)
+  end)
+
   it("evaluates -e and -f in their order, and prints the results", function()
     local file = tmp.write(tmp.dir() .. "/code.lua", "local a = x\nreturn a + 1, { a }\n")
     assert.same({ 0, "1\n2, { 1 }\n3\n", "" }, { run("-e", "x = 1 return x", "-f", file, "-e", "x + 2") })

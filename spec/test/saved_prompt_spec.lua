@@ -46,6 +46,17 @@ describe("a saved session with real peers", function()
     assert.matches("\n0 passed, 1 failed\n", replay(dir, { SECRET_1 = "sesame" }))
   end)
 
+  it("waits for the connections that a listener had accepted when a person typed the next input", function()
+    local dir = tmp.dir()
+    save(dir, [[
+      l = listen(0) port = select(2, l:sock())
+      loop.timer(os.getenv "IS_REPLAY" and 0.05 or 0, function() task.spawn(function() t = tcp(port) end) end)
+      if not os.getenv "IS_REPLAY" then l:accept() end
+      #l
+      l[1]:send "hi"]])
+    assert.matches("\n1 passed, 0 failed\n", replay(dir, { IS_REPLAY = "1" }))
+  end)
+
   it("has no password of a forward proxy", function()
     local text = save(tmp.dir(), [[
       c = http.client("https://a.test", { proxy = "http://bob:open/sesame@127.0.0.1:1" })

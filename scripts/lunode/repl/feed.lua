@@ -8,11 +8,12 @@ local payloads = require "lunode.repl.payloads"
 
 local M = {}
 
-local WINDOW = 1 -- seconds
-local BURST, FLOODED = 200, 3 -- rows in a window; and in one that follows a summary
+local TICK, TICKS_IN_SUMMARY = 0.25, 4 -- seconds; so a flood has a summary each second
+local BURST = 2000 -- rows that are shown at once: more than an ordinary reply has
+local CALM = 50 -- rows in a tick that are no flood, however long they continue
+local FLOODED = 3 -- rows after each summary
 local COLUMNS = 100 -- a longer line counts as several rows
-local LINE = { bytes = 2000 }
-local PUSH = { size = 2000, width = math.huge }
+local WHOLE = { items = BURST, bytes = BURST * COLUMNS, size = 4 * BURST * COLUMNS, width = math.huge }
 local UNITS = { "byte", "message", "notice" }
 
 ---@class lunode.repl.feed
@@ -25,9 +26,12 @@ local UNITS = { "byte", "message", "notice" }
 ---  of this listener one of the prompt's clients
 ---@field private print fun(text: string)
 ---@field owner lunode.repl.feed  whose rows it uses: itself, or the feed of its listener
----@field private rows integer  that the current window has left
+---@field is_held boolean?  the client has stopped receiving, so silence does not mean that a flood has ended
+---@field private rows integer  that may still be shown
+---@field private arrived integer  rows in this tick; those above CALM may be uncounted
+---@field private flood_ticks integer?  since a flood has begun
 ---@field private omitted table<string, integer>  counts by unit since the last summary
----@field private timer lunode.timer?  ends the current window
+---@field private timer lunode.timer?  ticks, until `rows` is BURST again
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.repl.feed" }
 
@@ -44,7 +48,6 @@ function methods:tell(text)
 end
 
 ---@private
----@return boolean has_omitted
 function methods:summarize()
   local counts = {}
   for _, unit in ipairs(UNITS) do
@@ -57,37 +60,49 @@ function methods:summarize()
   if counts[1] then
     self:tell("… and " .. table.concat(counts, ", "))
   end
-  return counts[1] ~= nil
 end
 
 ---@private
-function methods:start_window()
-  self.timer = loop.timer(WINDOW, function()
-    self.timer, self.rows = nil, BURST
-    if self:summarize() then
+function methods:tick()
+  local arrived = self.arrived
+  self.arrived = 0
+  if self.flood_ticks and (arrived > CALM or self.is_held) then
+    self.flood_ticks = self.flood_ticks + 1
+    if self.flood_ticks % TICKS_IN_SUMMARY == 0 then
+      self:summarize()
       self.rows = FLOODED
-      self:start_window()
     end
-  end)
+  elseif self.flood_ticks or arrived == 0 then
+    self:close()
+  else
+    self.rows = math.min(self.rows + CALM, BURST)
+  end
+end
+
+---@private
+---@param rows integer
+function methods:count(rows)
+  self.arrived = self.arrived + rows
+  self.timer = self.timer or loop.timer(TICK, function() self:tick() end, TICK)
 end
 
 ---@private
 ---@param text string
 function methods:show(text)
-  local owner = self.owner
-  owner.rows = owner.rows - 1 - #text // COLUMNS
-  if not owner.timer then
-    owner:start_window()
-  end
+  local owner, rows = self.owner, 1 + #text // COLUMNS
+  owner.rows = owner.rows - rows
+  owner:count(rows)
   self:tell(text)
 end
 
 ---@private
 ---@param unit string
 ---@param count integer
-function methods:omit(unit, count)
-  local omitted = self.owner.omitted
-  omitted[unit] = (omitted[unit] or 0) + count
+---@param rows integer
+function methods:omit(unit, count, rows)
+  local owner = self.owner
+  owner.omitted[unit], owner.flood_ticks = (owner.omitted[unit] or 0) + count, owner.flood_ticks or 0
+  owner:count(rows)
 end
 
 ---@private
@@ -117,12 +132,13 @@ function methods:bytes(bytes, is_binary)
     at = #head + 1
   end
   while at <= #bytes and owner.rows > 0 do
-    local last = bytes:find("\n", at, true) or #bytes
-    self:show((inspect.inspect(bytes:sub(at, last), LINE)))
+    local last = math.min(bytes:find("\n", at, true) or #bytes, at + owner.rows * COLUMNS - 1)
+    self:show((inspect.inspect(bytes:sub(at, last), WHOLE)))
     at = last + 1
   end
   if at <= #bytes then
-    self:omit("byte", #bytes - at + 1)
+    local count, _, lines = #bytes - at + 1, bytes:sub(at, at + CALM * COLUMNS):gsub("\n", "")
+    self:omit("byte", count, math.max(lines, 1 + count // COLUMNS))
   end
 end
 
@@ -131,11 +147,11 @@ end
 function methods:push(value)
   self:record(nil)
   if not self:is_live() then
-    self:tell((inspect.inspect(value, PUSH)))
+    self:tell((inspect.inspect(value, WHOLE)))
   elseif self.owner.rows > 0 then
-    self:show((inspect.inspect(value, PUSH)))
+    self:show((inspect.inspect(value, WHOLE)))
   else
-    self:omit("message", 1)
+    self:omit("message", 1, 1)
   end
 end
 
@@ -150,7 +166,7 @@ function methods:notice(text)
   elseif self.owner.rows > 0 then
     self:show(text)
   else
-    self:omit("notice", 1)
+    self:omit("notice", 1, 1)
   end
 end
 
@@ -167,11 +183,12 @@ function methods:certificate(conn)
   end
 end
 
+---Ends a flood, and the timer.
 function methods:close()
   if self.timer then
     self.timer:close()
   end
-  self.timer, self.rows = nil, BURST
+  self.timer, self.rows, self.flood_ticks = nil, BURST, nil
   self:summarize()
 end
 
@@ -181,7 +198,7 @@ end
 ---@return lunode.repl.feed
 function M.new(print_text, session, label)
   local self = setmetatable({
-    print = print_text, session = session, label = label, rows = BURST, omitted = {}, timer = nil,
+    print = print_text, session = session, label = label, rows = BURST, arrived = 0, omitted = {}, timer = nil,
   }, metatable)
   self.owner = self
   return self

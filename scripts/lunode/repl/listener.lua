@@ -80,6 +80,10 @@ local function serve(link, stream)
   end)
   link.kept[#link.kept + 1] = entry
   signal(link)
+  local session = link.feed.session
+  if session and session.on_accept then
+    session.on_accept(link, entry.number)
+  end
   entry.link.done:wait() -- task.listen closes the stream when this function returns
 end
 

@@ -91,7 +91,8 @@ local function signatures(letter, own)
   for i, key in ipairs(sorted.keys(own)) do
     local info, parameters = debug.getinfo(own[key], "u"), {}
     for n = 2, info.nparams do
-      parameters[n - 1] = debug.getlocal(own[key], n)
+      local name = debug.getlocal(own[key], n)
+      parameters[n - 1] = not name:find "^excess" and name or nil -- see lunode.ignored
     end
     parameters[#parameters + 1] = info.isvararg and "…" or nil
     lines[i] = ("  %s:%s(%s)"):format(letter, key, table.concat(parameters, ", "))

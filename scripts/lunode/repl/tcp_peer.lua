@@ -3,6 +3,7 @@
 
 local collections = require "lunode.collections"
 local decoding = require "lunode.repl.decoding"
+local ignored = require "lunode.ignored"
 local line_mode = require "lunode.repl.line_mode"
 local loop = require "lunode.loop"
 local proxy = require "lunode.repl.proxy"
@@ -47,6 +48,7 @@ local function show_arrivals(link)
   if fresh > 0 then
     link.feed:bytes(stream.buffer:last(fresh))
   end
+  link.feed.is_held = stream.paused and not link.is_talking
   if link.is_talking then
     streams.poll(stream, stream.buffer.size)
   elseif stream.paused and not link.was_full then
@@ -81,14 +83,24 @@ local function within(link, seconds, name, ...)
   return proxy.attempt(task.with_timeout, seconds, stream[name], stream, ...)
 end
 
-for _, name in ipairs { "read_exactly", "read_line", "read_until", "receive", "write" } do
+for _, name in ipairs { "read_exactly", "read_line", "read_until", "receive" } do
   own[name] = function(link, ...)
     return within(link, nil, name, ...)
   end
 end
 
+function own.write(link, data, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("tcp:write", "pass the strings as a list", excess or excess2)
+  end
+  return within(link, nil, "write", data)
+end
+
 ---Sends bytes, or a message of the decoder. A decoder that is a function has no encoder.
-function own.send(link, data)
+function own.send(link, data, excess, excess2)
+  if excess ~= nil or excess2 then
+    ignored.argument("tcp:send", "make one call for each", excess or excess2)
+  end
   local decoder, stream, session = link.options.decoder, link.client, link.feed.session
   local encodes = decoder and type(decoder) ~= "function"
   if not encodes and type(data) ~= "string" then

@@ -1,6 +1,7 @@
 -- `udp` at the prompt: a lunode.udp socket with a default destination, whose datagrams are shown and kept for `read`.
 
 local decoding = require "lunode.repl.decoding"
+local ignored = require "lunode.ignored"
 local line_mode = require "lunode.repl.line_mode"
 local proxy = require "lunode.repl.proxy"
 local suggest = require "lunode.options.suggest"
@@ -23,6 +24,9 @@ function own.send(link, data, host, port)
   if type(data) ~= "string" then
     error(("send: expected a string, got a %s"):format(type(data)), 0)
   elseif type(host) ~= "string" or port == nil then
+    if host ~= nil or port ~= nil then
+      ignored.argument("udp:send", "give a host with its port", host or port)
+    end
     host, port = link.where.host, link.where.port
   end
   return link.client:send(data, host, port)

@@ -14,6 +14,9 @@ local MAX_RESULT = 64 << 10 -- bytes; a larger result is not compared
 local ENTRY_COST = 64 -- bytes that each input, and each value in a result, counts in addition
 local READ = ":read%s*%(%s*%)"
 
+-- A person sees a connection arrive before using it. It may have come from another program, so a timeout is no failure.
+local AWAIT_CONNECTION = "task.with_timeout(%g, function() while not %s[%d] do task.sleep(0.01) end end)"
+
 local SPEC = [[
 it("replays a session of `lunode repl`", function()
   local assert = assert
@@ -191,10 +194,12 @@ end
 function M.record(session, files)
   local entries, used, size, is_saving, last = {}, used_passwords.new(), 0, false, {}
   local eval, arrivals = session.eval, saved_arrivals.new()
+  local accepted = {} -- since the last input
   local function stop_if_full()
     if session.on_call and size + used.size > MAX_RECORDED then
       entries, used, arrivals = {}, used_passwords.new(), saved_arrivals.new()
       session.eval, session.on_call, session.on_shown, process_secrets.on_sent = nil, nil, nil, nil
+      session.on_accept = nil
     end
   end
   local function add_arrival(code, data)
@@ -216,12 +221,26 @@ function M.record(session, files)
     size = size + (bytes and not (feed.link or {}).has_talked and ENTRY_COST + #bytes or 0)
     stop_if_full()
   end
+  function session.on_accept(link, number)
+    local at = accepted[link] or #accepted + 1
+    accepted[link], accepted[at] = at, { link = link, number = number }
+  end
+  local function await_connections()
+    for _, newest in ipairs(accepted) do
+      local variable = newest.link.feed.variable()
+      if variable then
+        table.insert(entries, { code = AWAIT_CONNECTION:format(newest.link.timeout, variable, newest.number) })
+      end
+    end
+    accepted = {}
+  end
   function process_secrets.on_sent(value)
     used:note(value)
     stop_if_full()
   end
   function session.eval(self, code, ...)
     is_saving = false
+    await_connections()
     arrivals:place(add_arrival)
     local outcome = eval(self, code, ...)
     if is_saving or outcome.status == "interrupted" then
