@@ -77,7 +77,7 @@ end)
 
 -- The same within kv/. The other files at its top (the registry, the keys' grammar, users) form the lowest layer.
 local KV_LAYERS = {
-  "kind", "init figures load_files metrics", "groups", "commands", "cluster", "path", "custom", "node", "data",
+  "kind", "init figures load_files metrics prompt", "groups", "commands", "cluster", "path", "custom", "node", "data",
 }
 
 describe("the folders of kv", function()
@@ -191,8 +191,8 @@ describe("the folders of bindings/", function()
   end)
 end)
 
-local SERVICE_LAYERS = "kind console sim member backup protocols deploy sharding jobs watch client path auth tables "
-  .. "state code"
+local SERVICE_LAYERS = "kind prompt console sim member backup protocols deploy sharding jobs watch client path auth "
+  .. "tables state code"
 
 describe("the folders of service", function()
   local requires, sizes, service_depth = {}, {}, {}

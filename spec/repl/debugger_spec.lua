@@ -387,7 +387,8 @@ save "saved_spec.lua"
     assert.matches("\n1 passed", (select(2, lunode.run { "test", "saved_spec.lua", cwd = dir, env = env })))
     tmp.write(dir .. "/saved_spec.lua", 'sim_it("a", function(world) world:cluster("node.lua", 1, '
       .. '{ settings = { key = "k" } }) world:run(1) end)')
-    assert.matches("\nnode n1: self\n$", (run({ "test", "--seed", "1", "saved_spec.lua", "--repl" }, "step(5)\nn1\n")))
+    out = run({ "test", "--seed", "1", "saved_spec.lua", "--repl" }, "step(5)\nn1\n")
+    assert.matches("\nnode n1: rows, self\n$", out)
   end)
 
   it("refuses what it cannot simulate, and saves over no other file", function()

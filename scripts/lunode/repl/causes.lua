@@ -94,7 +94,8 @@ local function describe(step)
     lines[#lines + 1] = ("%sruns %s:%s"):format(indent, file, ranges(step.files[file]))
   end
   for i = 1, math.min(#(step.records or {}), 4) do
-    lines[#lines + 1] = indent .. traces.describe(step.records[i])
+    local text = traces.describe(step.records[i]):gsub("\nstack traceback:.*", "")
+    lines[#lines + 1] = indent .. text:gsub("%s*\n%s*", " ")
   end
   return table.concat(lines, "\n")
 end
@@ -102,10 +103,10 @@ end
 -- Returns the latest step. Steps whose lines or cause may lie before the event `first` have `is_partial`.
 local function replay(timeline, first)
   local state = { loops = {}, senders = {}, last_of = {}, places = {}, threads = {}, latest = nil, is_hooked = false }
-  local function on_line(file, line)
-    local thread = coroutine.running()
+  local function on_line(file, line, thread)
     state.places[#state.places + 1] = { file = file, line = line }
-    if thread ~= timeline.thread and thread ~= state.threads[#state.threads] then
+    local is_task = thread and thread ~= timeline.thread and not timeline.lines.is_runner[thread]
+    if is_task and thread ~= state.threads[#state.threads] then
       table.insert(state.threads, thread)
     end
   end

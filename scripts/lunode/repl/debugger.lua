@@ -2,6 +2,7 @@
 -- timeline, look at its nodes, and branch it. It is a backend of lunode.repl.prompt. Guide: docs/guide/debugging.md.
 
 local activity = require "lunode.repl.activity"
+local breakpoints = require "lunode.repl.breakpoints"
 local causes = require "lunode.repl.causes"
 local collections = require "lunode.collections"
 local complete = require "lunode.repl.complete"
@@ -11,6 +12,7 @@ local names = require "lunode.repl.names"
 local sessions = require "lunode.repl.session"
 local sim_clients = require "lunode.repl.sim_clients"
 local sim_nodes = require "lunode.repl.sim_nodes"
+local sim_scopes = require "lunode.repl.sim_scopes"
 local sorted = require "lunode.sorted"
 local source_lines = require "lunode.repl.source_lines"
 local traces = require "lunode.sim.trace"
@@ -21,6 +23,7 @@ local NAME = "sim"
 local CONTEXT, MAX_PASSED = 4, 10 -- trace records that are shown after a jump, and after a step
 local MAX_MATCHES, MAX_CAUSES = 60, 12 -- records of trace "text", and steps of why()
 local WAIT = 60 -- virtual seconds that `run` waits for a condition
+local MAX_VALUE = 500 -- bytes that `changed` shows
 local WHOLE = { depth = 16, items = 10000, bytes = 1 << 20, size = 1 << 20, width = math.huge }
 
 local HELP = {
@@ -34,7 +37,7 @@ local HELP = {
   { "changed", 'changed "n1.x"', "goes back to the event and the line that last changed an expression" },
   { "why", "why(steps?)", "the messages and timers that led to this event, and the lines that they ran" },
   { "enter", 'enter "n1"', "makes a node's variables visible without the prefix n1.; enter() leaves it" },
-  { "rows", "rows(prefix?)", "the rows in the entered node's store" },
+  { "rows", "rows(prefix?)", "the entered node's rows, decoded; its store is `store`, `self.store` or kv's `db`" },
   { "tasks", "tasks()", "the entered node's tasks: what each waits for, its stack and its local variables" },
   { "connections", "connections()", "the entered node's connections" },
   { "nodes", "nodes()", "the nodes and their states" },
@@ -54,6 +57,7 @@ local HELP = {
 ---@class lunode.repl.debugger : lunode.repl.backend
 ---@field timeline lunode.repl.timeline
 ---@field session lunode.repl.session
+---@field scopes lunode.repl.sim_scopes
 ---@field entered string?  a node's name
 ---@field name string  for the prompt
 ---@field home integer  the position at which the prompt began
@@ -112,54 +116,29 @@ end
 
 local line_of = source_lines.parse
 
--- Returns a function for `timeline:watch` that stores each arrival at a line in `place.hit`. The condition sees the
--- variables of that line.
-local function breakpoint(self, place, condition, keeps_first)
-  check(condition == nil or type(condition) == "string", [[expected a condition in quotes, such as "key == 'k1'"]])
-  local timeline, env = self.timeline, setmetatable({}, {})
-  local holds = condition and assert(load("return " .. condition, "=condition", "t", env))
-  return function(file, line, is_return)
-    local node = timeline.world.current
-    if line ~= place.line or is_return or ("/" .. file):sub(-#place.file) ~= place.file or keeps_first and place.hit
-      or (self.entered or node.name) ~= node.name then
-      return
-    end
-    if holds then
-      getmetatable(env).__index = source_lines.variables(coroutine.running(), 3, _G)
-      timeline.world.is_observed = true
-      local ok, value = pcall(holds)
-      timeline.world.is_observed = false
-      place.err = not ok and value or nil
-      if not (ok and value) then
-        return
-      end
-    end
-    local locals = source_lines.describe_locals(coroutine.running(), 3)
-    place.hit = { at = timeline.at + 1, node = node.name, file = file, locals = locals }
-  end
-end
-
 local function go_to_line(self, place, condition, is_back)
+  check(condition == nil or type(condition) == "string", [[expected a condition in quotes, such as "key == 'k1'"]])
   local timeline, from = self.timeline, self.timeline.at
-  local on_line = breakpoint(self, place, condition, not is_back)
+  local breakpoint = breakpoints.new(timeline, place, condition, self.entered, is_back)
   if is_back then
     local is_repeated = self.found and self.found.what == place.text and self.found.at == from
-    timeline:replay(from - (is_repeated and 1 or 0), function() end, on_line)
+    timeline:replay(from - (is_repeated and 1 or 0), function() end, breakpoint.on_line)
   else
     timeline:go(from)
     local limit = self.endless and timeline.world.now + WAIT or math.huge
-    local _ <close> = timeline:watch(on_line)
-    timeline:scan(function() return place.hit or timeline.world.now >= limit end)
+    local _ <close> = timeline:watch(breakpoint.on_line)
+    timeline:scan(function() return breakpoint.hit or timeline.world.now >= limit end)
   end
-  local hit = place.hit
+  local hit = breakpoint.hit
   timeline.touched = timeline.touched or condition ~= nil
   timeline:go(hit and hit.at or from)
-  check(hit, ("%s %s %s this event%s"):format(self.entered and self.entered .. " does not run" or "no node runs",
-    place.text, is_back and "before" or "after", place.err and "; the condition raises: " .. tostring(place.err) or ""))
+  if not hit then
+    local later = self.endless and ("in the next %d seconds"):format(WAIT) or "after this event"
+    error(breakpoints.explain_miss(breakpoint, is_back and "before this event" or later), 0)
+  end
   self.found = { what = place.text, at = hit.at }
   self:show()
-  table.insert(hit.locals, 1, ("%s at %s"):format(hit.node, source_lines.quote(hit.file, place.line)))
-  self.print(table.concat(hit.locals, "\n  ") .. "\n")
+  self.print(breakpoints.describe(hit))
 end
 
 function commands.back(self, events, condition)
@@ -191,13 +170,6 @@ local function evaluate(timeline, fn)
   return ok, value
 end
 
--- An expression has no value while a node is down or has not yet created its variables, so errors are no results.
-local function scan(self, fn, has_arrived)
-  self.timeline:scan(function()
-    return has_arrived(evaluate(self.timeline, fn))
-  end)
-end
-
 function commands.run(self, what, seconds)
   local timeline = self.timeline
   if line_of(what) then
@@ -212,7 +184,9 @@ function commands.run(self, what, seconds)
   end
   check(seconds == nil or is_finite(seconds), "run: the time limit must be a number of seconds")
   local limit, holds, err = timeline.world.now + (seconds or self.endless and WAIT or math.huge), false, nil
-  scan(self, compile(self, what), function(ok, value)
+  local fn = compile(self, what)
+  timeline:scan(function()
+    local ok, value = evaluate(timeline, fn) -- it has no value while a node is down, or has not created its variables
     holds, err = ok and value and true or false, not ok and value
     return holds or timeline.world.now >= limit
   end)
@@ -220,26 +194,61 @@ function commands.run(self, what, seconds)
   check(holds, "run: the condition did not become true" .. (err and "; it raises: " .. tostring(err) or ""))
 end
 
+local function text_of(self, fn)
+  local ok, value = evaluate(self.timeline, fn)
+  return ok and inspect.inspect(value, WHOLE)
+end
+
 -- Runs the event at a position again, and returns the line after which the expression last had a new value.
 local function changing_line(self, fn, at)
-  local timeline, previous, found = self.timeline, nil, nil
-  local function text_now()
-    local ok, value = evaluate(timeline, fn)
-    return ok and inspect.inspect(value, WHOLE)
-  end
+  local timeline, follow, found, text = self.timeline, breakpoints.follower(self.timeline), nil, nil
   timeline:go(at - 1)
-  local text
-  local function look(file, line)
-    local now = text_now()
+  local function look(file, line, thread)
+    local now, previous = text_of(self, fn), follow(file, line, thread)
     if now and now ~= text then -- a value that has only become visible, as after `start`, was set by an unknown line
       found = text and previous or nil
     end
-    text, previous = now, file and { file = file, line = line, node = timeline.world.current.name }
+    text = now
+  end
+  local _ <close> = timeline:watch(function(file, line, thread)
+    look(thread and file, line, thread)
+  end)
+  local _ <close> = timeline.lines:follow_returns(look)
+  timeline:scan(function() return timeline.at >= at end)
+  look()
+  return found
+end
+
+-- A handler of a service or of kv writes on the leader, and each member's rows change at a later event. So this
+-- evaluates the expression on the leader's uncommitted rows, in the handlers of the entries that the event applies.
+local function writing_line(self, fn, at, entries, wanted)
+  local timeline, follow, found, text = self.timeline, breakpoints.follower(self.timeline), nil, nil
+  timeline:go(1)
+  local function look(file, line, thread)
+    if thread and not timeline.lines.is_runner[thread] then
+      return
+    end
+    local now = self.scopes:as_writer(timeline.world.current, entries, text_of, self, fn)
+    local previous = follow(now and thread and file, line, thread)
+    if previous and now == wanted and text ~= wanted then
+      found = previous
+    end
+    text = now
   end
   local _ <close> = timeline:watch(look)
   timeline:scan(function() return timeline.at >= at end)
-  look()
-  return found and ("%s at %s\n"):format(found.node, source_lines.quote(found.file, found.line))
+  return found
+end
+
+-- Of a long text, the part in which it begins to differ from another.
+local function excerpt(text, other)
+  local same = 0
+  while same < #text and text:byte(same + 1) == other:byte(same + 1) do
+    same = same + 1
+  end
+  local first = same > MAX_VALUE // 2 and math.max(#text, #other) > MAX_VALUE and same - MAX_VALUE // 5 or 1
+  local head, tail = first > 1 and "… " or "", #text >= first + MAX_VALUE and " …" or ""
+  return head .. inspect.escape(text:sub(first, first + MAX_VALUE - 1)) .. tail
 end
 
 function commands.changed(self, what)
@@ -247,24 +256,34 @@ function commands.changed(self, what)
   check(evaluate(timeline, fn)) -- reports a mistake at once
   local is_repeated = self.found and self.found.what == what and self.found.at == timeline.at
   local last, at, old, new = timeline.at - (is_repeated and 1 or 0), timeline.at, nil, nil
+  local applied, entries = 0, nil -- of the member whose replicated rows the expression reads
   timeline:go(1)
-  scan(self, fn, function(ok, value)
-    local text = ok and inspect.inspect(value, WHOLE)
+  timeline:scan(function()
+    self.scopes.applied = nil
+    local text = text_of(self, fn)
     if text and text ~= new then
       at, old, new = timeline.at, new, text
+      entries = self.scopes.applied and { first = applied + 1, last = self.scopes.applied }
     end
+    applied = text and self.scopes.applied or applied
     return timeline.at >= last
   end)
-  local line = old and changing_line(self, fn, at)
+  local line
+  if old and entries then
+    line = writing_line(self, fn, at, entries, new)
+  elseif old then
+    line = changing_line(self, fn, at)
+  end
   timeline:go(at)
   self.found = { what = what, at = at }
   self:show()
-  local function short(text)
-    return #text > 500 and inspect.escape(text:sub(1, 500)) .. " …" or text
+  if line then
+    self.print(breakpoints.describe(line, at))
+  elseif old then
+    self.print "the prompt has seen no line of a script write this value\n"
   end
-  self.print(line or "")
-  self.print(old and ("before: %s\nafter:  %s\n"):format(short(old), short(new))
-    or ("it has been %s since it first had a value\n"):format(short(new or "the same")))
+  self.print(old and ("before: %s\nafter:  %s\n"):format(excerpt(old, new), excerpt(new, old))
+    or ("it has been %s since it first had a value\n"):format(excerpt(new or "the same", "")))
 end
 
 -- ---------------------------------------------------------------- looking
@@ -283,8 +302,7 @@ function commands.enter(self, name)
 end
 
 function commands.rows(self, prefix)
-  check(prefix == nil or type(prefix) == "string", "rows: the prefix must be a string")
-  return sim_nodes.rows(node_of(self, self.entered), prefix or "")
+  return self.scopes:rows(node_of(self, self.entered), prefix)
 end
 
 for _, name in ipairs { "tasks", "connections" } do
@@ -350,14 +368,17 @@ local function scope_of(self, name)
   return setmetatable({}, {
     node = name,
     __index = function(_, key)
-      local value, is_local = sim_nodes.variable(node_of(self, name), key, self.timeline.locked)
+      local value, is_local = self.scopes:variable(node_of(self, name), key)
+      if value == nil and not is_local then
+        value = self.scopes:get(node_of(self, name), key)
+      end
       return self.session.names:check(key, value, is_local or not names.is_typed(debug.getinfo(2, "S").source))
     end,
     __newindex = function()
       error("the variables of a node cannot be assigned; branch the run with a fault, or edit the script", 0)
     end,
     __tostring = function()
-      return ("node %s: %s"):format(name, table.concat(sorted.keys(sim_nodes.variables(node_of(self, name))), ", "))
+      return ("node %s: %s"):format(name, table.concat(sorted.keys(self.scopes:all(node_of(self, name))), ", "))
     end,
   })
 end
@@ -373,9 +394,11 @@ local function global(self, name)
   end
   local of_test, node = self.timeline.test_variables[name], self.entered and node_of(self, self.entered)
   if node and (of_test == nil or node.state == "up" or node.state == "paused") then
-    local value, is_local = sim_nodes.variable(node, name, self.timeline.locked)
+    local value, is_local = self.scopes:variable(node, name)
     if value ~= nil or is_local and of_test == nil then
       return value, true
+    elseif of_test == nil then
+      return self.scopes:get(node, name)
     end
   end
   self.timeline.touched = self.timeline.touched or of_test ~= nil
@@ -461,7 +484,7 @@ end
 ---@return lunode.repl.completion
 function methods:complete(before)
   local function variables(name)
-    local ok, values = pcall(function() return sim_nodes.variables(node_of(self, name)) end)
+    local ok, values = pcall(function() return self.scopes:all(node_of(self, name)) end)
     return ok and values or {}
   end
   local env, root = setmetatable({}, { __index = self.session.env }), before:match "([%a_][%w_]*)[%w_.:]*$"
@@ -481,6 +504,7 @@ function M.new(timeline, options)
     timeline = timeline, home = timeline.at, keep = timeline.keep, schedule = options.schedule or {},
     schedule_branch = options.schedule and timeline.branch, save = nil,
     endless = options.endless, print = options.print, session = nil, entered = nil, name = NAME, found = nil,
+    scopes = sim_scopes.new(timeline),
   }, metatable)
   local objects = sim_clients.objects(timeline, options.ports or {})
   for name, command in pairs(commands) do

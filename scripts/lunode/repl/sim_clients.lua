@@ -3,6 +3,7 @@
 
 local msgpack = require "lunode.msgpack"
 local resp = require "lunode.resp"
+local sim_nodes = require "lunode.repl.sim_nodes"
 
 local M = {}
 
@@ -40,24 +41,76 @@ function M.copy(value, copies)
   return debug.setmetatable(copies[value], meta)
 end
 
--- Calls fn(clients) in a task of the node, and runs the world until it returns.
-local function call(timeline, fn)
-  local results
+-- Calls fn(objects) in a task of a node, and runs the world until it returns.
+local function call_in(timeline, name, objects_in, fn)
+  local results, node, boot
   timeline:act(function(world)
-    local clients = clients_in(world)
-    world:get(NODE):require("lunode.task").spawn(function()
-      results = table.pack(pcall(fn, clients))
+    local objects = objects_in(world)
+    node = world:get(name)
+    boot = node.boot
+    node:require("lunode.task").spawn(function()
+      results = table.pack(pcall(fn, objects))
     end)
   end)
+  local function has_ended()
+    return node.boot ~= boot or not node:is_running()
+  end
   timeline:scan(function()
-    return results
+    return results or has_ended()
   end)
-  if not results then
+  if not results and has_ended() then
+    error(("%s has gone down during the call"):format(name), 0)
+  elseif not results then
     error(("the run has ended during the call%s"):format(timeline.failure and ": " .. timeline.failure or ""), 0)
   elseif not results[1] then
     error(tostring(results[2]), 0)
   end
   return table.unpack(results, 2, results.n)
+end
+
+local function call(timeline, fn)
+  return call_in(timeline, NODE, clients_in, fn)
+end
+
+---Stands for one of the `calls` of a member's kind, such as a service's client or kv's `command`.
+---@param timeline lunode.repl.timeline
+---@param node_name string
+---@param name string
+---@return table  that can be called, and has any method
+function M.member_call(timeline, node_name, name)
+  local function object_in(world)
+    local node = world:get(node_name)
+    local member, kind = sim_nodes.member(node)
+    if node.state == "paused" then
+      error(("%s is paused at this event"):format(node_name), 0)
+    end
+    return assert(kind.calls)(assert(member))[name]
+  end
+  local function perform(method, ...)
+    local args = M.copy(table.pack(...))
+    return call_in(timeline, node_name, object_in, function(object)
+      if method then
+        return object[method](object, table.unpack(M.copy(args), 1, args.n))
+      end
+      return object(table.unpack(M.copy(args), 1, args.n))
+    end)
+  end
+  return setmetatable({}, {
+    __call = function(_, ...)
+      return perform(nil, ...)
+    end,
+    __index = function(handle, method)
+      return function(self, ...)
+        if self ~= handle then
+          error(("call it as a method: %s:%s(…)"):format(name, method), 0)
+        end
+        return perform(method, ...)
+      end
+    end,
+    __tostring = function()
+      return ("%s of %s"):format(name, node_name)
+    end,
+  })
 end
 
 local function new_handle(timeline, name)

@@ -1,9 +1,8 @@
--- What a prompt sees of a simulated world: the variables and rows of its nodes, the messages in flight and the faults.
+-- What a prompt sees of a simulated world: the variables and members of its nodes, and the messages in flight.
 -- Moves nothing.
 
 local listing = require "lunode.repl.listing"
 local locals = require "lunode.repl.locals"
-local rows = require "lunode.repl.rows"
 local traces = require "lunode.sim.trace"
 
 local M = {}
@@ -16,27 +15,62 @@ local function check_alive(node)
   end
 end
 
--- The member that world:cluster has started in this life of the node.
-local function member_of(node)
-  return node.member_boot == node.boot and node.member or {}
+-- This process's own modules lead to its tasks, and so to all of busted.
+local function outside_of_nodes()
+  local objects = { [_G] = true, [package.loaded] = true }
+  for name, module in pairs(package.loaded) do -- into another table: the order does not show
+    if name == "luassert" or tostring(name):find "^lunode%." then
+      objects[module] = true
+    end
+  end
+  return objects
 end
 
 local function find_locals(node)
   local known, handles = lives[node.env], node:require("lunode.loop").handles()
-  local outside = { [_G] = true, [package.loaded.luassert or _G] = true } -- they lead to all of busted
-  local found = locals.find({ node.main, member_of(node), handles, node.env }, outside)
-  lives[node.env] = { cells = found.cells, misses = known and known.misses or 0 }
+  local started = node.member_boot == node.boot and node.member or nil -- by world:cluster, perhaps without a handle
+  local found = locals.find({ node.main, started, handles, node.env }, outside_of_nodes())
+  lives[node.env] = { cells = found.cells, member = found.member, misses = known and known.misses or 0 }
   return found
 end
 
+-- During a scan, what is missing is searched ever less often.
+local function search_again(node, is_scan)
+  local known = lives[node.env]
+  if node.waiting == "start" then
+    error(("%s has not started at this event"):format(node.name), 0)
+  elseif known and is_scan then
+    known.misses = known.misses + 1
+  end
+  if not known or not is_scan or known.misses & (known.misses - 1) == 0 then
+    find_locals(node)
+  end
+  return lives[node.env]
+end
+
+-- Of lunode's own main chunks, only a service's `member` is documented.
 local function on_stack(node)
-  local values = { self = member_of(node).self }
+  local values = {}
   if node.main then
-    locals.each_on_stack(node.main, function(name, value)
-      values[name or "_"] = value
+    locals.each_on_stack(node.main, function(name, value, place)
+      if name and place or name == "member" then
+        values[name] = value
+      end
     end)
   end
   return values
+end
+
+---The custom node, service or kv node that runs in this life of a node.
+---@param node lunode.sim.node
+---@param is_scan? boolean  as for `variable`
+---@return table? member
+---@return lunode.repl.kind kind  REQUIRES: there is a member
+function M.member(node, is_scan)
+  check_alive(node)
+  local member = node.member_boot == node.boot and node.member or (lives[node.env] or {}).member
+    or search_again(node, is_scan).member
+  return member, member and node:require(getmetatable(member).__prompt)
 end
 
 ---The value of a global or local variable of a node's script.
@@ -55,14 +89,8 @@ function M.variable(node, name, is_scan)
     end
     if value ~= nil then
       return value
-    elseif node.waiting == "start" then
-      error(("%s has not started at this event"):format(node.name), 0)
-    elseif known and is_scan then
-      known.misses = known.misses + 1
     end
-    if not known or not is_scan or known.misses & (known.misses - 1) == 0 then
-      find_locals(node)
-    end
+    search_again(node, is_scan)
   end
   local cell = lives[node.env].cells[name]
   if not cell then
@@ -89,13 +117,11 @@ function M.variables(node)
   return values
 end
 
+---The stores that a plain script has opened.
 ---@param node lunode.sim.node
----@param prefix string
----@return { key: string, value: any }[]
-function M.rows(node, prefix)
-  check_alive(node)
-  local self = member_of(node).self
-  return rows.list(self and { self.store } or find_locals(node).stores, prefix)
+---@return lunode.store_handle[]
+function M.stores(node)
+  return find_locals(node).stores
 end
 
 -- The ids of the TCP segments that a socket will send again.

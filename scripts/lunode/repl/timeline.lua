@@ -5,6 +5,7 @@
 -- next move replays it. Only `act` changes the future, and its actions are part of every replay.
 
 local collections = require "lunode.collections"
+local sim_lines = require "lunode.repl.sim_lines"
 local source_lines = require "lunode.repl.source_lines"
 local task = require "lunode.task"
 
@@ -31,8 +32,7 @@ local BETWEEN_YIELDS = 2000 -- events; Ctrl-C arrives through the loop
 ---@field thread thread?
 ---@field test_variables table<string, any>  the local variables of the test, when it last ran the world
 ---@field branch integer  changes whenever the future does
----@field private threads table<thread, true>  of this replay's nodes
----@field private hook function?  see `watch`
+---@field lines lunode.repl.sim_lines
 ---@field private records lunode.sim.record[]?  of the current event, during `replay`
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.repl.timeline" }
@@ -69,17 +69,8 @@ local function perform(self, action)
   end
 end
 
--- A coroutine that has another hook, such as a service's handler with its limits, keeps that.
-local function set_hook(self, thread)
-  if debug.gethook(thread) ~= "external hook" or thread == self.thread then
-    debug.sethook(thread, self.hook, self.hook and "lr")
-  end
-end
-
 local function next_event(self)
-  if self.hook then
-    set_hook(self, self.thread) -- the watchdog removes it when a node exits
-  end
+  self.lines:renew()
   local ok, failure = coroutine.resume(self.thread)
   local at = self.at + 1
   self.at, self.ended = at, coroutine.status(self.thread) == "dead"
@@ -107,17 +98,12 @@ local function check_unlocked(self)
 end
 
 local function attach(self, world, thread)
-  self.world, self.threads, self.test_variables = world, setmetatable({}, { __mode = "k" }), {}
+  self.world, self.test_variables = world, {}
   self.records = self.records and world.log:subscribe()
   table.insert(world.checks, 1, function()
     pause(self, thread)
   end)
-  function world.on_thread(created)
-    self.threads[created] = true
-    if self.hook then
-      set_hook(self, created)
-    end
-  end
+  self.lines:attach(world, thread)
   local drive = world.drive
   function world.drive(...) -- at the end of the run, the test's stack is gone
     for level = coroutine.running() == thread and MAX_FRAMES or 0, 2, -1 do
@@ -192,28 +178,17 @@ function methods:scan(has_arrived)
 end
 
 ---Reports the lines that the nodes' scripts run, until the result is closed.
----@param fn? fun(file: string, line: integer, is_return: boolean)  as for lunode.repl.source_lines
+---@param fn? lunode.repl.on_line
 ---@return table
 function methods:watch(fn)
-  local function set_all(hook)
-    self.hook = hook
-    for thread in pairs(self.threads) do
-      set_hook(self, thread)
-    end
-    set_hook(self, self.thread)
-  end
-  set_all(fn and source_lines.hook(function(...)
-    if self.world.current then
-      return fn(...)
-    end
-  end))
-  return setmetatable({}, { __close = function() set_all(nil) end })
+  self.lines:watch(fn)
+  return setmetatable({}, { __close = function() self.lines:watch(nil) end })
 end
 
 ---Runs again from the start to a position, and calls `on_event` with the trace records of each event.
 ---@param position number
 ---@param on_event fun(records: lunode.sim.record[])
----@param on_line? fun(file: string, line: integer, is_return: boolean)  as for `watch`
+---@param on_line? lunode.repl.on_line  as for `watch`
 function methods:replay(position, on_event, on_line)
   check_unlocked(self)
   local _ <close> = self:watch(on_line)
@@ -275,7 +250,7 @@ end
 function M.new(run, keep)
   local self = setmetatable({
     run = run, keep = keep, world = nil, thread = nil, at = 0, ended = false, failure = nil, touched = false,
-    locked = false, times = {}, hashes = {}, actions = {}, branch = 0, threads = {}, test_variables = {},
+    locked = false, times = {}, hashes = {}, actions = {}, branch = 0, lines = sim_lines.new(), test_variables = {},
   }, metatable)
   rewind(self)
   return self

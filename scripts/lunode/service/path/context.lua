@@ -236,16 +236,17 @@ end
 ---@param key string?  whose rows it has, in a sharded service
 ---@return lunode.service.store
 function M.viewer(machine, key)
-  local own = M.new(machine)
+  local own, outer = M.new(machine), op -- the simulator's prompt also looks in the middle of an operation
   M.enter(own)
   local ctx = rows.begin()
-  M.enter()
+  M.enter(outer)
   local function leave(ok, first, ...)
-    M.enter()
+    M.enter(outer)
     return not ok and error(first, 0) or first, ...
   end
   local function inside(fn, ...)
     own.rows, own.now, own.prefix = machine.store, machine:now() / 1000, machine:prefix(key)
+    outer = op
     M.enter(own)
     return leave(pcall(fn, ...))
   end

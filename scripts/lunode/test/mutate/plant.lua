@@ -3,8 +3,8 @@
 -- recognized by its text, so a spec's copy of the file is included.
 
 local channel = require "lunode.test.channel"
+local line_counts = require "lunode.line_counts"
 local msgpack = require "lunode.msgpack"
-local probe = require "lunode.probe"
 local text_file = require "lunode.text_file"
 
 local M = {}
@@ -30,14 +30,14 @@ local function report_lines(paths, emit)
       end
     end
   end
-  probe.start_coverage(on_line)
+  line_counts.start(on_line)
 end
 
 ---Reports each line again when it next runs.
 function M.begin_test()
   if on_line then
-    probe.stop_coverage()
-    probe.start_coverage(on_line)
+    line_counts.stop()
+    line_counts.start(on_line)
   end
 end
 
