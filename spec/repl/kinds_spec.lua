@@ -289,15 +289,15 @@ describe("the simulator's prompt on a service in a spec", function()
     assert.matches('n1 at sums.lua:10: .*\nbefore: {}\nafter:  { { key = "total", value = 6 } }$', a[12])
   end)
 
-  it("leaves an operation its limit of instructions, and a saved session its coverage", function()
+  it("leaves an operation its time slices and its limit, and a saved session its coverage", function()
     local a, dir = ask(service [[
       write = { add = function(_, amount)
         while amount > 0 do
           amount = amount + 1
         end
-      end }]], "{ instructions = 10000 }", { "why()", 'back "sums.lua:5"', 'save "saved_spec.lua"' })
+      end }]], "{ instructions = 2100000 }", { "why()", 'back "sums.lua:5"', 'save "saved_spec.lua"' })
     assert.matches("runs sums.lua:4%-5\n.*ELIMIT", a[1])
-    assert.matches("n1 at sums.lua:5: [^\n]*\n  amount = %d%d%d%d\n  this event has %d+ such passes", a[2])
+    assert.matches("only the first 10000 passes.*n1 at sums.lua:5: [^\n]*\n  amount = %d+\n  seen %d+ times", a[2])
     local code, out = lunode.run { "test", "--coverage", "saved_spec.lua", cwd = dir }
     assert.equal(0, code, out)
     assert.matches("SF:src/sums.lua\n.*DA:5,[1-9]", tmp.read(dir .. "/lcov.info"))

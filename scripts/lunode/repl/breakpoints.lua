@@ -90,7 +90,7 @@ function M.describe(position, at)
   if at and at ~= position.at then
     lines[#lines + 1] = ("this line ran at event %d, at %.6f s"):format(position.at, position.time)
   elseif (position.passes or 1) > 1 then
-    lines[#lines + 1] = ("this event has %d such passes; a condition selects another"):format(position.passes)
+    lines[#lines + 1] = ("seen %d times in this event; a condition selects another pass"):format(position.passes)
   end
   return table.concat(lines, "\n  ") .. "\n"
 end
@@ -120,12 +120,12 @@ function M.new(timeline, place, condition, entered, keeps_last)
   function self.on_line(file, line, thread)
     local lines = thread and lines_of(self, file)
     if not lines then
-      return
+      return false
     end
     local name = assert(timeline.world.current).name
     lines[line] = true
     if line ~= place.line then
-      return
+      return false
     elseif (entered or name) ~= name then
       self.others[name] = true
       return

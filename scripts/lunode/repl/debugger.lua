@@ -11,6 +11,7 @@ local listing = require "lunode.repl.listing"
 local names = require "lunode.repl.names"
 local sessions = require "lunode.repl.session"
 local sim_clients = require "lunode.repl.sim_clients"
+local sim_lines = require "lunode.repl.sim_lines"
 local sim_nodes = require "lunode.repl.sim_nodes"
 local sim_scopes = require "lunode.repl.sim_scopes"
 local sorted = require "lunode.sorted"
@@ -116,6 +117,13 @@ end
 
 local line_of = source_lines.parse
 
+local function note_skipped(self)
+  if self.timeline.lines.has_skipped then
+    self.print(("the prompt has examined only the first %d passes in an event with a long loop\n")
+      :format(sim_lines.MAX_REPEATS))
+  end
+end
+
 local function go_to_line(self, place, condition, is_back)
   check(condition == nil or type(condition) == "string", [[expected a condition in quotes, such as "key == 'k1'"]])
   local timeline, from = self.timeline, self.timeline.at
@@ -130,6 +138,7 @@ local function go_to_line(self, place, condition, is_back)
     timeline:scan(function() return breakpoint.hit or timeline.world.now >= limit end)
   end
   local hit = breakpoint.hit
+  note_skipped(self)
   timeline.touched = timeline.touched or condition ~= nil
   timeline:go(hit and hit.at or from)
   if not hit then
@@ -273,6 +282,9 @@ function commands.changed(self, what)
     line = writing_line(self, fn, at, entries, new)
   elseif old then
     line = changing_line(self, fn, at)
+  end
+  if old then
+    note_skipped(self)
   end
   timeline:go(at)
   self.found = { what = what, at = at }

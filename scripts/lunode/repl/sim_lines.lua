@@ -13,14 +13,18 @@ local source_lines = require "lunode.repl.source_lines"
 local M = {}
 
 local MIN_INSTRUCTIONS, MIN_BYTES = 1000, 32 << 20 -- of limit.call
+M.MAX_REPEATS = 10000 -- reports in one event; a long loop would exceed the event's CPU time
 local WEAK_KEYS = { __mode = "k" }
 
 ---Called before a line, whose function is at level 0 of the thread. Without a thread, the line has run, and was the
----last one of a handler.
----@alias lunode.repl.on_line fun(file: string, line: integer, thread: thread?)
+---last one of a handler. It may return false if it does not need the line's further passes.
+---@alias lunode.repl.on_line fun(file: string, line: integer, thread: thread?): boolean?
 
 ---@class lunode.repl.sim_lines
 ---@field is_runner table<thread, true>  the coroutines in which handlers run
+---@field has_skipped boolean  since `watch`, an event has had MAX_REPEATS reports, and then only one of each line
+---@field private repeats integer  in this event
+---@field private fn lunode.repl.on_line?
 ---@field private world lunode.sim.world
 ---@field private driver thread  runs the world, and its callbacks
 ---@field private threads table<thread, lunode.sim.node|true>  true: of any node
@@ -65,27 +69,42 @@ local function count_lines(self, fn)
       return false
     end
     local thread = self.world.current and find_thread(self, file, line)
-    if thread then
-      runner, last_file, last_line = self.is_runner[thread] and thread or runner, file, line
-      pcall(fn, file, line, thread) -- an error would leave the line counted, which hides it from then on
+    if not thread then
+      return true
     end
-    return true
+    runner, last_file, last_line = self.is_runner[thread] and thread or runner, file, line
+    local _, is_needed = pcall(fn, file, line, thread) -- an error would leave the line counted, and so hide it
+    if is_needed == false then
+      return false
+    end
+    self.repeats = self.repeats + 1
+    self.has_skipped = self.has_skipped or self.repeats > M.MAX_REPEATS
+    return self.repeats <= M.MAX_REPEATS
   end)
+end
+
+local function restart(self)
+  do
+    local _ <close> = self.counting
+  end
+  self.counting = self.fn and count_lines(self, self.fn)
 end
 
 ---Starts the reports, or without a function ends them.
 ---@param fn? lunode.repl.on_line
 function methods:watch(fn)
-  do
-    local _ <close> = self.counting
-  end
-  self.counting = fn and count_lines(self, fn)
+  self.fn, self.repeats, self.has_skipped = fn, 0, self.has_skipped and not fn
+  restart(self)
 end
 
----Call it before each event: the watchdog removes the hook when a node exits.
+---Call it before each event.
 function methods:renew()
+  if self.repeats > M.MAX_REPEATS then
+    restart(self)
+  end
+  self.repeats = 0
   if self.counting then
-    probe.attach(self.driver)
+    probe.attach(self.driver) -- the watchdog removes the hook when a node exits
   end
 end
 
@@ -150,7 +169,9 @@ end
 
 ---@return lunode.repl.sim_lines
 function M.new()
-  return setmetatable({ threads = {}, is_runner = setmetatable({}, WEAK_KEYS) }, metatable)
+  return setmetatable({
+    threads = {}, repeats = 0, has_skipped = false, is_runner = setmetatable({}, WEAK_KEYS),
+  }, metatable)
 end
 
 return M
