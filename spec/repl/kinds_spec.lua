@@ -35,12 +35,16 @@ end)
 -- `add` is a function body that sends `amount` to the member `at`. `views` are the same in `lunode attach`.
 local KINDS = {
   {
-    name = "a custom node", value = "self.store:get 'total'", rows = '"total"  7', variables = "calls, rows, self",
+    name = "a custom node", value = "self.store:get 'total'", rows = '"total"  7',
+    variables = "calls, count, kept, rows, self",
     script = custom [[
+      local kept, counter = self.store, {}
+      function counter:new() return function() calls = calls + 1 return self end end -- another `self`
+      local count = counter:new()
       self:serve { add = function(_, amount)
-        local total = (self.store:get "total" or 0) + amount
-        self.store:put("total", total) -- HERE
-        calls = calls + 1
+        local total = (kept:get "total" or 0) + amount
+        kept:put("total", total) -- HERE
+        count()
       end }]],
   },
   {

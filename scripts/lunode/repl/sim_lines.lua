@@ -147,7 +147,9 @@ end
 function methods:follow_returns(fn)
   local world, add_thread = self.world, self.world.on_thread
   local hook = source_lines.hook(function(file, line)
-    return world.current and fn(file, line)
+    if world.current then
+      fn(file, line)
+    end
   end)
   local function set_hooks(new)
     for thread in pairs(self.threads) do -- in any order

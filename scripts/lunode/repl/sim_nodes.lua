@@ -15,6 +15,11 @@ local function check_alive(node)
   end
 end
 
+-- The member that world:cluster has started in this life of the node. It may have no handle that leads to it.
+local function custom_member(node)
+  return node.member_boot == node.boot and node.member or nil
+end
+
 -- This process's own modules lead to its tasks, and so to all of busted.
 local function outside_of_nodes()
   local objects = { [_G] = true, [package.loaded] = true }
@@ -28,8 +33,7 @@ end
 
 local function find_locals(node)
   local known, handles = lives[node.env], node:require("lunode.loop").handles()
-  local started = node.member_boot == node.boot and node.member or nil -- by world:cluster, perhaps without a handle
-  local found = locals.find({ node.main, started, handles, node.env }, outside_of_nodes())
+  local found = locals.find({ node.main, custom_member(node), handles, node.env }, outside_of_nodes())
   lives[node.env] = { cells = found.cells, member = found.member, misses = known and known.misses or 0 }
   return found
 end
@@ -68,8 +72,7 @@ end
 ---@return lunode.repl.kind kind  REQUIRES: there is a member
 function M.member(node, is_scan)
   check_alive(node)
-  local member = node.member_boot == node.boot and node.member or (lives[node.env] or {}).member
-    or search_again(node, is_scan).member
+  local member = custom_member(node) or (lives[node.env] or {}).member or search_again(node, is_scan).member
   return member, member and node:require(getmetatable(member).__prompt)
 end
 
@@ -81,8 +84,10 @@ end
 ---@return boolean? is_local  the script has such a local, which may be nil
 function M.variable(node, name, is_scan)
   check_alive(node)
-  local known = lives[node.env]
-  if not (known and known.cells[name]) then
+  local known, member = lives[node.env], custom_member(node)
+  if name == "self" and member then -- the script's own classes have that name too
+    return member.self
+  elseif not (known and known.cells[name]) then
     local value = node.env[name]
     if value == nil or _G[name] ~= nil then -- a local may have the name of one of Lua's functions
       value = on_stack(node)[name]
