@@ -42,6 +42,12 @@ local function start(members)
   return addresses
 end
 
+local function limit_links()
+  for _, pair in ipairs { { "n1", "n2" }, { "n1", "n3" }, { "n2", "n3" } } do
+    world.net:between(pair[1], pair[2], { bandwidth = 100000 })
+  end
+end
+
 describe("a service's client stays with a member", function()
   local CALLS = {
     ["that sends it a long result"] = { "export", 900000 },
@@ -143,9 +149,7 @@ end)
 for at, role in ipairs { "leader", "follower" } do
   it("a burst that fills the members' links for many seconds causes no election or failure at a " .. role, function()
     local addresses = start(3)
-    for _, pair in ipairs { { "n1", "n2" }, { "n1", "n3" }, { "n2", "n3" } } do
-      world.net:between(pair[1], pair[2], { bandwidth = 100000 })
-    end
+    limit_links()
     local log = world:get("n1"):output()
     local seconds, done = run(function(require)
       local task, tasks, done = require "lunode.task", {}, 0
@@ -165,9 +169,7 @@ end
 
 it("a new leader commits a part of a backlog that is too large for its links", function()
   local addresses = start(3)
-  for _, pair in ipairs { { "n1", "n2" }, { "n1", "n3" }, { "n2", "n3" } } do
-    world.net:between(pair[1], pair[2], { bandwidth = 100000 })
-  end
+  limit_links()
   local _, done = run(function(require)
     local task, tasks, done = require "lunode.task", {}, 0
     local client = require("lunode.service").connect({ addresses[1] }, { timeout = 8 })
@@ -182,18 +184,19 @@ it("a new leader commits a part of a backlog that is too large for its links", f
   assert(done >= 30, done) -- the links carry 40
 end)
 
-it("a leader answers reads while writes overload its links", function()
+it("while a write fills the links, the leader answers a read, and a follower sends its client elsewhere", function()
   local addresses = start(3)
-  for _, pair in ipairs { { "n1", "n2" }, { "n1", "n3" }, { "n2", "n3" } } do
-    world.net:between(pair[1], pair[2], { bandwidth = 100000 })
-  end
+  limit_links()
   local _, result, err = run(function(require)
     local task, peer = require "lunode.task", require("lunode.rpc").peer(addresses[1], { timeout = 30 })
     task.spawn(peer.call, peer, "put", { "key", ("x"):rep(500000) })
     task.sleep(0.5)
-    return peer:call("export", { 2 })
+    local at_leader = task.spawn(peer.call, peer, "export", { 2 })
+    local _, refusal = require("lunode.rpc").peer(addresses[2], { timeout = 30 }):call("export", { 2 })
+    return at_leader:join(), refusal
   end)
-  assert.equal("xx", result, err)
+  assert.equal("xx", result)
+  assert.matches("behind the leader", err.message)
 end)
 
 it("a leader that has crashed is not sent its log again", function()
@@ -204,9 +207,7 @@ it("a leader that has crashed is not sent its log again", function()
     for i = 1, 20 do
       assert(client:put("key" .. i, ("x"):rep(100000)))
     end
-    for _, pair in ipairs { { "n1", "n2" }, { "n1", "n3" }, { "n2", "n3" } } do
-      world.net:between(pair[1], pair[2], { bandwidth = 100000 })
-    end
+    limit_links()
     world:at(world.now, function() world:fault { kind = "kill", nodes = name, duration = 4 } end)
     task.sleep(5)
     return require("lunode.service").connect({ addresses[1] }, { timeout = 30 }):export(2)
