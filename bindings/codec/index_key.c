@@ -1,6 +1,6 @@
 /* lunode.index_key: the keys of a table's indexes, which sort as their values do. The format is in
  * service/state/indexes.lua. Types in lunode.meta.lua. */
-#include "common.h"
+#include "index_key.h"
 
 #include <endian.h>
 #include <string.h>
@@ -42,57 +42,89 @@ static bool add_value(lua_State *L, luaL_Buffer *key, int index) {
     return true;
 }
 
+static void add_string(lua_State *L, luaL_Buffer *key, int index) {
+    size_t len;
+    const char *text = lua_tolstring(L, index, &len);
+    luaL_addlstring(key, text, len);
+}
+
+static void begin_key(lua_State *L, const struct ln_index_key *index, luaL_Buffer *key) {
+    luaL_buffinit(L, key);
+    add_string(L, key, index->prefix);
+    add_string(L, key, index->tag);
+}
+
+bool ln_index_key_push_entry(lua_State *L, const struct ln_index_key *index, int record,
+                             bool *may_collide) {
+    luaL_Buffer key;
+    lua_pushnil(L);
+    if (!lua_istable(L, record))
+        return false;
+    int value = lua_gettop(L);
+    begin_key(L, index, &key);
+    bool is_valid = true;
+    lua_Integer count = (lua_Integer)lua_rawlen(L, index->parts);
+    for (lua_Integer i = 1; is_valid && i <= count; i++) {
+        lua_rawgeti(L, index->parts, i);
+        lua_rawget(L, record);
+        lua_replace(L, value); /* the buffer needs the top of the stack */
+        is_valid = add_value(L, &key, value);
+    }
+    if (!index->is_unique)
+        add_string(L, &key, index->id);
+    *may_collide = index->is_unique || memmem(luaL_buffaddr(&key), luaL_bufflen(&key), "\0\xFF", 2);
+    luaL_pushresult(&key); /* also closes a buffer that has grown */
+    if (!is_valid)
+        lua_pushnil(L);
+    lua_copy(L, -1, value);
+    lua_settop(L, value);
+    return is_valid;
+}
+
+int ln_index_key_begin_prefix(lua_State *L, const struct ln_index_key *index, luaL_Buffer *key,
+                              const char *types, int first, int count) {
+    begin_key(L, index, key);
+    for (int at = 0; at < count; at++) { /* a surplus value meets the final zero of `types` */
+        if (types[at] != *luaL_typename(L, first + at) || !add_value(L, key, first + at))
+            return at + 1;
+    }
+    return 0;
+}
+
+/* ---- the module */
+
 enum { INDEX = 1, PREFIX }; /* the first arguments of both functions */
 
-static void begin_key(lua_State *L, luaL_Buffer *key) {
-    size_t len;
-    const char *prefix = luaL_checklstring(L, PREFIX, &len);
-    luaL_buffinit(L, key);
-    luaL_addlstring(key, prefix, len);
-    luaL_argexpected(L, lua_getfield(L, INDEX, "tag") == LUA_TSTRING, INDEX, "index");
-    luaL_addvalue(key);
+static int push_field(lua_State *L, const char *name, int type) {
+    luaL_argexpected(L, lua_getfield(L, INDEX, name) == type, INDEX, "index");
+    return lua_gettop(L);
 }
 
 static int key_entry(lua_State *L) {
-    enum { RECORD = PREFIX + 1, ID, PARTS, VALUE };
-    luaL_Buffer key;
-    size_t id_len;
-    const char *id = luaL_checklstring(L, ID, &id_len);
-    lua_settop(L, ID);
-    if (!lua_istable(L, RECORD))
-        return 0;
-    luaL_argexpected(L, lua_getfield(L, INDEX, "parts") == LUA_TTABLE, INDEX, "index");
+    enum { RECORD = PREFIX + 1, ID };
+    struct ln_index_key index = {.prefix = PREFIX, .id = ID};
+    bool may_collide = false;
+    luaL_checkstring(L, ID);
+    luaL_checkstring(L, PREFIX);
+    index.parts = push_field(L, "parts", LUA_TTABLE);
+    index.tag = push_field(L, "tag", LUA_TSTRING);
     lua_getfield(L, INDEX, "is_unique");
-    bool is_unique = lua_toboolean(L, VALUE);
-    begin_key(L, &key);
-    for (lua_Integer i = 1, count = (lua_Integer)lua_rawlen(L, PARTS); i <= count; i++) {
-        lua_rawgeti(L, PARTS, i);
-        lua_rawget(L, RECORD);
-        lua_replace(L, VALUE); /* the buffer needs the top of the stack */
-        if (!add_value(L, &key, VALUE))
-            return 0;
-    }
-    luaL_addlstring(&key, id, is_unique ? 0 : id_len);
-    bool may_collide = is_unique || memmem(luaL_buffaddr(&key), luaL_bufflen(&key), "\0\xFF", 2);
-    luaL_pushresult(&key);
+    index.is_unique = lua_toboolean(L, -1);
+    if (!ln_index_key_push_entry(L, &index, RECORD, &may_collide))
+        return 0;
     lua_pushboolean(L, may_collide);
     return 2;
 }
 
 static int key_prefix(lua_State *L) {
     luaL_Buffer key;
-    luaL_checkany(L, PREFIX);
-    int count = lua_gettop(L) - PREFIX, at = 0;
-    luaL_argexpected(L, lua_getfield(L, INDEX, "types") == LUA_TSTRING, INDEX, "index");
-    const char *types = lua_tostring(L, -1);
-    bool is_valid = true;
-    begin_key(L, &key);
-    for (; is_valid && at < count; at++) { /* a surplus value meets the final zero of `types` */
-        int value = PREFIX + 1 + at;
-        is_valid = types[at] == *luaL_typename(L, value) && add_value(L, &key, value);
-    }
-    is_valid ? luaL_pushresult(&key) : lua_pushnil(L);
-    lua_pushinteger(L, at);
+    luaL_checkstring(L, PREFIX);
+    int count = lua_gettop(L) - PREFIX;
+    const char *types = lua_tostring(L, push_field(L, "types", LUA_TSTRING));
+    struct ln_index_key index = {.prefix = PREFIX, .tag = push_field(L, "tag", LUA_TSTRING)};
+    int invalid = ln_index_key_begin_prefix(L, &index, &key, types, PREFIX + 1, count);
+    invalid ? lua_pushnil(L) : luaL_pushresult(&key);
+    lua_pushinteger(L, invalid ? invalid : count);
     return 2;
 }
 

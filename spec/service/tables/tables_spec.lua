@@ -14,7 +14,7 @@ local FIELDS = [[
       level = { type = "integer?", min = 1 }, notes = "table?" },
     %s
   } },
-  keys = { on = 1, fill = 1, raw = 1 },
+  keys = { on = 1, fill = 1, raw = 1, dot = 1 },
   write = {
     on = function(ctx, _, method, ...) return ctx.tables.people[method](ctx.tables.people, ...) end,
     raw = function(ctx, _, method, ...) return ctx.store[method](ctx.store, ...) end,
@@ -28,6 +28,8 @@ local FIELDS = [[
   },
   read = {
     try = function(ctx) return ctx.tables.people:delete "1" end,
+    dot = function(ctx) return (ctx.tables.people.find("email", "@")) end,
+    keyless = function(ctx) return (ctx.tables.people:find("email", "@")) end,
     typo = function(ctx) return ctx.tables.peple end,
     rows = function(ctx, options)
       local keys = {}
@@ -259,6 +261,30 @@ describe("a table", function()
     people.try("raw", "k", "put", "\xFF\xFF", 1)
     assert.same({ "people/001", "\xFF\xFF" }, people.try "rows")
     assert.same({ "\xFF\xFF", "people/001" }, people.try("rows", { reverse = true }))
+  end)
+
+  sim_it("names the line of a wrong call of find", { seeds = 1 }, function(world)
+    world.errors = "record"
+    local people = start(world, ALL, "sharded = true")
+    assert.matches("script.lua:%d+: tables:find: this operation has no key", select(2, people.try "keyless").message)
+    assert.matches("script.lua:%d+: call it with a colon", select(2, people.try("dot", "k")).message)
+  end)
+
+  sim_it("keeps the most indexes that it can have, with the longest keys and ids", { seeds = 1 }, function(world)
+    local list, id, email = {}, ("i"):rep(256), ("@"):rep(980)
+    for _, first in ipairs { "age", "email", "level", "team" } do
+      for _, second in ipairs { "age", "level", "team" } do
+        list[#list + 1] = ("%s_%s = { %q, %q }"):format(first, second, first, second)
+      end
+    end
+    local people = start(world, ('unique = { "age", "email", "level", "team" }, index = { %s }'):format(
+      table.concat(list, ", ")))
+    assert(people.on("insert", { id = id, email = email, team = "t", age = 1, level = 1 }))
+    assert.equal(16, people.entries())
+    assert.equal("EEXIST people.team is already taken", people.fails("insert", { email = "@", team = "t" }))
+    assert(people.on("update", id, { age = null }))
+    assert.equal(id, people.on("find", "email_team", email, "t").id)
+    assert.same({ 9, {} }, { people.entries(), people.problems() })
   end)
 
   sim_it("has its indexes verified by lunode check", { seeds = 1 }, function(world)

@@ -23,8 +23,7 @@ local op = NONE ---@type lunode.service.operation
 ---@field tables table<string, lunode.service.table>  the `tables` of the definition
 ---@field now number  the service's clock in seconds since the epoch; it never decreases
 ---@field session string?  in a call from a client of `protocol`: its `client.session`
-local methods = {}
-rows.context_metatable.__index = methods
+local methods = rows.context_methods
 rows.context_metatable.__newindex = ignored.context_field "ctx.store:put"
 
 -- `now` is looked up on demand: a call that has seen the time must log it, so that no later leader goes below it.
@@ -34,10 +33,8 @@ setmetatable(methods, { __index = function(_, name)
     return op.ctx and op.now or error("ctx.now: " .. rows.FINISHED, 2)
   elseif name == "session" then
     return op.session
-  elseif name == "tables" then
-    local schema = (op.ctx or error("ctx.tables: " .. rows.FINISHED, 2))
-      and (op.definition or op.machine.code.definition).tables
-    return schema and schema.tables
+  elseif name == "tables" and not op.ctx then -- otherwise `rows.enter` has set it, or the service has none
+    error("ctx.tables: " .. rows.FINISHED, 2)
   end
 end })
 

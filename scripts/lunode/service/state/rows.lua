@@ -72,15 +72,16 @@ end
 ---@param self? lunode.service.table
 ---@param what? string
 ---@param writes? boolean
+---@param level? integer  of the method's caller, as for `error` (default 3)
 ---@return lunode.service.operation
-function M.current(self, what, writes)
+function M.current(self, what, writes, level)
   if not (op.ctx and op.prefix and (op.is_writable or not writes) and type(self) == "table" and self.names)
     and what then
     prefix_of(op.store or {}, "", "tables:" .. what)
     if writes and not op.is_writable then
       error("tables:" .. what .. READ_ONLY, 2)
     end
-    error(("call it with a colon, as in ctx.tables.users:%s(…)"):format(what), 3)
+    error(("call it with a colon, as in ctx.tables.users:%s(…)"):format(what), level or 3)
   end
   return op
 end
@@ -178,7 +179,8 @@ local function prepare(bytes, ok, row, value, seconds)
   return bytes
 end
 
-M.context_metatable = { __name = "lunode.service.context", __metatable = false } -- context.lua adds the methods
+M.context_methods = {} -- context.lua adds them
+M.context_metatable = { __index = M.context_methods, __name = "lunode.service.context", __metatable = false }
 
 local native = bind {
   of_ctx = M.context_metatable, of_store = M.metatable, encode = encode, decode = decode, prefix_of = prefix_of,
@@ -190,12 +192,18 @@ M.begin, M.run = native.begin, native.run -- `begin` returns a new ctx, and ends
 ---@type fun(row: string, converts?: boolean): any, integer
 M.read = native.read
 
+---Returns the functions of bindings/service/tables.c, which work on the running handler's rows.
+---@type fun(hooks: table): table<string, function>
+M.bind_tables = native.bind_tables
+
 ---@param operation lunode.service.operation
 function M.enter(operation)
   local machine = operation.machine
   op, is_migrating = operation, machine and machine.is_migrating
   local definition = op.definition or machine and machine.code and machine.code.definition
-  native.enter(op, is_migrating, definition and definition.tables)
+  local schema = definition and definition.tables
+  M.context_methods.tables = schema and schema.tables -- a metamethod would cost every call of a table
+  native.enter(op, is_migrating, schema, op.definition)
 end
 M.enter(op)
 

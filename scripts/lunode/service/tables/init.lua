@@ -78,160 +78,33 @@ local function filling_of(op)
   return op.filling or indexes.filling(op.machine)
 end
 
-local function load(self, op, id, is_indexed)
-  local record, size = read(op.prefix .. self.prefix .. id, true)
-  if type(record) == "table" then
-    record.id = id
-  elseif record ~= nil then
+local function refuse_row(self, id, value)
+  if value ~= nil then
     refuse(self, nil, "EINVAL", ("the row %q is not a record; replace or delete it"):format(self.prefix .. id))
-  elseif is_indexed then
-    error(("an index of %s names a missing record; run `lunode check`"):format(self.name), 0)
   end
-  return record, record and size or 0
+  error(("an index of %s names a missing record; run `lunode check`"):format(self.name), 0)
 end
 
--- Writes the entries of the indexes from `at` on. Each is checked on the way down, and written on the way back, so a
--- refusal changes nothing.
-local function write_entries(self, op, id, packed_id, old, new, at)
-  local index, prefix = self.indexes[at], op.prefix
-  local before, after, may_collide = old and entry_of(index, prefix, old, id), entry_of(index, prefix, new, id)
-  if before == after then -- the entry exists, or the migration will add it
-    before, after = nil, nil
-  elseif after and #after > MAX_KEY and #entry_of(index, "", new, "") - indexes.TAG_END > MAX_KEY then
+-- For an entry that is longer than MAX_KEY with its prefix and id, which do not count.
+local function check_length(self, index, record)
+  if #entry_of(index, "", record, "") - indexes.TAG_END > MAX_KEY then
     refuse(self, index.parts[#index.parts], "EINVAL", ("makes the key of the index %s longer than %d bytes"):format(
       index.name, MAX_KEY))
-  elseif after and may_collide -- also if the index is not unique: see `position_of`
-    and (maintenance.owner_of(op.rows, prefix, index, after) or id) ~= id then
+  end
+end
+
+-- For an entry that exists. That can also happen in an index that is not unique: see `position_of`.
+local function check_owner(self, op, index, entry, id)
+  if (maintenance.owner_of(op.rows, op.prefix, index, entry) or id) ~= id then
     refuse(self, index.parts[#index.parts], "EEXIST", "is already taken")
   end
-  if self.indexes[at + 1] then
-    write_entries(self, op, id, packed_id, old, new, at + 1)
-  end
-  -- In an incomplete unique index, the entry may belong to a duplicate.
-  if before and (not filling_of(op)[index.tag] or read(before) == id) then
-    op.rows:put(before, nil)
-  end
-  if after then
-    op.rows:put(after, packed_id)
-  end
 end
 
--- `old` is the stored value. It may be unconverted: `migrate_row` cannot change the key of a complete index.
-local function write(self, op, id, row, old, new)
-  local bytes = new and (msgpack.encode_within(MAX_RECORD, new)
-    or refuse(self, nil, "EINVAL", ("a record can have at most %d bytes"):format(MAX_RECORD)))
-  if self.indexes[1] then
-    write_entries(self, op, id, encode(id), old, new, 1)
+-- In an incomplete unique index, the entry may belong to a duplicate.
+local function delete_entry(op, index, entry, id)
+  if not filling_of(op)[index.tag] or read(entry) == id then
+    op.rows:put(entry, nil)
   end
-  if new and op.machine.is_migrating then
-    migration.note_write(op.rows, row)
-  end
-  op.rows:put(row, bytes)
-  if new then
-    new.id = id
-  end
-  return new
-end
-
--- Returns a record's row and its stored value.
-local function stored(self, op, id)
-  local row = op.prefix .. self.prefix .. check_id(self, id)
-  return row, (read(row))
-end
-
----Adds a record. Raises EEXIST if its id or a unique key is taken.
----@param record table  its `id` is a string of at most 256 bytes (default: `ctx:id()`, which sorts by creation)
----@return table record  a copy with its `id`
-function methods:insert(record, excess, excess2)
-  if excess or excess2 then
-    ignored.argument("table:insert", "make one call for each", excess or excess2)
-  end
-  local op = operation(self, "insert", true)
-  local new, id = schemas.validate(self, record), record.id
-  local is_generated, skip = id == nil or id == msgpack.null, 0
-  id = is_generated and op.ctx:id() or id
-  local row, old = stored(self, op, id)
-  while is_generated and old ~= nil and skip < MAX_SKIP do -- imported records have the ids of another instance
-    op.ids, skip = op.ids + skip, 2 * skip + 1
-    id = op.ctx:id()
-    row, old = stored(self, op, id)
-  end
-  return old ~= nil and refuse(self, "id", "EEXIST", "is already taken") or write(self, op, id, row, nil, new)
-end
-
--- All steps of a deploy run under the newest declaration, so an early one must not drop what a later one converts.
-local function keep_undeclared(self, op, new, ...)
-  local keeps = self.keeps_undeclared or steps.has_later(op.definition, op.machine.version)
-  for _, source in ipairs(keeps and { ... } or NONE) do
-    for name, value in next, source do
-      if not self.names[name] then
-        new[name] = (value ~= msgpack.null or nil) and value
-      end
-    end
-  end
-end
-
-local function replaced_by(self, record)
-  return type(record.id) == "string" and load(self, operation(), record.id)
-end
-
----Adds a record, or replaces the one with the same id.
----@param record table  with an `id`
----@return table record  a copy
-function methods:put(record, excess, excess2)
-  if excess or excess2 then
-    ignored.argument("table:put", "make one call for each", excess or excess2)
-  end
-  local op = operation(self, "put", true)
-  local new = schemas.validate(self, record, nil, replaced_by)
-  local row, old = stored(self, op, record.id)
-  if self.keeps_undeclared and type(old) == "table" then
-    keep_undeclared(self, op, new, op.machine.is_migrating and load(self, op, record.id) or old, record)
-  elseif op.definition then
-    keep_undeclared(self, op, new, record)
-  end
-  return write(self, op, record.id, row, old, new)
-end
-
----Changes some fields of a record. Stored fields that are no longer declared are dropped, unless the table has
----`keep_undeclared`.
----@param id string
----@param changes table  `msgpack.null`, or null in JSON, removes an optional field
----@return table? record  as it is now; nil if there is none with this id
-function methods:update(id, changes, excess)
-  if excess then
-    ignored.argument("table:update", "put all changes in one table", excess)
-  end
-  local op = operation(self, "update", true)
-  local old = load(self, op, check_id(self, id))
-  local new = old and schemas.validate(self, changes, old)
-  if new and changes.id ~= nil and changes.id ~= id and changes.id ~= msgpack.null then
-    refuse(self, "id", "EINVAL", "cannot be changed")
-  elseif new and (op.definition or self.keeps_undeclared) then
-    keep_undeclared(self, op, new, old, changes)
-  end
-  return new and write(self, op, id, op.prefix .. self.prefix .. id,
-    op.machine.is_migrating and select(2, stored(self, op, id)) or old, new)
-end
-
----Deletes a record.
----@param id string
----@return boolean existed
-function methods:delete(id, excess, excess2)
-  if excess or excess2 then
-    ignored.argument("table:delete", "make one call for each", excess or excess2)
-  end
-  local op = operation(self, "delete", true)
-  local row, old = stored(self, op, id)
-  write(self, op, id, row, old, nil)
-  return old ~= nil
-end
-
----Returns the record with this id, or nil.
----@param id string
----@return table? record
-function methods:get(id)
-  return (load(self, operation(self, "get"), check_id(self, id)))
 end
 
 -- A value must have the type of its field: "30" from a URL would sort after all numbers.
@@ -294,25 +167,156 @@ local function end_of(index, prefix, count)
   return count == #index.parts and not index.is_unique and keyed.behind(prefix) or prefix .. "\xFF"
 end
 
+-- Returns the index of a call of `find`, unless the call is wrong or the index is incomplete.
+local function check_find(self, name)
+  return index_of(self, operation(self, "find", false, 4), name)
+end
+
+local function first_id(op, index, key, count)
+  local _, id = scan_entries(op, index, key, key .. "\xFF", key, end_of(index, key, count))()
+  return id
+end
+
+local native = rows.bind_tables {
+  max_key = MAX_KEY, check_names = schemas.check_names, checked_value = schemas.checked_value,
+  check_length = check_length, check_owner = check_owner, delete_entry = delete_entry, refuse_row = refuse_row,
+  check_find = check_find, refuse_value = refuse_value, first_id = first_id,
+}
+
+---Returns a record and its stored size. With `is_indexed`, a missing one is an error.
+---@type fun(self: lunode.service.table, op: lunode.service.operation, id: string, is_indexed?: any): table?, integer
+local load = native.load
+
+---Returns the value to store, which lacks `id` and nulls. Raises EINVAL. See `schemas.check_names` for the arguments.
+---@type fun(self: lunode.service.table, record: table, base?: table, replaced_by?: function): table
+local validate = native.validate
+
+local write_entries = native.write_entries
+
+-- `old` is the stored value. It may be unconverted: `migrate_row` cannot change the key of a complete index.
+local function write(self, op, id, row, old, new)
+  local bytes = new and (msgpack.encode_within(MAX_RECORD, new)
+    or refuse(self, nil, "EINVAL", ("a record can have at most %d bytes"):format(MAX_RECORD)))
+  if self.indexes[1] then
+    write_entries(self, op, id, encode(id), old, new)
+  end
+  if new and op.machine.is_migrating then
+    migration.note_write(op.rows, row)
+  end
+  op.rows:put(row, bytes)
+  if new then
+    new.id = id
+  end
+  return new
+end
+
+-- Returns a record's row and its stored value.
+local function stored(self, op, id)
+  local row = op.prefix .. self.prefix .. check_id(self, id)
+  return row, (read(row))
+end
+
+---Adds a record. Raises EEXIST if its id or a unique key is taken.
+---@param record table  its `id` is a string of at most 256 bytes (default: `ctx:id()`, which sorts by creation)
+---@return table record  a copy with its `id`
+function methods:insert(record, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("table:insert", "make one call for each", excess or excess2)
+  end
+  local op = operation(self, "insert", true)
+  local new, id = validate(self, record), record.id
+  local is_generated, skip = id == nil or id == msgpack.null, 0
+  id = is_generated and op.ctx:id() or id
+  local row, old = stored(self, op, id)
+  while is_generated and old ~= nil and skip < MAX_SKIP do -- imported records have the ids of another instance
+    op.ids, skip = op.ids + skip, 2 * skip + 1
+    id = op.ctx:id()
+    row, old = stored(self, op, id)
+  end
+  return old ~= nil and refuse(self, "id", "EEXIST", "is already taken") or write(self, op, id, row, nil, new)
+end
+
+-- All steps of a deploy run under the newest declaration, so an early one must not drop what a later one converts.
+local function keep_undeclared(self, op, new, ...)
+  local keeps = self.keeps_undeclared or steps.has_later(op.definition, op.machine.version)
+  for _, source in ipairs(keeps and { ... } or NONE) do
+    for name, value in next, source do
+      if not self.names[name] then
+        new[name] = (value ~= msgpack.null or nil) and value
+      end
+    end
+  end
+end
+
+local function replaced_by(self, record)
+  return type(record.id) == "string" and load(self, operation(), record.id)
+end
+
+---Adds a record, or replaces the one with the same id.
+---@param record table  with an `id`
+---@return table record  a copy
+function methods:put(record, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("table:put", "make one call for each", excess or excess2)
+  end
+  local op = operation(self, "put", true)
+  local new = validate(self, record, nil, replaced_by)
+  local row, old = stored(self, op, record.id)
+  if self.keeps_undeclared and type(old) == "table" then
+    keep_undeclared(self, op, new, op.machine.is_migrating and load(self, op, record.id) or old, record)
+  elseif op.definition then
+    keep_undeclared(self, op, new, record)
+  end
+  return write(self, op, record.id, row, old, new)
+end
+
+---Changes some fields of a record. Stored fields that are no longer declared are dropped, unless the table has
+---`keep_undeclared`.
+---@param id string
+---@param changes table  `msgpack.null`, or null in JSON, removes an optional field
+---@return table? record  as it is now; nil if there is none with this id
+function methods:update(id, changes, excess)
+  if excess then
+    ignored.argument("table:update", "put all changes in one table", excess)
+  end
+  local op = operation(self, "update", true)
+  local old = load(self, op, check_id(self, id))
+  local new = old and validate(self, changes, old)
+  if new and changes.id ~= nil and changes.id ~= id and changes.id ~= msgpack.null then
+    refuse(self, "id", "EINVAL", "cannot be changed")
+  elseif new and (op.definition or self.keeps_undeclared) then
+    keep_undeclared(self, op, new, old, changes)
+  end
+  return new and write(self, op, id, op.prefix .. self.prefix .. id,
+    op.machine.is_migrating and select(2, stored(self, op, id)) or old, new)
+end
+
+---Deletes a record.
+---@param id string
+---@return boolean existed
+function methods:delete(id, excess, excess2)
+  if excess or excess2 then
+    ignored.argument("table:delete", "make one call for each", excess or excess2)
+  end
+  local op = operation(self, "delete", true)
+  local row, old = stored(self, op, id)
+  write(self, op, id, row, old, nil)
+  return old ~= nil
+end
+
+---Returns the record with this id, or nil.
+---@param id string
+---@return table? record
+function methods:get(id)
+  return (load(self, operation(self, "get"), check_id(self, id)))
+end
+
 ---Returns the first record that has these values in the first fields of an index, or nil. Raises EAGAIN while the
 ---index is being filled.
 ---@param name string  of the index
 ---@param ... any  at least one value
 ---@return table? record
-function methods:find(name, ...)
-  local op = operation(self, "find")
-  local index = index_of(self, op, name)
-  local key, count = key_prefix(index, op.prefix, ...)
-  local id
-  if not key or count == 0 then
-    refuse_value(self, index, math.max(count, 1), ({ ... })[count])
-  elseif index.is_unique and count == #index.parts then
-    id = read(key)
-  else
-    id = select(2, scan_entries(op, index, key, key .. "\xFF", key, end_of(index, key, count))())
-  end
-  return id and (load(self, op, id, true))
-end
+methods.find = native.find
 
 -- The prefix that all rows of a page have, the bounds of their values, and where the rows end. Nil stands for the order
 -- of the ids.

@@ -175,18 +175,16 @@ local function is_leftover(stored, name, value)
   return stored and old ~= nil and (value == old or value == null or type(value) == "table" and type(old) == "table")
 end
 
----Returns the value to store, which lacks `id` and nulls. Raises EINVAL.
+---Raises EINVAL unless a record is a table, and each of its fields is declared or a leftover.
 ---@param self lunode.service.table
 ---@param record table
 ---@param base? table  has the fields that `record` does not mention
 ---@param replaced_by? fun(self: lunode.service.table, record: table): any  the stored record, if `base` is not
----@return table
-function M.validate(self, record, base, replaced_by)
+function M.check_names(self, record, base, replaced_by)
   if type(record) ~= "table" then
     M.refuse(self, nil, "EINVAL", "a record must be a map of fields, got " .. type(record))
   end
-  local clean = { _1 = nil, _2 = nil, _3 = nil, _4 = nil } -- only sizes the table, which saves three rehashes
-  local fields, names, unknown = self.fields, self.names, nil
+  local names, unknown = self.names, nil
   for name in next, record do
     if not names[name] and not is_leftover(base or replaced_by and replaced_by(self, record), name, record[name]) then
       if not unknown or tostring(name) < unknown then -- the least one: the order must not show
@@ -197,23 +195,25 @@ function M.validate(self, record, base, replaced_by)
   if unknown then
     M.refuse(self, unknown:byte(65) and secrets.redact(unknown):sub(1, 64) or unknown, "EINVAL", "is not a field")
   end
-  for i = 1, #fields do
-    local field = fields[i]
-    local name = field.name
-    local value = record[name]
-    if value == nil and base then
-      value = base[name]
+end
+
+---Returns the value to store in a field, or nil for a null. Raises EINVAL.
+---@param self lunode.service.table
+---@param field table  from `compile_field`
+---@param value any
+---@return any
+function M.checked_value(self, field, value)
+  if value == nil or value == null then
+    if not field.is_optional then
+      M.refuse(self, field.name, "EINVAL", "is required")
     end
-    if field.plain == field.type_of(value) then
-      clean[name] = value
-    elseif value ~= nil and value ~= null then
-      local fault = M.fault_of(field, value)
-      clean[name] = fault and M.refuse(self, name, "EINVAL", fault) or field.type == "integer" and value | 0 or value
-    elseif not field.is_optional then
-      M.refuse(self, name, "EINVAL", "is required")
-    end
+    return nil
   end
-  return clean
+  local fault = M.fault_of(field, value)
+  if fault then
+    M.refuse(self, field.name, "EINVAL", fault)
+  end
+  return field.type == "integer" and value | 0 or value
 end
 
 local function has_lost_field(record, before)
