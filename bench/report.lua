@@ -17,7 +17,7 @@ local benchmarks = {
   },
   tables = {
     title = "a table with a unique and a composite index, connections x calls in flight",
-    names = { lunode = "lunode", tarantool = "Tarantool", uncached = "default cache" },
+    names = { lunode = "lunode", tarantool = "Tarantool", other = "other lunode", cached = "--cache 384mb" },
   },
   http = {
     title = "a route that returns 6 B, and one that decodes and encodes 125 B of JSON; wrk, 50 connections",
