@@ -1,15 +1,15 @@
-/* The steps of ctx.tables that move bytes: copying a valid record, writing its index entries, and
- * reading records. Errors, scans and migrations are policy, which the hooks from
+/* The steps of ctx.tables that move bytes: copying a valid record, writing it with its index
+ * entries, and reading records. Errors, scans and migrations are policy, which the hooks from
  * service/tables/init.lua supply. The layout of the rows is in service/state/indexes.lua. */
 #include "handler.h"
 #include "index_key.h"
 
 /* The upvalues after those of handler.h: the hooks, and from `names` on field names. */
 #define TABLE_UPVALUES(X)                                                                          \
-    X(max_key), X(check_find), X(check_names), X(checked_value), X(check_length), X(check_owner),  \
-        X(delete_entry), X(refuse_row), X(refuse_value), X(first_id), X(names), X(fields),         \
-        X(name), X(plain), X(is_optional), X(indexes), X(tag), X(parts), X(types), X(is_unique),   \
-        X(id)
+    X(max_id), X(max_key), X(check_id), X(note_write), X(check_find), X(check_names),              \
+        X(checked_value), X(check_length), X(check_owner), X(delete_entry), X(refuse_row),         \
+        X(refuse_value), X(first_id), X(names), X(fields), X(name), X(plain), X(is_optional),      \
+        X(indexes), X(tag), X(parts), X(types), X(is_unique), X(id)
 enum { UP_LAST_SHARED = UP_END - 1, TABLE_UPVALUES(AS_INDEX), UP_TABLES_END };
 
 /* Calls a hook with the values at some absolute indexes. */
@@ -103,6 +103,12 @@ static int tables_validate(lua_State *L) {
     return 1;
 }
 
+static void set_id(lua_State *L, int record, int id) {
+    lua_pushvalue(L, UP(id));
+    lua_pushvalue(L, id);
+    lua_rawset(L, record);
+}
+
 /* Pushes the record whose id is at an index, or nil, and returns its stored size. */
 static size_t push_record(lua_State *L, int op, int prefix, int id, bool is_indexed) {
     luaL_Buffer row;
@@ -119,9 +125,7 @@ static size_t push_record(lua_State *L, int op, int prefix, int id, bool is_inde
     size_t size = ln_handler_read_buffer(L, op, &row, true);
     int record = lua_gettop(L);
     if (lua_istable(L, record)) {
-        lua_pushvalue(L, UP(id));
-        lua_pushvalue(L, id);
-        lua_rawset(L, record);
+        set_id(L, record, id);
         return size;
     }
     if (is_indexed || !lua_isnil(L, record))
@@ -138,10 +142,33 @@ static int tables_load(lua_State *L) {
     return 2;
 }
 
-/* ---- indexes */
+/* stored(self, op, id) */
+static int tables_stored(lua_State *L) {
+    enum { OP = SELF + 1, ID, ROW };
+    lua_settop(L, ID);
+    lua_Integer len = lua_type(L, ID) == LUA_TSTRING ? (lua_Integer)lua_rawlen(L, ID) : 0;
+    if (len == 0 || len > lua_tointeger(L, UP(max_id)))
+        CALL_HOOK(L, check_id, 0, SELF, ID);
+    ln_handler_spend(L, LN_GET_STEPS);
+    GET_FIELD(L, OP, prefix);
+    GET_FIELD(L, SELF, prefix);
+    lua_pushvalue(L, ID);
+    lua_concat(L, 3);
+    ln_handler_read(L, OP, ROW, false);
+    return 2;
+}
 
-/* The stack of write_entries. Each index adds its old entry and its new one, or nil. */
-enum { OP = SELF + 1, ID, PACKED_ID, OLD, NEW, PREFIX, INDEXES, ENTRIES };
+/* ---- writes */
+
+/* The stack of a write. Each index adds its old entry and its new one, or nil. */
+enum { OP = SELF + 1, ID, ROW, OLD, NEW, BYTES, PREFIX, INDEXES, PACKED_ID, ENTRIES };
+
+static void put_row(lua_State *L, int row, int value) {
+    ln_handler_push_method(L, OP, UP(put));
+    lua_pushvalue(L, row);
+    lua_pushvalue(L, value);
+    lua_call(L, 3, 0);
+}
 
 /* Pushes the entries of an index that change, and raises if the record cannot have the new one. */
 static void push_changed_entries(lua_State *L, int position) {
@@ -168,16 +195,9 @@ static void push_changed_entries(lua_State *L, int position) {
     lua_settop(L, after);
 }
 
-/* write_entries(self, op, id, packed_id, old, new). All entries are checked before the first is
- * written, so a refusal changes nothing. */
-static int tables_write_entries(lua_State *L) {
-    luaL_checktype(L, ID, LUA_TSTRING);
-    lua_settop(L, NEW);
-    NEED_FIELD(L, OP, prefix, LUA_TSTRING);
-    NEED_FIELD(L, SELF, indexes, LUA_TTABLE);
-    luaL_argcheck(L, lua_rawlen(L, INDEXES) <= MAX_INDEXES, SELF, "too many indexes");
-    int count = (int)lua_rawlen(L, INDEXES);
-    ln_handler_spend(L, (size_t)count * LN_GET_STEPS);
+/* All entries are checked before the first is written, so a refusal changes nothing. */
+static void write_entries(lua_State *L, int count) {
+    CALL_HOOK(L, encode, 1, ID);
     luaL_checkstack(L, 2 * count + LUA_MINSTACK, NULL);
     for (int i = 1; i <= count; i++)
         push_changed_entries(L, i);
@@ -187,16 +207,34 @@ static int tables_write_entries(lua_State *L) {
             lua_rawgeti(L, INDEXES, i);
             CALL_HOOK(L, delete_entry, 0, OP, after + 1, before, ID);
         }
-        if (!lua_isnil(L, after)) {
-            ln_handler_push_method(L, OP, UP(put));
-            lua_pushvalue(L, after);
-            lua_pushvalue(L, PACKED_ID);
-            lua_call(L, 3, 0);
-        }
+        if (!lua_isnil(L, after))
+            put_row(L, after, PACKED_ID);
         lua_settop(L, before - 1);
     }
-    return 0;
 }
+
+/* write(self, op, id, row, old, new, bytes) */
+static int tables_write(lua_State *L) {
+    luaL_checktype(L, ID, LUA_TSTRING);
+    lua_settop(L, BYTES);
+    NEED_FIELD(L, OP, prefix, LUA_TSTRING);
+    NEED_FIELD(L, SELF, indexes, LUA_TTABLE);
+    size_t count = lua_rawlen(L, INDEXES);
+    luaL_argcheck(L, count <= MAX_INDEXES, SELF, "too many indexes");
+    ln_handler_spend(L, (1 + count) * LN_GET_STEPS);
+    if (count > 0)
+        write_entries(L, (int)count);
+    bool is_kept = lua_istable(L, NEW);
+    if (is_kept && ln_handler_is_changing_schema(L))
+        CALL_HOOK(L, note_write, 0, OP, ROW);
+    put_row(L, ROW, BYTES);
+    if (is_kept)
+        set_id(L, NEW, ID);
+    lua_settop(L, NEW);
+    return 1;
+}
+
+/* ---- lookups */
 
 /* Pushes the table's indexes, and the one whose name is at an index. */
 static bool push_index(lua_State *L, int name) {
@@ -249,8 +287,8 @@ static int tables_find(lua_State *L) {
 int ln_handler_bind_tables(lua_State *L) {
     static const char *const names[] = {TABLE_UPVALUES(AS_TEXT)};
     static const luaL_Reg functions[] = {
-        {"validate", tables_validate},           {"load", tables_load}, {"find", tables_find},
-        {"write_entries", tables_write_entries}, {NULL, NULL},
+        {"validate", tables_validate}, {"load", tables_load},   {"find", tables_find},
+        {"stored", tables_stored},     {"write", tables_write}, {NULL, NULL},
     };
     luaL_checktype(L, 1, LUA_TTABLE);
     luaL_checkstack(L, UP_TABLES_END + 1, NULL);

@@ -1,10 +1,13 @@
-/* lunode.service.writes: the steps of every written row: into the pending rows, into a segment of a
- * write set, and into the store. See service/state/pending.lua and service/state/write_set.lua. */
+/* lunode.service.writes: the steps of every written row: into and out of the pending rows, into a
+ * segment of a write set, and into the store. See service/state/pending.lua and
+ * service/state/write_set.lua. */
 #include "msgpack_value.h"
 #include "store_methods.h"
 
+#include <limits.h>
+
 /* The upvalues. Field names are slower to look up as C strings. */
-enum { BUFFER = 1, VALUES, OWNERS, KEYS, ADDED, UPVALUES = ADDED };
+enum { BUFFER = 1, VALUES, OWNERS, KEYS, ADDED, STORE, GET, UPVALUES = GET };
 
 static int get_field(lua_State *L, int table, int name) {
     lua_pushvalue(L, lua_upvalueindex(name));
@@ -19,6 +22,40 @@ static int look_up(lua_State *L, int table, int key) {
 static void append(lua_State *L, int list, int value) {
     lua_pushvalue(L, value);
     lua_rawseti(L, list, (lua_Integer)lua_rawlen(L, list) + 1);
+}
+
+static int pending_get(lua_State *L) {
+    enum { SELF = 1, KEY, ALL_VALUES, VALUE, BELOW };
+    lua_settop(L, KEY);
+    luaL_argexpected(L, get_field(L, SELF, VALUES) == LUA_TTABLE, SELF, "pending rows");
+    if (look_up(L, ALL_VALUES, KEY) != LUA_TNIL) {
+        if (!lua_toboolean(L, VALUE))
+            lua_pushnil(L);
+        return 1;
+    }
+    get_field(L, SELF, STORE);
+    struct ln_value *value = NULL;
+    struct ln_store *store = ln_test_store(L, BELOW, &value);
+    if (store) {
+        size_t len = 0;
+        const char *key = luaL_checklstring(L, KEY, &len);
+        struct ln_detail detail;
+        detail.text[0] = '\0';
+        return ln_push_stored(L, ln_store_get(store, key, len, &detail, value), &detail, value);
+    }
+    get_field(L, BELOW, GET); /* other pending rows */
+    lua_pushvalue(L, BELOW);
+    lua_pushvalue(L, KEY);
+    lua_call(L, 2, LUA_MULTRET);
+    return lua_gettop(L) - BELOW;
+}
+
+/* Returns an empty table with room for a number of rows. */
+static int writes_new_map(lua_State *L) {
+    lua_Integer count = luaL_checkinteger(L, 1);
+    luaL_argcheck(L, count >= 0 && count <= INT_MAX, 1, "out of range");
+    lua_createtable(L, 0, (int)count);
+    return 1;
 }
 
 /* Each step may exceed the memory limit, so the order is one that `rollback` can undo. */
@@ -131,9 +168,10 @@ static int free_buffer(lua_State *L) {
 }
 
 int luaopen_lunode_service_writes(lua_State *L) {
-    static const char *const names[] = {"values", "owners", "keys", "added"};
-    static const luaL_Reg functions[] = {
-        {"put", pending_put}, {"encode", writes_encode}, {"apply", writes_apply}, {NULL, NULL}};
+    static const char *const names[] = {"values", "owners", "keys", "added", "store", "get"};
+    static const luaL_Reg functions[] = {{"get", pending_get},    {"new_map", writes_new_map},
+                                         {"put", pending_put},    {"encode", writes_encode},
+                                         {"apply", writes_apply}, {NULL, NULL}};
     luaL_newlibtable(L, functions);
     ln_new_state(L, sizeof(struct ln_buffer), 0, "lunode.service.writes", free_buffer);
     for (int i = VALUES; i <= UPVALUES; i++)

@@ -10,6 +10,8 @@ local native = require "lunode.service.writes" --[[@as table<string, function>]]
 
 local M = {}
 
+local MAX_RESERVED = 1024 -- rows; an idle leader keeps this room
+
 ---@class lunode.service.pending
 ---@field store lunode.store_handle
 ---@field values table<string, string|false>  false: deleted
@@ -38,16 +40,8 @@ function M.new(store)
   }, metatable)
 end
 
----@param key string
----@return string? value
----@return string? err
-function methods:get(key)
-  local value = self.values[key]
-  if value == nil then
-    return self.store:get(key)
-  end
-  return value or nil
-end
+---@type fun(self: lunode.service.pending, key: string): string?, string?
+methods.get = native.get
 
 ---@type fun(self: lunode.service.pending, key: string, value: string?)  nil deletes the row
 methods.put = native.put
@@ -97,7 +91,8 @@ function methods:release(keys)
   assert(table.remove(self.sealed, 1) == keys, "write sets are applied in order")
   self.sealed_rows, self.index, self.added = self.sealed_rows - #keys, nil, nil
   if self:count() == 0 then
-    self.values, self.owners = {}, {}
+    local size = math.min(#keys, MAX_RESERVED) -- the next write set is probably as large
+    self.values, self.owners = native.new_map(size), native.new_map(size)
     return
   end
   local values, owners = self.values, self.owners

@@ -15,7 +15,7 @@ local secrets = require "lunode.secrets"
 local steps = require "lunode.service.state.steps"
 local suggest = require "lunode.options.suggest"
 
-local decode, encode, entry_of, refuse, type = msgpack.decode, msgpack.encode, indexes.entry, schemas.refuse, type
+local decode, entry_of, refuse, type = msgpack.decode, indexes.entry, schemas.refuse, type
 local operation, read, MAX_KEY = rows.current, rows.read, indexes.MAX_KEY
 local MAX_SKIP = 1 << 32 -- ids, so that the counter cannot overflow
 
@@ -107,6 +107,12 @@ local function delete_entry(op, index, entry, id)
   end
 end
 
+local function note_write(op, row)
+  if op.machine.is_migrating then
+    migration.note_write(op.rows, row)
+  end
+end
+
 -- A value must have the type of its field: "30" from a URL would sort after all numbers.
 local function refuse_value(self, index, at, value)
   local field = self.fields[index.parts[at]]
@@ -177,10 +183,12 @@ local function first_id(op, index, key, count)
   return id
 end
 
+-- bindings/service/tables.c calls these for what is wrong or rare.
 local native = rows.bind_tables {
-  max_key = MAX_KEY, check_names = schemas.check_names, checked_value = schemas.checked_value,
-  check_length = check_length, check_owner = check_owner, delete_entry = delete_entry, refuse_row = refuse_row,
-  check_find = check_find, refuse_value = refuse_value, first_id = first_id,
+  max_id = MAX_ID, max_key = MAX_KEY, check_find = check_find, check_id = check_id, check_length = check_length,
+  check_names = schemas.check_names, check_owner = check_owner, checked_value = schemas.checked_value,
+  delete_entry = delete_entry, first_id = first_id, note_write = note_write, refuse_row = refuse_row,
+  refuse_value = refuse_value,
 }
 
 ---Returns a record and its stored size. With `is_indexed`, a missing one is an error.
@@ -191,29 +199,15 @@ local load = native.load
 ---@type fun(self: lunode.service.table, record: table, base?: table, replaced_by?: function): table
 local validate = native.validate
 
-local write_entries = native.write_entries
+---Returns a record's row and its stored value.
+---@type fun(self: lunode.service.table, op: lunode.service.operation, id: any): string, any
+local stored = native.stored
 
 -- `old` is the stored value. It may be unconverted: `migrate_row` cannot change the key of a complete index.
 local function write(self, op, id, row, old, new)
   local bytes = new and (msgpack.encode_within(MAX_RECORD, new)
     or refuse(self, nil, "EINVAL", ("a record can have at most %d bytes"):format(MAX_RECORD)))
-  if self.indexes[1] then
-    write_entries(self, op, id, encode(id), old, new)
-  end
-  if new and op.machine.is_migrating then
-    migration.note_write(op.rows, row)
-  end
-  op.rows:put(row, bytes)
-  if new then
-    new.id = id
-  end
-  return new
-end
-
--- Returns a record's row and its stored value.
-local function stored(self, op, id)
-  local row = op.prefix .. self.prefix .. check_id(self, id)
-  return row, (read(row))
+  return native.write(self, op, id, row, old, new, bytes)
 end
 
 ---Adds a record. Raises EEXIST if its id or a unique key is taken.
