@@ -305,12 +305,18 @@ function methods:get(id)
   return (load(self, operation(self, "get"), check_id(self, id)))
 end
 
+-- The manual is made of the parameters below, which the type checker expects only on a Lua function.
+---@diagnostic disable: undefined-doc-param
+
 ---Returns the first record that has these values in the first fields of an index, or nil. Raises EAGAIN while the
 ---index is being filled.
 ---@param name string  of the index
 ---@param ... any  at least one value
 ---@return table? record
+---@type fun(self: lunode.service.table, name: string, ...: any): table?
 methods.find = native.find
+
+---@diagnostic enable: undefined-doc-param
 
 -- The prefix that all rows of a page have, the bounds of their values, and where the rows end. Nil stands for the order
 -- of the ids.
