@@ -54,6 +54,10 @@ struct ln_engine_ops {
     int (*get)(struct ln_engine *engine, struct ln_engine_snapshot *snapshot, const void *key,
                size_t klen, struct ln_detail *detail, char **value, size_t *vlen);
 
+    /* Announces that the batch will get this many rows, with this many bytes of keys and values.
+     * It is only a hint. REQUIRES: the batch is empty. May be NULL. */
+    void (*reserve)(struct ln_engine *engine, size_t rows, size_t bytes);
+
     /* Gather a batch, of which later writes win; key and value are copied. to == NULL: no end. */
     void (*put)(struct ln_engine *engine, const void *key, size_t klen, const void *value,
                 size_t vlen);

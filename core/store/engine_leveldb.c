@@ -16,6 +16,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
 enum {
@@ -30,6 +31,7 @@ enum {
     MIN_SCAN = 128 << 10,  /* bytes of rows that any write may scan for the key filter: 1 ms */
     BATCH_KEEP = 1 << 20,  /* bytes, past which the batch's memory is given back */
     LENT_KEEP = 48 << 20,  /* the same for a lent batch: more than an overlay of the default size */
+    MIN_RESERVED = 4 << 20, /* bytes; a smaller batch wastes little as it grows */
 };
 
 struct engine {
@@ -44,6 +46,7 @@ struct engine {
     leveldb_writebatch_t *batch, *mark;
     leveldb_writebatch_t *own; /* while `batch` is lent from *lent */
     void **lent;
+    size_t lent_capacity; /* bytes that the lent batch is known to have room for */
     struct ln_key_filter keys;
     size_t batch_bytes;
     bool batched;  /* the batch is not empty */
@@ -272,13 +275,41 @@ static void engine_remove(struct ln_engine *base, const void *key, size_t klen) 
     of(base)->batched = true;
 }
 
+/* Replaces the batch, to give its memory back. */
+static void renew_batch(struct engine *e) {
+    leveldb_writebatch_destroy(e->batch);
+    e->batch = leveldb_writebatch_create();
+    if (e->lent)
+        e->lent_capacity = 0;
+}
+
+/* A batch that doubles as it grows takes up to three times its size, with the blocks that it has
+ * freed. The C API cannot reserve memory, but a batch keeps its capacity when it is cleared. */
+static void engine_reserve(struct ln_engine *base, size_t rows, size_t bytes) {
+    struct engine *e = of(base);
+    assert(!e->batched);
+    /* A row has a type and two varints, and its key may get an escape. A varint has another byte
+     * only from 128 bytes on. */
+    size_t size = bytes + bytes / 128 + 4 * rows;
+    if (size < MIN_RESERVED || (e->lent && size <= e->lent_capacity))
+        return;
+    size += BATCH_KEEP; /* for the store's own rows and its deleted ranges */
+    void *zeros = mmap(NULL, size, PROT_READ, MAP_PRIVATE | MAP_ANONYMOUS | MAP_POPULATE, -1, 0);
+    if (zeros == MAP_FAILED)
+        return;
+    renew_batch(e);
+    leveldb_writebatch_put(e->batch, "", 0, zeros, size);
+    leveldb_writebatch_clear(e->batch);
+    munmap(zeros, size);
+    if (e->lent)
+        e->lent_capacity = size - BATCH_KEEP / 2;
+}
+
 static void engine_discard(struct ln_engine *base) {
     struct engine *e = of(base);
     leveldb_writebatch_clear(e->batch);
-    if (e->batch_bytes > (e->lent ? LENT_KEEP : BATCH_KEEP)) {
-        leveldb_writebatch_destroy(e->batch);
-        e->batch = leveldb_writebatch_create();
-    }
+    if (e->batch_bytes > (e->lent ? LENT_KEEP : BATCH_KEEP))
+        renew_batch(e);
     e->batch_bytes = 0;
     e->batched = false;
 }
@@ -287,6 +318,8 @@ static void engine_lend_batch(struct ln_engine *base, void **batch) {
     struct engine *e = of(base);
     assert(!e->batched && !batch != !e->lent);
     if (batch) {
+        if (!*batch)
+            e->lent_capacity = 0;
         e->own = e->batch;
         e->batch = *batch ? *batch : leveldb_writebatch_create();
     } else {
@@ -424,6 +457,7 @@ const struct ln_engine_ops ln_engine_leveldb = {
     .open = engine_open,
     .close = engine_close,
     .get = engine_get,
+    .reserve = engine_reserve,
     .put = engine_put,
     .remove = engine_remove,
     .write = engine_write,

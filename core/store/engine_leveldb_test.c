@@ -4,6 +4,7 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <malloc.h>
 
 static const struct ln_engine_ops *const ops = &ln_engine_leveldb;
 static const struct ln_engine_options options = {.cache = 1 << 20};
@@ -308,6 +309,51 @@ static void a_lent_batch_outlives_the_engine_and_carries_no_rows(void **state) {
     ops->free_batch(batch);
 }
 
+#if defined(__SANITIZE_ADDRESS__) || defined(__SANITIZE_THREAD__)
+size_t allocated_bytes(void) __asm__("__sanitizer_get_current_allocated_bytes");
+#else
+static size_t allocated_bytes(void) {
+    struct mallinfo2 info = mallinfo2();
+    return info.uordblks + info.hblkhd;
+}
+#endif
+
+/* Returns what the batch has allocated by the time it is full. It keeps none of its rows. */
+static size_t fill_reserved(struct ln_engine *e, uint32_t rows, size_t vlen) {
+    static const char value[4000];
+    size_t before = allocated_bytes();
+    ops->reserve(e, rows, rows * (sizeof rows + vlen));
+    for (uint32_t i = 0; i < rows; i++)
+        ops->put(e, &i, sizeof i, value, vlen);
+    size_t after = allocated_bytes();
+    ops->discard(e);
+    return after - before;
+}
+
+static void a_reserved_batch_does_not_double_and_has_only_its_rows(void **state) {
+    (void)state;
+    const size_t mib = 1 << 20;
+    void *batch = NULL;
+    struct ln_engine *e = open_engine();
+    assert_in_range(fill_reserved(e, 2400, 4000), 9 * mib, 11 * mib);
+    assert_in_range(fill_reserved(e, 1 << 20, 2), 9 * mib, 12 * mib);
+    ops->lend_batch(e, &batch);
+    assert_in_range(fill_reserved(e, 2400, 4000), 9 * mib, 11 * mib);
+    assert_int_equal(fill_reserved(e, 2300, 4000), 0);
+    assert_in_range(fill_reserved(e, 3000, 4000), 2 * mib, 3 * mib); /* in place of the first */
+
+    ops->reserve(e, 1, 16 * mib);
+    ops->put(e, "a", 1, "only", 4);
+    assert_int_equal(ops->write(e, true, NULL), LN_OK);
+    ops->lend_batch(e, NULL);
+    assert_value(e, "a", "only");
+    char *found = NULL;
+    size_t len = 0;
+    assert_int_equal(ops->get(e, NULL, "", 0, NULL, &found, &len), -ENOENT);
+    ops->close(e);
+    ops->free_batch(batch);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void) {
@@ -324,6 +370,7 @@ int main(void) {
         TEST(a_compaction_that_cannot_read_a_table_is_an_error_of_the_next_write),
         TEST(a_second_open_is_locked_out),
         TEST(a_lent_batch_outlives_the_engine_and_carries_no_rows),
+        TEST(a_reserved_batch_does_not_double_and_has_only_its_rows),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -293,6 +293,8 @@ int ln_write_batch(struct ln_write *w) {
     struct ln_key buffer = {0};
     uint64_t index = htobe64(w->index);
     uint32_t marks = 0;
+    if (ops->reserve)
+        ops->reserve(w->engine, w->rows->count, w->rows->bytes);
     int rc = w->leftovers ? remove_leftovers(w->engine, &w->detail) : LN_OK;
     if (rc == LN_OK)
         rc = remove_ranges(w, &marks, &buffer);

@@ -264,7 +264,7 @@ function methods:recover()
     if self.sync ~= "no" then -- "always": what was appended before that was set
       self:sync_log()
     end
-    if self.log:stats().written_bytes - self.flushed_at > self.max_unflushed then
+    if unflushed.is_due(self.log:stats().written_bytes - self.flushed_at, self.max_unflushed, self.store) then
       self:flush_store()
     end
   end, 1)

@@ -13,4 +13,18 @@ function M.limit(default, cache)
   return default * math.min(math.max((cache or 0) / CACHE_STEP, 1), MAX_FACTOR)
 end
 
+---Whether the log has to force a flush. A flush that is running will shorten the log, and a second one directly after
+---it would copy its rows while the engine still holds those of the first. The wait is bounded, because the removal of a
+---large range also counts as a running flush.
+---@param bytes integer  of log since the last flush ended
+---@param limit number
+---@param store lunode.store_handle
+---@return boolean
+function M.is_due(bytes, limit, store)
+  if bytes < limit then
+    return false
+  end
+  return bytes >= 2 * limit or store:stats().frozen == 0
+end
+
 return M

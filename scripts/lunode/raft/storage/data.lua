@@ -28,6 +28,7 @@ local LOST = { ECORRUPT = true, EIO = true, ENOENT = true }
 local UNRECOGNIZED = { EFOREIGN = true, EVERSION = true, EENGINE = true, ENOSYS = true }
 -- Bytes of entries that force a flush. The log is cut only after one, and entries may change few rows or none.
 local UNFLUSHED = buggify.value("raft unflushed bytes", 64 << 20, 3000)
+local CHECKS = 16 -- for each UNFLUSHED above the limit; the store's statistics cost too much for every entry
 local OVERHEAD = 64 -- bytes of an entry beside its payload, about
 
 ---@class lunode.raft.data: lunode.raft.state_parts
@@ -38,6 +39,7 @@ local OVERHEAD = 64 -- bytes of an entry beside its payload, about
 ---@field private bytes integer  of the entries applied, since any beginning
 ---@field private unflushed integer  bytes of the entries applied since the last flush ended
 ---@field private max_unflushed number
+---@field private next_check number  the value of `unflushed` at which the store is asked again whether it is flushing
 ---@field private cutting boolean
 ---@field private checkpoint lunode.raft.snapshot_meta?  to be recorded when the store has its entry durably
 local methods = {}
@@ -68,7 +70,7 @@ local function open_store(self, name, create, on_room)
       elseif failure then
         self:store_failed(handle, failure, failure_code)
       elseif self.store == handle then
-        self.durable, self.unflushed = index, 0
+        self.durable, self.unflushed, self.next_check = index, 0, 0
         keep_checkpoint(self)
         self:cut_log()
       end
@@ -260,7 +262,7 @@ function M.open(parts)
   local self = setmetatable(collections.merge({
     dir = parts.options.dir, store = nil, name = meta.data or NAMES[1], durable = 0,
     marks = {}, bytes = 0, first_bytes = 0, keep = keep, step = math.max(1, keep // STEPS), cutting = false,
-    copies = nil, installing = false, flushing = false, checkpoint = nil, unflushed = 0,
+    copies = nil, installing = false, flushing = false, checkpoint = nil, unflushed = 0, next_check = 0,
     max_unflushed = unflushed.limit(UNFLUSHED, (parts.options.store or {}).cache),
   }, parts), metatable)
   self.copies = copies.new(self)
@@ -412,8 +414,11 @@ function methods:was_applied(entry)
   end
   local marks = #self.marks
   count(self, entry.payload)
-  if self.unflushed >= self.max_unflushed then
-    flush(self)
+  if self.unflushed >= self.max_unflushed and self.unflushed >= self.next_check then
+    if unflushed.is_due(self.unflushed, self.max_unflushed, self.store) then
+      flush(self)
+    end
+    self.next_check = self.unflushed + self.max_unflushed / CHECKS
   end
   if #self.marks > marks then
     self:cut_log()
