@@ -48,7 +48,8 @@ local NOTES = {
   ["memory|doctor"] = "different output",
   ["memory|malloc-stats"] = "reports no statistics",
   migrate = "use `lunode import` to copy keys from a Redis server",
-  module = "write [custom commands](guide/kv.md) in Lua",
+  ["module|list"] = "always empty; it is refused in a transaction, and `ACL CAT` omits it",
+  ["module|load"] = "write [custom commands](guide/kv.md) in Lua",
   monitor = "the output limits of subscribers apply. Short commands are shown in lower case, SELECT under the "
     .. "previous database, a monitor's own commands before their replies, and on a shard EXEC before its commands",
   exec = "fails with EXECABORT if the contacted member knows that the user has lost the permission for a queued "
@@ -106,6 +107,7 @@ local NOTES = {
 for name, other in pairs {
   evalsha = "eval", georadiusbymember = "georadius", lrem = "linsert", ["function|kill"] = "script|kill",
   sort_ro = "sort", spublish = "publish", xtrim = "xadd", zlexcount = "zrangebylex", flushdb = "flushall",
+  ["module|help"] = "module|load", ["module|loadex"] = "module|load", ["module|unload"] = "module|load",
 } do
   NOTES[name] = NOTES[other]
 end

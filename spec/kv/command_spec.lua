@@ -113,6 +113,28 @@ describe("the registry of commands", function()
       "a new command needs `gated = true`")
   end)
 
+  it("lets a custom command take the name of an unlogged one, but not extend it", function()
+    command.command("SPEC.UNLOGGED", { arity = -2, unlogged = true })
+    assert.is_nil(command.find_logged "spec.unlogged")
+    assert.is_nil(table.concat(command.logged_names(), " "):find("spec.unlogged", 1, true))
+    assert.matches("there is no command SPEC.UNLOGGED", misuse("SPEC.UNLOGGED|A", { arity = 2, run = nothing }))
+    command.command("SPEC.UNLOGGED", { arity = 1, run = nothing })
+    assert.equal(nothing, command.find_logged("spec.unlogged").options.run)
+  end)
+
+  it("judges an ACL rule by the commands that exist at that time", function()
+    require "lunode.kv"
+    local check, rules = require "lunode.kv.acl_check", require "lunode.acl.rules"
+    local function change(...)
+      return rules.commands(assert(rules.change("u", nil, { ... }, check)).selectors[1])
+    end
+    assert.equal("-@all +@geo", change("+@geo", "-@bitmap"))
+    command.command("SPEC.BOTH", { arity = 1, acl = { "geo", "bitmap" }, run = nothing })
+    assert.equal("-@all +@geo -@bitmap", change("+@geo", "-@bitmap"))
+    command.put("SPEC.BOTH", nil)
+    assert.equal("-@all +@geo", change("+@geo", "-@bitmap"))
+  end)
+
   it("lists entries by name", function()
     command.command("SPEC.B", { arity = 1, run = nothing })
     command.command("SPEC.A", { arity = 1, run = nothing })

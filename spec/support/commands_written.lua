@@ -432,6 +432,9 @@ return {
     DBSIZE x
     TIME x
     LOLWUT VERSION x
+    MODULE LIST
+    MODULE LIST x
+    MODULE
     WAIT
     WAIT x 1
     WAIT 1 x

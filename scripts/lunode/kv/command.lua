@@ -72,6 +72,8 @@ local M = {}
 
 ---@class lunode.kv.built_in_options: lunode.kv.command_options
 ---@field cost? function  one of kv.commands.script_costs, if the command does more work than its reply shows
+---@field unlogged? boolean  the log, scripts and ACL rules treat the command as unknown, as earlier releases do, and a
+---  custom command may take its name. Its subcommands need the flag "no_multi"
 ---@field frees? boolean  it only frees space, so it is accepted while the disk is full
 ---@field imported? fun(write: fun(words: string[]), words: string[])  translates the command, as a source replicates
 ---  it, into simpler ones such as SET, DEL or HDEL. It is needed if the command can change or remove an expiry time,
@@ -87,7 +89,9 @@ local FIELDS = {
   touches = "boolean", long = "boolean", listed = "boolean", gated = "any", grammar = "any",
 }
 
-local BUILT_IN_FIELDS = collections.merge({ cost = "function", frees = "boolean", imported = "function" }, FIELDS)
+local BUILT_IN_FIELDS = collections.merge({
+  cost = "function", frees = "boolean", imported = "function", unlogged = "boolean",
+}, FIELDS)
 
 local FLAGS = {
   write = true, readonly = true, denyoom = true, admin = true, pubsub = true, noscript = true, blocking = true,
@@ -162,18 +166,22 @@ local function check_keys(name, keys)
   end
 end
 
+local function unless_unlogged(entry)
+  return entry and not entry.options.unlogged and entry or nil
+end
+
 -- The table that the command goes into, its container if it is a subcommand, and its name there.
 local function home_of(name, options)
   local container_name, own_name = name:match("^(.-)|(.+)$")
   local container = container_name and M.find(container_name)
-  if container_name and not container then
+  if container_name and not (container and container.options.unlogged == options.unlogged) then
     fail(name, "there is no command %s to add it to", container_name)
   elseif not options.run and (container_name or options.arity > -2) then
     fail(name, "the option run must be a function") -- only a mere container of subcommands has none
   end
   local home = container and container.subcommands or by_name
   own_name = own_name or name
-  local existing = home[own_name:upper()]
+  local existing = unless_unlogged(home[own_name:upper()])
   if existing and not (options.replace or existing.options.gated) then -- custom commands may have had gated names first
     fail(name, "already exists; set replace = true to replace it")
   end
@@ -222,7 +230,7 @@ function M.add(name, options, make, fields)
   local home, container, own_name = home_of(name, options)
   check_flags(name, options.flags or {})
   check_keys(name, options.keys)
-  local entry = make(container, home[own_name:upper()])
+  local entry = make(container, unless_unlogged(home[own_name:upper()]))
   entry.called = entry.name
   M.put(name, entry)
 end
@@ -261,7 +269,10 @@ function M.is_in_format(db, entry)
 end
 
 local function unless_too_new(entry)
-  return not (applying and not applying.format_7 and entry and entry.options.gated == 7) and entry or nil
+  if applying and not applying.format_7 and entry and entry.options.gated == 7 then
+    return nil
+  end
+  return unless_unlogged(entry)
 end
 
 local FOREIGN = collections.set_of {
@@ -284,7 +295,7 @@ for name in ([[
   FOREIGN_SINCE_7[name] = true
 end
 
----Whether Redis or Valkey has a command that is not built in here. ACL rules and rename-command may name it.
+---Whether Redis or Valkey has a command that the log here lacks. ACL rules and rename-command may name it.
 ---@param name string  in lower case
 ---@return boolean
 function M.is_foreign(name)
@@ -305,9 +316,10 @@ local function rename(name, new)
     return ("%q cannot be a command's name"):format(new)
   end
   local other = by_name[new:upper()]
-  if other and (other == entry or other.options.gated ~= 7 or other.called ~= other.name) then
+  local was_free = other and (other.options.gated == 7 or other.options.unlogged)
+  if other and (other == entry or not was_free or other.called ~= other.name) then
     return "there is a command " .. new .. " already"
-  elseif other then -- the name was free in release 0.4.0
+  elseif other then -- the name was free in an earlier release
     rename(new, "")
   end
   by_name[name:upper()], by_name[name:lower()] = nil, nil
@@ -394,7 +406,7 @@ function M.is_built_in_hidden()
   if pinned and hides[pinned] == nil then
     hides[pinned] = false
     for name in pairs(pinned) do
-      hides[pinned] = hides[pinned] or M.built_in(M.find_registered(name)) ~= nil
+      hides[pinned] = hides[pinned] or unless_unlogged(M.built_in(M.find_registered(name))) ~= nil
     end
   end
   return hides[pinned] or false
@@ -430,9 +442,9 @@ function M.logged_names()
   local set = {}
   for _, home in ipairs { by_name, renamed, pinned } do
     for _, entry in pairs(home) do
-      set[entry.name] = true
+      set[entry.name] = unless_unlogged(entry) or set[entry.name]
       for _, sub in pairs(entry.subcommands) do
-        set[sub.name] = true
+        set[sub.name] = unless_unlogged(sub) or set[sub.name]
       end
     end
   end

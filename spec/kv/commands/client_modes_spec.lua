@@ -451,6 +451,18 @@ describe("what takes long", function()
     assert.matches("No memory problems", client("MEMORY", "DOCTOR"))
   end)
 
+  it("MODULE LIST is empty, and stays out of the log and of its rules", function()
+    assert.same({}, client("MODULE", "LIST"))
+    assert.matches("Unknown Redis command", client:err("EVAL", "return redis.call('MODULE', 'LIST')", "0"))
+    client("ACL", "SETUSER", "app", "on", "nopass", "+@all", "-@admin", "-module", "-module|load")
+    assert.matches("+@all -@admin -module -module|load", client("ACL", "LIST")[1], 1, true)
+    client "MULTI"
+    assert.matches("not allowed inside a transaction", client:err("MODULE", "LIST"))
+    client "DISCARD"
+    client("AUTH", "app", "any")
+    assert.matches("^NOPERM", client:err("MODULE", "LIST"))
+  end)
+
   it("ROLE, WAIT and LOLWUT answer", function()
     assert.same({ "master", 0, {} }, client "ROLE")
     assert.equal(0, client("WAIT", "1", "100"))

@@ -1,5 +1,5 @@
--- Commands about the node as a whole: TIME DBSIZE FLUSHDB FLUSHALL SHUTDOWN INFO ROLE WAIT WAITAOF LOLWUT. CONFIG,
--- CLIENT, SLOWLOG, LATENCY and MEMORY have files of their own.
+-- Commands about the node as a whole: TIME DBSIZE FLUSHDB FLUSHALL SHUTDOWN INFO ROLE WAIT WAITAOF LOLWUT MODULE.
+-- CONFIG, CLIENT, SLOWLOG, LATENCY and MEMORY have files of their own.
 local blocking = require "lunode.kv.path.blocking"
 local command = require "lunode.kv.command"
 local complexity = require "lunode.kv.complexity"
@@ -193,5 +193,19 @@ command.command("LOLWUT", {
     local name = ctx:is_logged() and "lunode" or "lunode " .. version -- members can have different versions
     local signature = ctx:is_7_4() and ("%s, as %s"):format(info.REDIS_VERSION, name) or "7.0.15, as lunode 0.1.0"
     return resp.verbatim(("%s\nRedis ver. %s has it\n"):format(table.concat(lines, "\n"), signature))
+  end,
+})
+
+command.command("MODULE", {
+  arity = -2, unlogged = true, group = "server", since = "4.0.0", complexity = complexity.SUBCOMMAND,
+  summary = "Reports that the node has no modules",
+})
+
+command.command("MODULE|LIST", {
+  arity = 2, unlogged = true, flags = { "admin", "noscript", "no_multi" }, group = "server", since = "4.0.0",
+  tips = { "nondeterministic_output_order" }, complexity = complexity.CONSTANT,
+  summary = "Returns an empty list, because a node loads no modules",
+  run = function()
+    return {}
   end,
 })
