@@ -1,4 +1,4 @@
--- The custom node of bench/run machine: a table in which each record is in two places.
+-- The custom node of bench/run machine and bench/run snapshot: a table in which each record is in two places.
 local loop = require "lunode.loop"
 
 local function add_records(state, count, time)

@@ -39,6 +39,9 @@ const struct ln_msgpack_types *ln_msgpack_push_types(lua_State *L);
 /* Counts the pairs of the table at an absolute index, and tells whether their keys are 1 … n. */
 size_t ln_msgpack_count_pairs(lua_State *L, int table, bool *is_array);
 
+/* Whether the full userdata at index has an encoding. */
+bool ln_msgpack_encodes_userdata(lua_State *L, const struct ln_msgpack_types *types, int index);
+
 /* Appends the value at index to out, or raises with out as it was. Runs no Lua code. */
 void ln_msgpack_encode(lua_State *L, const struct ln_msgpack_types *types, struct ln_buffer *out,
                        int index);

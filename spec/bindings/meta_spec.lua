@@ -109,6 +109,7 @@ describe("lunode.meta.lua", function()
     "store",
     "stream",
     "supervisor",
+    "table_walk",
     "tcp_client",
     "tcp_server",
     "udp",

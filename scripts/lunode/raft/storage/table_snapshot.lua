@@ -4,210 +4,40 @@
 local collections = require "lunode.collections"
 local msgpack = require "lunode.msgpack"
 local table_graph = require "lunode.table_graph"
+local table_walk = require "lunode.table_walk"
 
 local M = {}
 
-local decode, encode, getmetatable, pairs, type = msgpack.decode, msgpack.encode, getmetatable, pairs, type
+local decode, getmetatable, pairs, type = msgpack.decode, getmetatable, pairs, type
 local GRAPH = "\xc1\2" -- no MessagePack value begins with 0xC1; the format's number follows it
-local MAX_DEPTH = 30
 local MAP, ARRAY = getmetatable(msgpack.map {}), getmetatable(msgpack.array {})
 local FIXMAP, FIXARRAY, ARRAY16, ARRAY32, MAP16, MAP32 = 0x80, 0x90, 0xdc, 0xdd, 0xde, 0xdf
 local BIN8, BIN32, KEEP_BIN = 0xc4, 0xc6, { bin = true }
 local MAX_SHORT = 0xffff -- a 32-bit header with a count up to this marks a tag, as does an empty map
-local PART = 64 << 10 -- bytes
-local FIELD_BYTES = 16 -- take about as long to encode as a field
-local BATCH, BATCH_HEADER, MAX_BATCH = 256, 3, 1 << 20 -- values that are encoded as one array; bytes; bytes
--- Handlers run between the slices. If one breaks the contract, the result must not be a malformed snapshot.
-local CHANGED = "the state has changed outside apply during a snapshot"
 local FOREIGN = "the snapshot was not written by a machine with `state`, or by a newer release of lunode; run the "
   .. "script and the release that wrote it"
 
 -- ---------------------------------------------------------------- encoding
-
--- `put` takes bytes, and `add` a value without subtables. `finish` returns an iterator over the result.
-local function new_output(spend)
-  local parts, starts = {}, {} -- a batch loses its header only when it is read, so that it is in memory once
-  local pending, size, batch, count = {}, 0, {}, 0
-  local function join_pending()
-    if pending[1] then
-      parts[#parts + 1] = table.concat(pending)
-      pending, size = {}, 0
-    end
-  end
-  local function append(bytes)
-    pending[#pending + 1], size = bytes, size + #bytes
-    if size >= PART then
-      join_pending()
-    end
-    spend(#bytes // FIELD_BYTES + 1)
-  end
-  local function end_batch()
-    local bytes = count == BATCH and msgpack.encode_within(MAX_BATCH, batch)
-    if bytes then
-      join_pending()
-      parts[#parts + 1] = bytes
-      starts[#parts] = BATCH_HEADER + 1
-      spend(#bytes // FIELD_BYTES + BATCH)
-    else
-      for i = 1, count do
-        append(encode(batch[i]))
-      end
-    end
-    count = 0
-  end
-  local output = {}
-  function output.put(bytes)
-    end_batch()
-    append(bytes)
-  end
-  function output.add(value)
-    if value == nil then
-      error(CHANGED, 0)
-    end
-    count = count + 1
-    batch[count] = value
-    if count == BATCH then
-      end_batch()
-    end
-  end
-  function output.finish()
-    end_batch()
-    join_pending()
-    local at = 0
-    return function()
-      at = at + 1
-      local part = parts[at]
-      parts[at] = nil
-      return starts[at] and part:sub(starts[at]) or part
-    end
-  end
-  return output
-end
-
-local function header(count, is_array, is_tagged)
-  if is_tagged or count > MAX_SHORT then
-    return (">BI4"):pack(is_array and ARRAY32 or MAP32, count)
-  elseif count > 15 then
-    return (">BI2"):pack(is_array and ARRAY16 or MAP16, count)
-  end
-  return string.char((is_array and FIXARRAY or FIXMAP) + count)
-end
-
--- Returns the number of fields, and whether their keys are 1 to that number.
-local function measure(t, spend)
-  local count, is_array = 0, true
-  for _ in pairs(t) do -- only counts
-    count = count + 1
-    is_array = is_array and t[count] ~= nil
-    spend(1)
-  end
-  return count, is_array
-end
-
-local function put_table(t, output, put_value, spend)
-  local count, is_array = measure(t, spend)
-  local tag = getmetatable(t)
-  is_array = is_array and tag ~= MAP
-  output.put(header(count, is_array, tag == ARRAY or tag == MAP and count > 0))
-  if is_array then
-    for i = 1, count do
-      put_value(t[i])
-    end
-    return
-  end
-  for key, value in pairs(t) do -- a decoder does not depend on the order
-    output.add(key)
-    put_value(value)
-    count = count - 1
-  end
-  if count ~= 0 then
-    error(CHANGED, 0)
-  end
-end
-
-local function is_tree(graph, spend)
-  if graph.is_shared or #graph.levels > MAX_DEPTH then
-    return false
-  end
-  for _, t in ipairs(graph.tables) do
-    local tag = getmetatable(t)
-    if tag then
-      local count, is_array = measure(t, spend)
-      if count > MAX_SHORT or tag == ARRAY and not is_array then -- no header can express that tag
-        return false
-      end
-    end
-    spend(1)
-  end
-  return true
-end
-
-local function encode_tree(graph, spend)
-  local output = new_output(spend)
-  local function put_value(value)
-    if type(value) ~= "table" or graph.is_leaf[graph.numbers[value]] and not getmetatable(value) then
-      output.add(value)
-    else
-      put_table(value, output, put_value, spend)
-    end
-  end
-  put_value(graph.tables[1])
-  return output.finish()
-end
-
-local function encode_graph(graph, spend)
-  local output, links, link_count = new_output(spend), new_output(spend), 0
-  local numbers, is_leaf, tags = graph.numbers, graph.is_leaf, {}
-  output.put(GRAPH .. header(3, true) .. header(#graph.tables, true))
-  for number, t in ipairs(graph.tables) do
-    local tag = getmetatable(t)
-    if tag then
-      tags[number] = tag == ARRAY
-    end
-    if is_leaf[number] and tag ~= ARRAY then -- `encode` would drop the other keys of a tagged array
-      output.add(t)
-    else
-      local scalars = {}
-      for key, value in pairs(t) do -- a decoder does not depend on the order
-        if type(value) == "table" then
-          links.add(number)
-          links.add(key)
-          links.add(numbers[value])
-          link_count = link_count + 1
-        else
-          scalars[key] = value
-          spend(1)
-        end
-      end
-      put_table(scalars, output, output.add, spend)
-    end
-  end
-  output.put(header(3 * link_count, true))
-  put_table(tags, links, links.add, spend)
-  local first_half, second_half = output.finish(), links.finish()
-  return function()
-    return first_half() or second_half()
-  end
-end
 
 ---Raises an error if a snapshot cannot hold the state.
 ---@param state table
 ---@param spend lunode.spend
 ---@return fun(): string?  the parts, which no longer depend on the state
 function M.parts(state, spend)
-  local graph = table_graph.of(state, spend)
-  return (is_tree(graph, spend) and encode_tree or encode_graph)(graph, spend)
+  local parts, at = table_graph.run(table_walk.encode, state, spend), 0
+  return function()
+    at = at + 1
+    local part = parts[at]
+    parts[at] = nil -- so that a part is in memory only until it is saved
+    return part
+  end
 end
 
 ---The same in one step.
 ---@param state table
 ---@return string
 function M.encode(state)
-  local list = {}
-  for part in M.parts(state, table_graph.at_once) do
-    list[#list + 1] = part
-  end
-  return table.concat(list)
+  return table.concat(table_graph.run(table_walk.encode, state, table_graph.at_once))
 end
 
 -- ---------------------------------------------------------------- decoding
