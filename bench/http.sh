@@ -1,6 +1,6 @@
 # shellcheck shell=sh disable=SC2034,SC2154 # it is a part of bench/run
 # What bench/run http does: a hello route and a JSON echo beside nginx with its Lua module, through wrk; and the memory
-# of idle WebSockets. Sourced.
+# of idle WebSockets. bench/run json does the same with a handler that processes an order of 2 KB. Sourced.
 
 http_document='{"id":1234,"name":"Ada Lovelace","active":true,"score":98.5,"tags":["math","engines"],"address":{"city":"London","zip":"W1"}}'
 idle_sockets=10000
@@ -17,6 +17,7 @@ http {
   access_log off;
   keepalive_requests 1000000000;
   client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
+  init_by_lua_block { package.loaded.order = dofile "$PWD/bench/http_order.lua" }
   server {
     listen 127.0.0.1:$port;
     location = /hello {
@@ -29,6 +30,16 @@ http {
         local cjson = require "cjson"
         ngx.req.read_body()
         local body = cjson.encode(cjson.decode(ngx.req.get_body_data()))
+        ngx.header.content_length = #body
+        ngx.print(body)
+      }
+    }
+    location = /order {
+      default_type application/json;
+      content_by_lua_block {
+        local cjson, handle = require "cjson", require "order"
+        ngx.req.read_body()
+        local body = cjson.encode(handle(cjson.decode(ngx.req.get_body_data())))
         ngx.header.content_length = #body
         ngx.print(body)
       }
@@ -50,11 +61,14 @@ start_http() {
   esac
   await "$1" curl -sf -o /dev/null "http://127.0.0.1:$port/hello"
   curl -sf -d "$http_document" "http://127.0.0.1:$port/echo" | grep -q '"city":"London"' || lost "$1"
+  curl -sf -d @bench/http_order.json "http://127.0.0.1:$port/order" | grep -q '"total":"512.53 EUR"' || lost "$1"
 }
 
 measure_http() { # NAME ROUTE -> requests, then as measure_echo
+  body=$http_document
+  [ "$2" != order ] || body=$(cat bench/http_order.json)
   {
-    [ "$2" = hello ] || echo "wrk.method, wrk.body, wrk.headers['Content-Type'] = 'POST', '$http_document', 'application/json'"
+    [ "$2" = hello ] || echo "wrk.method, wrk.body, wrk.headers['Content-Type'] = 'POST', '$body', 'application/json'"
     cat <<'END'
 function done(run, latency)
   local e = run.errors
@@ -82,17 +96,23 @@ measure_idle_sockets() { # in a new server, whose heap has no free space from th
     lost sockets
 }
 
-bench_http() {
+compare_http() { # ROUTE...
   { command -v wrk && command -v curl; } >/dev/null || die "wrk or curl is missing (apt-get install wrk curl)"
   contenders="lunode nginx"
   start_all start_http
   for rep in $(seq "$reps"); do
-    for route in hello echo; do
+    for route in "$@"; do
       for name in $running; do
         fields=$(measure_http "$name" "$route") || lost "$name"
         record "$route" "$name" "${fields%% *}" "${fields#* }"
       done
     done
   done
+}
+
+bench_http() {
+  compare_http hello echo
   case $running in *lunode*) measure_idle_sockets ;; esac
 }
+
+bench_json() { compare_http order; }

@@ -1,5 +1,6 @@
--- http_lunode.lua ADDRESS: the routes that `bench/run http` measures, and a WebSocket that echoes.
+-- http_lunode.lua ADDRESS: the routes that `bench/run http` and `bench/run json` measure, and a WebSocket that echoes.
 
+local handle_order = require "bench.http_order"
 local http = require "lunode.http"
 
 assert(http.listen(arg[1], {
@@ -8,6 +9,9 @@ assert(http.listen(arg[1], {
   end,
   ["POST /echo"] = function(request)
     return request:json()
+  end,
+  ["POST /order"] = function(request)
+    return handle_order(request:json())
   end,
   ["GET /socket"] = function(request)
     return request:websocket(function(socket)

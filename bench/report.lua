@@ -23,6 +23,10 @@ local benchmarks = {
     title = "a route that returns 6 B, and one that decodes and encodes 125 B of JSON; wrk, 50 connections",
     names = { lunode = "lunode", nginx = "nginx, LuaJIT" },
   },
+  json = {
+    title = "a route that decodes an order of 2 KB, prices it and encodes a receipt; wrk, 50 connections",
+    names = { lunode = "lunode", nginx = "nginx, LuaJIT" },
+  },
   rpc = {
     title = "echo calls with a string of 64 B; Neovim runs nvim_strwidth instead",
     names = { lunode = "lunode", tarantool = "Tarantool", neovim = "Neovim" },
