@@ -125,6 +125,47 @@ describe("json", function()
     assert.equal("EPROTO", refused("too large", "0.83281000052374061190e+309"))
   end)
 
+  it("reads short numbers as Lua does", function()
+    local texts = { "0", "-0", "0.0", "-0.0", "1e2", "1E2", "999999999999999", "-99999999999999", "0.0000000000001" }
+    for length = 1, 17 do
+      for point = 0, length - 1 do
+        local digits = ("98765432109876543"):sub(-length)
+        digits = digits:gsub("^0", "7")
+        table.insert(texts, point == 0 and digits or "-" .. digits:sub(1, point) .. "." .. digits:sub(point + 1))
+      end
+    end
+    for _, text in ipairs(texts) do
+      assert.equal(("%q"):format(tonumber(text)), ("%q"):format(json.decode(text)), text)
+    end
+  end)
+
+  it("finds a byte that needs an escape or a check at each position of a string", function()
+    local WRITTEN = { ["\0"] = "\\u0000", ["\31"] = "\\u001F", ['"'] = '\\"', ["\\"] = "\\\\", ["é"] = "é" }
+    for length = 0, 34 do
+      for at = 0, length do
+        local before, after = ("a"):rep(at), ("~"):rep(length - at)
+        for raw, written in pairs(WRITTEN) do
+          assert(json.encode(before .. raw .. after) == '"' .. before .. written .. after .. '"', at)
+        end
+        assert(not pcall(json.encode, before .. "\x80" .. after), at)
+      end
+    end
+  end)
+
+  it("reads and writes arrays and objects of each size, at any depth", function()
+    local values, fields = {}, {}
+    for count = 1, 40 do
+      values[count], fields[count] = tostring(count), ('"k%02d":[%d]'):format(count, count)
+      same_again("[" .. table.concat(values, ",") .. "]")
+      same_again("{" .. table.concat(fields, ",") .. "}")
+      assert.equal("last", json.decode("{" .. table.concat(fields, ",") .. ',"k01":"last"}').k01)
+    end
+    for _, count in ipairs { 15, 31 } do
+      local level = "{" .. table.concat(fields, ",", 1, count) .. ',"z":'
+      coroutine.wrap(same_again)(level:rep(99) .. "1" .. ("}"):rep(99)) -- on a new, small stack
+    end
+  end)
+
   it("says what is wrong with a text, and where", function()
     assert.equal("EPROTO", refused("(line 3, byte 8)", '{\n"a": 1,\n  "b": x }'))
     for _, text in ipairs {
