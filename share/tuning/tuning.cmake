@@ -60,6 +60,7 @@ endfunction()
 include_before(count_hook.h lvm.c)
 include_before(table_barrier.h lapi.c ltable.c lvm.c)
 include_before(string_table.h lstring.c)
+include_before(integer_text.h lobject.c lstrlib.c)
 list(APPEND PROGRAM_SOURCES ${LUA_SOURCES})
 # Without these, gcc merges the interpreter's computed gotos into one indirect jump, which predicts badly.
 set(GOTOS -fno-crossjumping -fno-gcse --param=max-goto-duplication-insns=64)

@@ -1,4 +1,4 @@
--- The changes of share/tuning to Lua's collector and string table, under Lua's own assertions and the sanitizers.
+-- The changes of share/tuning to Lua's collector, string table and integer formats, under Lua's own assertions and the sanitizers.
 
 local process = require "lunode.test.process"
 local tmp = require "lunode.test.tmp"
@@ -44,8 +44,24 @@ local STRESS = [[
   print(finalized > 0)
 ]]
 
+-- "%i" is left to printf.
+local INTEGERS = [[
+  local numbers = { math.mininteger, math.maxinteger }
+  for power = 0, 18 do
+    local n = math.tointeger(10 ^ power)
+    table.move({ n, n - 1, -n, 1 - n }, 1, 4, #numbers + 1, numbers)
+  end
+  for _, n in ipairs(numbers) do
+    assert(n .. "" == ("%i"):format(n), n)
+    for _, flags in ipairs { "", "0", "01", "02", "09", "010", "099", "5", "-5", "+", " 03", ".0", "05.3" } do
+      assert(("<%" .. flags .. "d>"):format(n) == ("<%" .. flags .. "i>"):format(n), flags)
+    end
+  end
+  print(("%02x %.1f %3s %q"):format(10, 1, "a", math.mininteger))
+]]
+
 describe("the tuned interpreter", function()
-  it("keeps a changing heap intact", function()
+  it("keeps a changing heap intact, and writes integers as printf does", function()
     if not tmp.read(SOURCE .. "/lvm.c") then
       return pending("Lua's source is not in " .. SOURCE)
     end
@@ -65,5 +81,6 @@ describe("the tuned interpreter", function()
     commands[#commands + 1] = ("%s %s/*.o -lm -o %s/lua"):format(CC, dir, dir)
     assert.same({ 0, "", "" }, { process.run { "sh", "-ec", table.concat(commands, "\n"), seconds = 110 } })
     assert.same({ 0, "true\n", "" }, { process.run { dir .. "/lua", "-", "1", stdin = STRESS, seconds = 110 } })
+    assert.same({ 0, "0a 1.0   a 0x8000000000000000\n", "" }, { process.run { dir .. "/lua", "-", stdin = INTEGERS } })
   end)
 end)
