@@ -1,4 +1,4 @@
--- The changes of share/tuning to Lua's collector, string table and integer formats, under Lua's own assertions and the sanitizers.
+-- The changes of share/tuning to Lua, under Lua's own assertions and the sanitizers.
 
 local process = require "lunode.test.process"
 local tmp = require "lunode.test.tmp"
