@@ -2,7 +2,13 @@
 
 return require("lunode.service").define {
   name = "training",
-  tables = { orders = { fields = { customer = "string", total = "integer" }, index = { owner = { "customer" } } } },
+  tables = {
+    orders = {
+      fields = { customer = "string", number = "string", total = "integer" },
+      unique = { "number" },
+      index = { owner = { "customer" } },
+    },
+  },
   write = {
     add = function(ctx, key)
       local count = (ctx.store:get(key) or 0) + 1
@@ -13,11 +19,14 @@ return require("lunode.service").define {
       ctx.store:put("profile:" .. key, profile)
       return true
     end,
-    order = function(ctx, key, total) return ctx.tables.orders:insert { customer = key, total = total }.id end,
+    order = function(ctx, key, number, total)
+      return ctx.tables.orders:insert { customer = key, number = number, total = total }.id
+    end,
   },
   read = {
     count = function(ctx, key) return ctx.store:get(key) or 0 end,
     profile = function(ctx, key) return ctx.store:get("profile:" .. key) or {} end,
+    total = function(ctx, number) return ctx.tables.orders:find("number", number).total end,
     orders = function(ctx, key) return ctx.tables.orders:page("owner", { where = { key }, limit = 5 }) end,
   },
 }

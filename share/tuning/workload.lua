@@ -42,15 +42,22 @@ function parts.service()
     assert(client:call("save", { key, { name = key, score = round / 4, tags = { "a", "b" } } }))
     assert(client:call("profile", { key }))
     if round % 4 == 0 then
-      assert(client:call("order", { key, round }, { key = key .. "/" .. round }))
+      local number = key .. "/" .. round
+      assert(client:call("order", { key, number, round }, { key = number }))
+      assert(client:call("total", { number }))
       assert(client:call("orders", { key }))
     end
   end)
   client:close()
   local peer = rpc.peer(member:address(), { timeout = TIMEOUT }) -- plain calls, as clients in other languages send them
-  concurrently(64, 60, function(key)
+  local orders = 0
+  concurrently(64, 60, function(key, round)
     assert(peer:call("add", { key }))
     assert(peer:call("count", { key }))
+    orders = orders + 1
+    local number = ("%06d"):format(orders)
+    assert(peer:call("order", { key, number, round }))
+    assert(peer:call("total", { number }))
   end)
   peer:close()
   member:close()
@@ -101,7 +108,11 @@ function parts.http()
   local client = http.client("http://" .. server:address(), { timeout = TIMEOUT })
   concurrently(8, 400, function(key, round)
     assert(client:get("/hello/" .. round))
-    assert(client:post("/echo", { key = key, rounds = { round, round / 2 } }))
+    local posts = {}
+    for i = 1, round % 8 do
+      posts[i] = { title = ("post %d of %s"):format(i, key), likes = round * i, tags = { "a", (key:gsub("%d+", "n")) } }
+    end
+    assert(client:post("/echo", { key = key, rounds = { round, round / 2 }, posts = posts }))
   end)
   client:close()
   server:close()
