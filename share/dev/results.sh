@@ -64,9 +64,9 @@ results_directory() {
 set_limits() {
 	limit=5400
 	test_limit=120
-	if [ -n "${LUNODE_FULL:-}" ]; then
-		limit=43200 # the release build's specs take hours
+	if [ -n "${LUNODE_SCENARIOS:-}${LUNODE_FULL:-}" ]; then
+		limit=43200 # with the larger counts, the release build's specs take hours
 		test_limit=900
-		nodes=225000
 	fi
+	[ -z "${LUNODE_FULL:-}" ] || nodes=225000
 }

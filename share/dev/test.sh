@@ -38,17 +38,18 @@ end_beside() {
 }
 
 run_tests() {
-	unset LUNODE_FULL
+	unset LUNODE_SCENARIOS
 	all=
 	while [ "$#" -gt 0 ]; do
 		case $1 in
 		--all) all=1 ;;
-		--full) all=1 && export LUNODE_FULL=1 ;;
+		--full) all=1 && export LUNODE_SCENARIOS=1 ;;
 		-*) usage >&2 && exit 2 ;;
 		*) break ;;
 		esac
 		shift
 	done
+	[ -n "${LUNODE_SCENARIOS:-}" ] || unset LUNODE_FULL
 	set_limits
 	files=$(spec_files "$@")
 	first=$(printf '%s\n' "$files" | declared first)

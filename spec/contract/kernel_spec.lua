@@ -4,6 +4,7 @@
 local cleanup = require "lunode.test.cleanup"
 local kit = require "spec.contract.kit"
 local repeated = require "spec.support.repeated"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 
 local function contract(world)
@@ -185,7 +186,7 @@ local function contract(world)
     end)
 
     it("to a peer that takes nothing gives up after ten seconds", function()
-      if not world.simulated and os.getenv "LUNODE_FULL" ~= "1" then
+      if not world.simulated and not tier.is_full then
         return -- they are real ones
       end
       local client, server, here = pair()

@@ -1,4 +1,4 @@
--- `lunode cluster backup`: one consistent backup of all groups. The long spec runs with LUNODE_FULL=1.
+-- `lunode cluster backup`: one consistent backup of all groups. The long spec runs only with --full.
 
 local etcd = require "spec.support.etcd"
 local groups = require "spec.support.groups"
@@ -9,13 +9,14 @@ local redis = require "lunode.redis"
 local task = require "lunode.task"
 local tcp_client = require "lunode.tcp_client"
 local tcp_server = require "lunode.tcp_server"
+local tier = require "spec.support.tier"
 local till_seldom = require "spec.support.till_seldom"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
 local ACCOUNTS = 20
 
-local full_it = os.getenv "LUNODE_FULL" == "1" and it or function() end
+local full_it = tier.is_full and it or function() end
 
 -- The nodes may be in this process, so it must not block.
 local function run(...)

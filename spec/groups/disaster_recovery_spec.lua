@@ -7,9 +7,10 @@ local kv_kit = require "spec.kv.sim_kit"
 local maps = require "lunode.groups.map"
 local placed = require "spec.groups.placed_kit"
 local resp = require "lunode.resp"
+local tier = require "spec.support.tier"
 local transitions = require "lunode.groups.transitions"
 
-local full_it = os.getenv "LUNODE_FULL" == "1" and sim_it or function() end
+local full_it = tier.is_full and sim_it or function() end
 
 local SEEDS = { seeds = 1, full = 3 }
 local OK = { ok = "OK" }

@@ -11,10 +11,9 @@
 local kinds = require "spec.guarantees.kinds"
 local real = require "spec.guarantees.real"
 local simulated = require "spec.guarantees.simulated"
+local tier = require "spec.support.tier"
 
 local M = {}
-
-local IS_FULL = os.getenv "LUNODE_FULL" == "1"
 
 ---The rows of the spec files that this process has loaded: { name, cells }, with the cells in the order of the kinds.
 M.defined = {}
@@ -42,10 +41,10 @@ local function define(name, given, test)
   M.defined[#M.defined + 1] = { name = name, cells = cells }
 end
 
----@param always_with_table? boolean  the table machine's cell runs without LUNODE_FULL too
+---@param always_with_table? boolean  the table machine's cell runs without --full too
 function M.real(it, name, cells, always_with_table)
   define(name, cells, function(title, kind, scenario)
-    if kind == kinds.table_machine and not (IS_FULL or always_with_table) then
+    if kind == kinds.table_machine and not (tier.is_full or always_with_table) then
       return
     end
     it(title, function()

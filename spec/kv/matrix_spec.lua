@@ -1,7 +1,7 @@
 -- Every topology beside redis-server: generated commands in each cell of spec.support.matrix, the invalidations and
 -- statistics of spec.support.matrix_effects, the written exchanges, then a restart, a backup and a restore.
 --
--- By default a sample of the cells runs, which LUNODE_SEED selects together with the commands. LUNODE_FULL=1 runs all
+-- By default a sample of the cells runs, which LUNODE_SEED selects together with the commands. --full runs all
 -- cells, and LUNODE_COMMANDS sets the number of commands for each. LUNODE_REDIS=8 compares the generated commands on
 -- keys with Redis 8 instead of 7.0. LUNODE_COUNTS names a file that gets the role and the number of commands of each
 -- sequence without a difference.
@@ -13,6 +13,7 @@ local json = require "lunode.json"
 local matrix = require "spec.support.matrix"
 local redis = require "spec.support.redis"
 local redis_8 = require "spec.support.redis_8"
+local tier = require "spec.support.tier"
 local topologies = require "spec.support.topologies"
 
 local FULL = os.getenv("LUNODE_FULL") == "1"
@@ -37,7 +38,7 @@ local function is_run(exchange, topology, is_default_role)
   elseif exchange.needs_cross_slot then
     return topology == "cross-slot"
   end
-  return (FULL or is_default_role) and not (exchange.standalone or exchange.unsharded and topology ~= "cluster")
+  return (tier.is_full or is_default_role) and not (exchange.standalone or exchange.unsharded and topology ~= "cluster")
 end
 
 local function record_count(role, count)
@@ -129,7 +130,7 @@ for number, one in ipairs(TOPOLOGIES) do
     end
 
     local function cells_of(index)
-      return FULL and matrix.cells() or matrix.sample(SEED * 100 + number * 10 + index)
+      return tier.is_full and matrix.cells() or matrix.sample(SEED * 100 + number * 10 + index)
     end
 
     local function first_seed(cell, index)
@@ -237,7 +238,7 @@ for number, one in ipairs(TOPOLOGIES) do
       assert(not difference, difference and d:describe(steps, difference) .. "\n" .. (cell.name or ""))
     end
 
-    if topology == "cross-slot" and not FULL then -- it restarts and restores as "sharded" does
+    if topology == "cross-slot" and not tier.is_full then -- it restarts and restores as "sharded" does
       return
     end
 
@@ -248,7 +249,7 @@ for number, one in ipairs(TOPOLOGIES) do
         assert.is_nil(differ_of(nil, matrix.cells()[1]):run {})
         for index, role in ipairs(one.roles) do
           for i, cell in ipairs(cells_of(index)) do
-            if FULL or i % #one.roles == index - 1 then -- the roles share the sample
+            if tier.is_full or i % #one.roles == index - 1 then -- the roles share the sample
               assert_same(role, cell, adapter:sequence(first_seed(cell, index) - 1, cell, topology, true))
             end
           end

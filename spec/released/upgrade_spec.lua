@@ -3,6 +3,7 @@
 local data = require "spec.support.data"
 local releases = require "spec.support.releases"
 local shell_page = require "spec.support.shell_page"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 local upgrade = require "spec.released.upgrade"
 
@@ -10,7 +11,7 @@ local RELEASE = "ba864f04"
 
 upgrade.describe(RELEASE)
 
-if os.getenv "LUNODE_FULL" == "1" then
+if tier.is_full then
   upgrade.describe "ea1a502e"
   upgrade.describe_refusal "5804374b" -- raft/links/versions_spec.lua needs no build of 0.5.0
 end

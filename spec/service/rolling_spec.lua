@@ -9,6 +9,7 @@ local process = require "lunode.test.process"
 local releases = require "spec.support.releases"
 local service = require "lunode.service"
 local task = require "lunode.task"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -143,7 +144,7 @@ describe("a simulated upgrade from entries of format 1", function()
   end)
 end)
 
-if os.getenv "LUNODE_FULL" ~= "1" then
+if not tier.is_full then
   return
 end
 

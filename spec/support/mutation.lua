@@ -10,7 +10,7 @@
 -- A change to the code shifts what each seed does. A directed scenario, which detects the bug under any seed, is
 -- therefore cheaper and more stable than a random workload.
 --
--- These tests check other tests, so `M.it` and `M.describe` inject bugs only with LUNODE_FULL=1 (`./dev test --full`).
+-- These tests check other tests, so `M.it` and `M.describe` inject bugs only in `./dev test --full`.
 -- An ordinary run checks that each patch still applies, and that the scenarios pass without their bugs.
 
 local body = require "lunode.test.body"
@@ -18,6 +18,7 @@ local channel = require "lunode.test.channel"
 local cleanup = require "lunode.test.cleanup"
 local collections = require "lunode.collections"
 local sim = require "lunode.sim"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 
 local M = {}
@@ -25,7 +26,7 @@ local M = {}
 local DEFAULT_SEEDS = 40
 
 -- LUNODE_SEARCH and LUNODE_REPIN ask spec/workloads/common.lua to search for bugs.
-local INJECTS = os.getenv "LUNODE_FULL" == "1" or os.getenv "LUNODE_SEARCH" == "1" or os.getenv "LUNODE_REPIN" == "1"
+local INJECTS = tier.is_full or os.getenv "LUNODE_SEARCH" == "1" or os.getenv "LUNODE_REPIN" == "1"
 
 ---@class spec.mutation
 ---@field module string

@@ -6,6 +6,7 @@ local lunode = require "spec.support.lunode"
 local rdb = require "lunode.redis.rdb"
 local redis = require "spec.support.redis"
 local redis_cluster = require "spec.support.redis_cluster"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -238,8 +239,8 @@ describe("lunode import is complete, or it fails:", function()
   end)
 
   it("it postpones an expiry that comes near, and restores it even if the import fails", function()
-    if not os.getenv "LUNODE_FULL" then
-      return pending "takes five seconds; set LUNODE_FULL"
+    if not tier.is_full then
+      return pending "takes five seconds; needs --full"
     end
     local node = lunode.kv()
     local import, target = until_following(start_import(server, node, "--add")), node:client()
@@ -272,8 +273,8 @@ describe("lunode import is complete, or it fails:", function()
   end)
 
   it("it fails if the source is still written to after Ctrl-C", function()
-    if not os.getenv "LUNODE_FULL" then
-      return pending "takes five seconds; set LUNODE_FULL"
+    if not tier.is_full then
+      return pending "takes five seconds; needs --full"
     end
     local import = until_following(start_import(server, lunode.kv()))
     import:kill "INT"

@@ -4,6 +4,7 @@
 local real = require "spec.support.real"
 local scenarios = require "spec.kv.cluster.process_scenarios"
 local sorted = require "lunode.sorted"
+local tier = require "spec.support.tier"
 
 local FULL = os.getenv "LUNODE_FULL" == "1"
 local KILLS = 300 -- of a full run
@@ -22,7 +23,7 @@ describe("real processes", function()
   local kills = 0
 
   for _, scenario in ipairs(scenarios.list) do
-    local rounds = FULL and scenario.full or scenario.rounds
+    local rounds = FULL and scenario.full or math.max(scenario.rounds, tier.is_full and 1 or 0)
     if rounds > 0 then
       local define = scenario.has_partitions and real.it or it
       define("lose nothing when " .. scenario.name, function(world)

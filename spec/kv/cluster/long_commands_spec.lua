@@ -4,6 +4,7 @@ local body = require "lunode.test.body"
 local cluster_kit = require "spec.kv.cluster.kit"
 local kit = require "spec.kv.sim_kit"
 local resp = require "lunode.resp"
+local tier = require "spec.support.tier"
 local topologies = require "spec.support.topologies"
 local wait = require "lunode.test.wait"
 
@@ -188,7 +189,7 @@ describe("a simulated leader with a long command", function()
   end)
 end)
 
-if os.getenv "LUNODE_FULL" ~= "1" then
+if not tier.is_full then
   return
 end
 

@@ -4,6 +4,7 @@ local history = require "lunode.sim.history"
 local kit = require "spec.kv.groups.moves_kit"
 local kv_kit = require "spec.kv.sim_kit"
 local slot = require "lunode.slot"
+local tier = require "spec.support.tier"
 local worlds = require "spec.kv.cluster.worlds"
 
 local M = {}
@@ -241,7 +242,7 @@ function M.linearizable(world, sizes, kinds, options)
   world:node("counter", count, { moving.places, watched })
   world:node("copier", copy, { moving.places, watched })
   world:node("session", use_session, { moving.places, watched })
-  moving.meanwhile = kinds and FULL and strike(moving, { "kill", "pause" })
+  moving.meanwhile = kinds and tier.is_full and strike(moving, { "kill", "pause" })
   M.keep_moving(moving, M.SECONDS)
   local latest = world.now + 120
   while not kinds and (moving.moves < 4 or watched.copies == 0) do -- slow ones are few

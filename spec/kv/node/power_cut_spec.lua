@@ -6,6 +6,7 @@ local ports = require "lunode.test.ports"
 local power_cut = require "spec.support.power_cut"
 local resp = require "lunode.resp"
 local tcp_client = require "lunode.tcp_client"
+local tier = require "spec.support.tier"
 local wait = require "lunode.test.wait"
 
 local FULL = os.getenv "LUNODE_FULL" == "1"
@@ -129,13 +130,13 @@ end
 
 describe("a power cut amid writes", function()
   for _, engine in ipairs { "leveldb", "rocksdb" } do
-    for _, sync in ipairs(CUTS and { "always", "everysec", "no" } or { "always" }) do
+    for _, sync in ipairs((CUTS or tier.is_full) and { "always", "everysec", "no" } or { "always" }) do
       it(("leaves a node that starts, with %s and --sync %s"):format(engine, sync), function()
         survive(sync, { "sync=" .. sync, "engine=" .. engine })
       end)
     end
 
-    if CUTS then
+    if CUTS or tier.is_full then
       it(("leaves a member of a cluster that starts, with %s"):format(engine), function()
         survive("always", { "engine=" .. engine, "member=127.0.0.1:" .. ports.free() })
       end)

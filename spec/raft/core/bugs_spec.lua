@@ -4,9 +4,9 @@
 local bank = require "spec.raft.bugs.bank"
 local load_with = require "spec.raft.bugs.load"
 local mutation = require "spec.support.mutation"
+local tier = require "spec.support.tier"
 local transcripts = require "spec.raft.transcripts"
 
-local FULL = os.getenv "LUNODE_FULL" == "1"
 local SEEDS = 200
 local SECONDS = 60 -- of a world with faults, in the full run
 local AT_LEAST = 20
@@ -98,7 +98,7 @@ describe("the swarm", function()
     end
   end
 
-  if not FULL then
+  if not tier.is_full then
     return
   end
 
