@@ -351,6 +351,32 @@ save "saved_spec.lua"
     assert.not_matches("at node.lua:[^2]", out)
   end)
 
+  it("says what it cannot see, instead of answering no or blaming another line", function()
+    tmp.write(dir .. "/node.lua", [[
+      return require("lunode.node").define { name = "a", start = function(self)
+        local life = (self.store:get "life" or 0) + 1
+        self.store:put("life", life)
+        local seen = {}
+        self.peers:serve { ping = function() return seen end }
+        self:serve { try = function()
+          local ok, failure = self.peers:call("n2", "unknown")
+          return ok or failure.code
+        end }
+      end }]])
+    local out, err = run({ "repl", "--sim", "node.lua", "--members", "2" }, [[
+      crash "n1" restart "n1" run(1) peer("n1"):try()
+      back("node.lua:8", "okk == nil")
+      back "node.lua:8"
+      n1.life
+      changed "n1.rows 'life'"
+    ]])
+    assert.matches("\n +failure = unknown method", out)
+    assert.matches("it raises: .*'okk' is not defined", out .. err)
+    assert.matches("'life' is not defined; the prompt sees a local variable only while", out .. err)
+    assert.matches("after: .*value = 2", out)
+    assert.not_matches("at node.lua:[^38]", out)
+  end)
+
   it("shows the self, the locals and the decoded rows of a custom node", function()
     tmp.write(dir .. "/node.lua", [[
       return require("lunode.node").define { name = "mine", start = function(self)

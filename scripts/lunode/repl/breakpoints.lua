@@ -1,6 +1,7 @@
 -- The lines at which the simulator's prompt stops or finds a change, and what it says if it has seen no such line.
 
 local collections = require "lunode.collections"
+local names = require "lunode.repl.names"
 local sorted = require "lunode.sorted"
 local source_lines = require "lunode.repl.source_lines"
 
@@ -15,7 +16,7 @@ local MAX_LEVELS, MAX_CALLERS, MAX_FILES = 30, 3, 8
 ---@field frames { file: string, line: integer, source: string? }[]  the line, and those of its callers
 ---@field inner table[]?  the last lines of a call on this line, if the prompt cannot tell them from the rest of it
 ---@field locals string[]
----@field passes integer?  of the line in this event
+---@field is_repeated boolean?  in this event. Lua also reports a line again when a call on it returns
 
 ---@class lunode.repl.breakpoint
 ---@field on_line lunode.repl.on_line
@@ -24,7 +25,7 @@ local MAX_LEVELS, MAX_CALLERS, MAX_FILES = 30, 3, 8
 ---@field package entered string?
 ---@field package files table<string, table<integer, true>|false>  that have run; the place's have their lines
 ---@field package others table<string, true>  the nodes other than the entered one that have run the line
----@field package passes integer  at which the condition was false
+---@field package was_false boolean?  the condition, at some pass
 ---@field package err any  that the condition has raised last
 
 -- A service's scripts come from its log, under names that are relative to their project.
@@ -89,8 +90,8 @@ function M.describe(position, at)
   end
   if at and at ~= position.at then
     lines[#lines + 1] = ("this line ran at event %d, at %.6f s"):format(position.at, position.time)
-  elseif (position.passes or 1) > 1 then
-    lines[#lines + 1] = ("seen %d times in this event; a condition selects another pass"):format(position.passes)
+  elseif position.is_repeated then
+    lines[#lines + 1] = "this event may run the line more than once; a condition selects another pass"
   end
   return table.concat(lines, "\n  ") .. "\n"
 end
@@ -114,8 +115,15 @@ end
 ---@param keeps_last boolean  `hit` is the last pass, and not the first
 ---@return lunode.repl.breakpoint
 function M.new(timeline, place, condition, entered, keeps_last)
-  local self = { place = place, entered = entered, files = {}, others = {}, passes = 0 }
+  local self = { place = place, entered = entered, files = {}, others = {} }
   local env = setmetatable({}, {})
+  local globals = setmetatable({}, { __index = function(_, name)
+    local value = _G[name] or assert(timeline.world.current).env[name]
+    if value == nil then
+      names.refuse(name)
+    end
+    return value
+  end })
   local holds = condition and assert(load("return " .. condition, "=condition", "t", env))
   function self.on_line(file, line, thread)
     local lines = thread and lines_of(self, file)
@@ -131,20 +139,20 @@ function M.new(timeline, place, condition, entered, keeps_last)
       return
     end
     if holds then
-      getmetatable(env).__index = source_lines.variables(thread, 0, _G)
+      getmetatable(env).__index = source_lines.variables(thread, 0, globals)
       timeline.world.is_observed = true
       local ok, value = pcall(holds)
       timeline.world.is_observed = false
       if not (ok and value) then
-        self.passes, self.err = self.passes + 1, not ok and value or self.err
+        self.was_false, self.err = true, not ok and value or self.err
         return
       end
     end
-    local passes = self.hit and self.hit.at == timeline.at + 1 and self.hit.passes or 0
+    local is_repeated = self.hit and self.hit.at == timeline.at + 1
     if keeps_last or not self.hit then
       self.hit = position_of(timeline, file, line, thread)
     end
-    self.hit.passes = passes + 1
+    self.hit.is_repeated = is_repeated
   end
   return self
 end
@@ -167,9 +175,9 @@ end
 ---@return string
 function M.explain_miss(self, when)
   local text, nearest = self.place.text, nearest_line(self)
-  if self.passes > 0 then
+  if self.was_false then
     local err = self.err and "; it raises: " .. tostring(self.err) or ""
-    return ("the condition is false at all %d passes of %s %s%s"):format(self.passes, text, when, err)
+    return ("the condition is false at every pass of %s %s%s"):format(text, when, err)
   elseif next(self.others) then
     return ("%s does not run %s %s; it runs on %s, which enter() includes"):format(self.entered, text, when,
       table.concat(sorted.keys(self.others), ", "))

@@ -25,6 +25,7 @@ local CONTEXT, MAX_PASSED = 4, 10 -- trace records that are shown after a jump, 
 local MAX_MATCHES, MAX_CAUSES = 60, 12 -- records of trace "text", and steps of why()
 local WAIT = 60 -- virtual seconds that `run` waits for a condition
 local MAX_VALUE = 500 -- bytes that `changed` shows
+local UNSEEN = "the prompt sees a local variable only while a callback or a task uses it"
 local WHOLE = { depth = 16, items = 10000, bytes = 1 << 20, size = 1 << 20, width = math.huge }
 
 local HELP = {
@@ -384,7 +385,8 @@ local function scope_of(self, name)
       if value == nil and not is_local then
         value = self.scopes:get(node_of(self, name), key)
       end
-      return self.session.names:check(key, value, is_local or not names.is_typed(debug.getinfo(2, "S").source))
+      local is_defined = is_local or not names.is_typed(debug.getinfo(2, "S").source)
+      return self.session.names:check(key, value, is_defined, UNSEEN)
     end,
     __newindex = function()
       error("the variables of a node cannot be assigned; branch the run with a fault, or edit the script", 0)

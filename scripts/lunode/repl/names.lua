@@ -24,12 +24,13 @@ function M.is_typed(source)
 end
 
 ---@param name any
-function M.refuse(name)
+---@param hint? string
+function M.refuse(name, hint)
   local level = 2
   while debug.getinfo(level, "l") and not M.is_typed(debug.getinfo(level, "S").source) do
     level = level + 1
   end
-  error(("variable '%s' is not defined"):format(tostring(name)), level)
+  error(("variable '%s' is not defined%s"):format(tostring(name), hint and "; " .. hint or ""), level)
 end
 
 ---@param code string  an input that is about to run
@@ -75,13 +76,14 @@ end
 ---@param name any
 ---@param value any
 ---@param is_defined? boolean  although the value is nil
+---@param hint? string  for the error
 ---@return any value
-function methods:check(name, value, is_defined)
+function methods:check(name, value, is_defined, hint)
   if self.expired[name] and _G[name] == nil then -- the script's variable must not take its place
     error(("'%s' was a local of an earlier input; assign it without `local`, or read the script's as vars().%s")
       :format(name, name), 0)
   elseif value == nil and not is_defined and not self.defined[name] then
-    self.defined[name] = is_assigned(self.inputs, tostring(name)) or M.refuse(name)
+    self.defined[name] = is_assigned(self.inputs, tostring(name)) or M.refuse(name, hint)
   end
   return value
 end

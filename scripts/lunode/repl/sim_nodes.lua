@@ -126,7 +126,11 @@ end
 ---@param node lunode.sim.node
 ---@return lunode.store_handle[]
 function M.stores(node)
-  return find_locals(node).stores
+  local stores = find_locals(node).stores
+  if not stores[1] then
+    error(("the prompt sees no store of %s at this event"):format(node.name), 0)
+  end
+  return stores
 end
 
 -- The ids of the TCP segments that a socket will send again.
