@@ -83,6 +83,14 @@ describe("a violated invariant", function()
       world:always("x", function() return world:get("a").state == "up" end)]])
   end)
 
+  it("does not name what has arrived while the node was down", function()
+    assert.matches("a handled this input\n[^\n]* a  boot again, life 2$", event_of [[
+      local is_up_again = false
+      world:on_load(function(node) is_up_again = node.boot == 2 end)
+      world:at(0.5, world.fault, world, { kind = "kill", nodes = { "a" }, duration = 1 })
+      world:always("x", function() return not is_up_again end)]])
+  end)
+
   it("names all inputs that a node has handled at once", function()
     assert.matches('a handled 3 inputs at once\n.*"one"\n.*"two"\n.* resume$', event_of [[
       world:at(0.5, world.fault, world, { kind = "pause", nodes = { "a" }, duration = 2 })

@@ -223,7 +223,11 @@ describe("a report agrees with the trace, and has at most 50 lines,", function()
         assert.is_true(select(2, printed:gsub("\n", "")) <= 50, printed)
         assert.matches("to see it again:\n +lunode test [^\n]*\n +to open it at the prompt:\n", printed)
         check(records, printed, counts)
-        check(records, assert(tmp.read(path)), counts)
+        local whole = assert(tmp.read(path))
+        check(records, whole, counts)
+        for time in printed:gmatch "\n +(%d+%.%d+)  " do
+          assert(whole:find(time, 1, true), "the whole report lacks the event at " .. time)
+        end
       end
       assert.is_true(counts.events > 0 and counts.durations > 0 and (counts.markers > 0 or kind == "error"), out)
     end)

@@ -8,7 +8,7 @@ local traces = require "lunode.sim.trace"
 local M = {}
 
 local SUBJECT = "the event that made it false"
-local INPUTS = fields.set "accept boot close deliver refused resume signal"
+local INPUTS = fields.set "accept close deliver refused resume signal"
 local MAX_RECORDS = 8
 
 ---@class lunode.sim.breach
@@ -58,7 +58,9 @@ local function inputs_of(node, count)
   local inputs = {}
   for _, record in ipairs(node.world.log:records(count)) do
     local is_upkeep = record.data and not decoded.kind(record.data)
-    if record.node == node.name and INPUTS[record.kind] and not is_upkeep then
+    if record.node == node.name and record.kind == "boot" then
+      inputs = { record } -- what has arrived before has reached no process
+    elseif record.node == node.name and INPUTS[record.kind] and not is_upkeep then
       inputs[#inputs + 1] = record
     end
   end

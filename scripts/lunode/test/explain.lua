@@ -148,12 +148,12 @@ end
 local function add_events(report, failure)
   local world, breach = failure.world, breach_of(failure)
   if M.violated_at(failure) then
+    report:add_selection(highlights.of_violation(world))
     report:add_detail(trail.text(world))
     report:add_detail(transcript(world, highlights.marker_of(world.violation)))
-    report:add_summary(highlights.of_violation(world))
   else
+    report:add_selection(highlights.of_end(world, breach and breach.marker))
     report:add_detail(transcript(world, breach and breach.marker))
-    report:add_summary(highlights.of_end(world, breach and breach.marker))
   end
 end
 

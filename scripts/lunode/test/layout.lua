@@ -93,6 +93,13 @@ function methods:add(text)
   self:add_summary(text and M.cutter(text))
 end
 
+---Adds a section to both forms. The whole one has as much of it as could fit on a screen.
+---@param summary lunode.test.layout.summary?
+function methods:add_selection(summary)
+  self:add_detail(summary and table.concat(summary(LINES), "\n"))
+  self:add_summary(summary)
+end
+
 ---Adds a section of a few lines, which the short form has in full.
 ---@param text string
 function methods:add_uncut(text)

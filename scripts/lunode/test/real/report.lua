@@ -70,8 +70,8 @@ function M.failure(failure, name)
   explain.add_error(report, failure)
   report:add(("seed %d on real processes; %s"):format(failure.seed, faults(world, at)))
   if violated_at then
+    report:add_selection(highlights.of_violation(world))
     report:add_detail(trail.text(world))
-    report:add_summary(highlights.of_violation(world))
   end
   for _, node in ipairs(world.nodes) do
     if world.log_files[node.name] and not node.is_client then
