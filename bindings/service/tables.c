@@ -22,6 +22,8 @@ enum { UP_LAST_SHARED = UP_END - 1, TABLE_UPVALUES(AS_INDEX), UP_TABLES_END };
 
 enum { SELF = 1 };
 enum { MAX_INDEXES = 16 }; /* as in service/tables/schema.lua */
+/* Of reading a record. More would abort operations that released versions let finish. */
+enum { RECORD_STEPS = 40 };
 
 static void call_hook(lua_State *L, int hook, int results, const int *arguments) {
     int count = 0;
@@ -112,7 +114,7 @@ static void set_id(lua_State *L, int record, int id) {
 /* Pushes the record whose id is at an index, or nil, and returns its stored size. */
 static size_t push_record(lua_State *L, int op, int prefix, int id, bool is_indexed) {
     luaL_Buffer row;
-    ln_handler_spend(L, LN_GET_STEPS);
+    ln_handler_spend(L, RECORD_STEPS);
     luaL_buffinit(L, &row);
     lua_pushvalue(L, prefix);
     luaL_addvalue(&row);
@@ -149,7 +151,7 @@ static int tables_stored(lua_State *L) {
     lua_Integer len = lua_type(L, ID) == LUA_TSTRING ? (lua_Integer)lua_rawlen(L, ID) : 0;
     if (len == 0 || len > lua_tointeger(L, UP(max_id)))
         CALL_HOOK(L, check_id, 0, SELF, ID);
-    ln_handler_spend(L, LN_GET_STEPS);
+    ln_handler_spend(L, RECORD_STEPS);
     GET_FIELD(L, OP, prefix);
     GET_FIELD(L, SELF, prefix);
     lua_pushvalue(L, ID);

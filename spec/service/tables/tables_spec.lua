@@ -423,3 +423,27 @@ describe("the tables of a sharded service", function()
     assert.same({ {}, {} }, { people.problems "g1-1", people.problems "g2-1" })
   end)
 end)
+
+-- 0.8.0 lets such operations finish, with a few percent to spare.
+sim_it("a million instructions suffice to read 15,000 records", { seeds = 1 }, function(world)
+  local cluster = kit.start(world, kit.script [[
+    tables = { users = { fields = { email = "string" }, unique = { "email" } } },
+    write = { fill = function(ctx)
+      for i = 1, 1000 do ctx.tables.users:put { id = "u" .. i, email = "e" .. i } end
+      return true
+    end },
+    read = {
+      by_id = function(ctx)
+        local users = ctx.tables.users
+        for i = 1, 15000 do users:get("u" .. i % 1000 + 1) end
+        return true
+      end,
+      by_page = function(ctx)
+        for _ = 1, 15 do ctx.tables.users:page("email", { limit = 1000 }) end
+        return true
+      end,
+    }]], { members = 1, limits = { instructions = 1000000 } })
+  for _, name in ipairs { "fill", "by_id", "by_page" } do
+    assert(cluster:run(function(client) return client:call(name) end))
+  end
+end)
