@@ -106,6 +106,51 @@ it("a service's client stays with a member when a burst fills its own send queue
   assert(seconds < 2, seconds)
 end)
 
+it("a service's client leaves a member whose link is overloaded", function()
+  local addresses = start(3)
+  local _, done = run(function(require)
+    local task, tasks, done = require "lunode.task", {}, 0
+    local client = require("lunode.service").connect(addresses)
+    assert(client:think(0))
+    world.net:between("client", addresses[1]:match "%w+", { bandwidth = 30000 })
+    for i = 1, 200 do
+      tasks[i] = task.spawn(client.put, client, "key", ("x"):rep(10000))
+      task.sleep(0.1)
+    end
+    for _, each in ipairs(tasks) do
+      done = done + (each:join() and 1 or 0)
+    end
+    return done
+  end)
+  assert(done >= 180, done)
+end)
+
+it("a link that is too slow for a health check refuses no upload that has time", function()
+  local addresses = start(1)
+  local _, done = run(function(require)
+    local task, tasks, done = require "lunode.task", {}, 0
+    local peer = require("lunode.rpc").peer(addresses[1], { timeout = 5 })
+    world.net:between("client", "n1", { bandwidth = 100000 })
+    for i = 1, 40 do
+      tasks[i] = task.spawn(function()
+        for _ = 1, 3 do
+          local size = peer:call("put", { "key", ("x"):rep(10000) })
+          done = done + (size and 1 or 0)
+        end
+      end)
+    end
+    for _ = 1, 10 do
+      peer:call("think", { 0 }, { timeout = 1 })
+      task.sleep(0.5)
+    end
+    for _, each in ipairs(tasks) do
+      each:join()
+    end
+    return done
+  end)
+  assert.equal(120, done)
+end)
+
 describe("a service's client leaves within five seconds a leader that is", function()
   local FAULTS = {
     paused = function(name) world:get(name):pause() end,

@@ -150,16 +150,20 @@ local function finish(request)
   end
 end
 
+local function cancel(request)
+  for _, id in ipairs(type(request.to) == "table" and request.to or { request.to }) do
+    if request.links[id] then
+      request.links[id]:cancel(request)
+    end
+  end
+end
+
 local function leave(waiter)
-  local request = waiter.object
+  local request = waiter.object --[[@as lunode.node.custom.request]]
   finish(request)
   waiter.object = false
   if request.links then
-    for _, id in ipairs(type(request.to) == "table" and request.to or { request.to }) do
-      if request.links[id] then
-        request.links[id]:cancel(request)
-      end
-    end
+    cancel(request)
   end
 end
 
