@@ -369,12 +369,30 @@ save "saved_spec.lua"
       back "node.lua:8"
       n1.life
       changed "n1.rows 'life'"
+      crash "n2" enter "n2" tasks()
     ]])
+    assert.matches("n2 is down at this event", err)
     assert.matches("\n +failure = unknown method", out)
     assert.matches("it raises: .*'okk' is not defined", out .. err)
     assert.matches("'life' is not defined; the prompt sees a local variable only while", out .. err)
     assert.matches("after: .*value = 2", out)
     assert.not_matches("at node.lua:[^38]", out)
+  end)
+
+  it("gives the lines that run after a disk write their own time, and saves an error with a zero byte", function()
+    tmp.write(dir .. "/node.lua", [[
+      return require("lunode.node").define { name = "a", start = function(self)
+        local raft = self:replicate { state = {}, apply = function() print "applied" end }
+        self:serve { add = function() raft:propose {} return nil, "a\0b" end }
+      end }]])
+    local out = run({ "repl", "--sim", "node.lua", "--members", "1" }, [[
+      run(3)
+      assert(peer("n1"):add())
+      save "saved_spec.lua"
+      back "node.lua:2" why()
+    ]])
+    assert.matches("n1  continues after a wait[^\n]*\n[^\n]*node.lua:2", out)
+    assert.matches("1 passed, 0 failed", (run { "test", "saved_spec.lua" }))
   end)
 
   it("shows the self, the locals and the decoded rows of a custom node", function()

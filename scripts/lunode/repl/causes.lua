@@ -24,6 +24,9 @@ local function step_of_turn(state, world, loop)
   elseif known.due >= 0 and known.due <= world.now then
     step.text, step.cause = "a timer fires", state.last_of[state.threads[1] or false]
     step.is_partial = step.is_partial or state.threads[1] ~= nil and not step.cause
+  elseif state.places[1] and world.now > known.step.t and not known.is_suspended then
+    step.text, step.cause = "continues after a wait, as for its disk", state.last_of[state.threads[1] or false]
+    step.cause = step.cause or known.step
   else
     return known.step
   end

@@ -320,7 +320,9 @@ end
 
 for _, name in ipairs { "tasks", "connections" } do
   commands[name] = function(self)
-    return activity[name](node_of(self, self.entered).env.require)
+    local node = node_of(self, self.entered)
+    sim_nodes.check_alive(node)
+    return activity[name](node.env.require)
   end
 end
 

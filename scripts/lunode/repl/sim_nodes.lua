@@ -9,11 +9,13 @@ local M = {}
 
 local lives = setmetatable({}, { __mode = "k" }) -- the locals that were found, by the globals of a node's life
 
+---@param node lunode.sim.node
 local function check_alive(node)
   if node.state ~= "up" and node.state ~= "paused" then
     error(("%s is down at this event"):format(node.name), 0)
   end
 end
+M.check_alive = check_alive
 
 -- The member that world:cluster has started in this life of the node. It may have no handle that leads to it.
 local function custom_member(node)

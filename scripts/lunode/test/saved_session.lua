@@ -31,7 +31,8 @@ function M.statement(code, err, expected)
   local finish = code:find "%-%-" and "\n" or " " -- a comment must not swallow what follows
   local block = ("function() %s%s%send"):format(is_expression and "return " or "", code, finish)
   if err then
-    local message = err:match "^[^\n]*":gsub("^.-:%d+: ", "") -- as luassert removes a position
+    -- luassert removes a position, and compares the error's bytes, which the prompt may have shown as escapes.
+    local message = err:match "^[^\n]*":gsub("^.-:%d+: ", ""):match "^[^\\]*"
     local is_repeatable = (is_expression or load(code)) and not message:find "is not defined$" -- nil in a file
     return is_repeatable and ("assert.error_matches(%s, %q, 1, true)"):format(block, message) or nil
   end
