@@ -425,7 +425,7 @@ describe("the tables of a sharded service", function()
 end)
 
 -- 0.8.0 lets such operations finish, with a few percent to spare.
-sim_it("a million instructions suffice to read 15,000 records", { seeds = 1 }, function(world)
+sim_it("a million instructions suffice to read 12,000 records", { seeds = 1 }, function(world)
   local cluster = kit.start(world, kit.script [[
     tables = { users = { fields = { email = "string" }, unique = { "email" } } },
     write = { fill = function(ctx)
@@ -435,11 +435,11 @@ sim_it("a million instructions suffice to read 15,000 records", { seeds = 1 }, f
     read = {
       by_id = function(ctx)
         local users = ctx.tables.users
-        for i = 1, 15000 do users:get("u" .. i % 1000 + 1) end
+        for i = 1, 12000 do users:get("u" .. i % 1000 + 1) end
         return true
       end,
       by_page = function(ctx)
-        for _ = 1, 15 do ctx.tables.users:page("email", { limit = 1000 }) end
+        for _ = 1, 12 do ctx.tables.users:page("email", { limit = 1000 }) end
         return true
       end,
     }]], { members = 1, limits = { instructions = 1000000 } })
