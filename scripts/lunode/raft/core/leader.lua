@@ -324,6 +324,8 @@ function on:heartbeat_response(m, p)
   self:confirm_round()
   if m.ahead then
     return -- it says nothing of entries that were sent before
+  elseif p.state == "probe" and p.paused and m.sent < p.sent_at then
+    return -- on a slow link many heartbeats wait behind a probe, and each answer would send it again
   end
   p.paused = false
   if p.match < self.log.last and p.state ~= "snapshot" then
