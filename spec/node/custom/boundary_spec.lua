@@ -193,6 +193,17 @@ describe("a deploy of a machine", function()
       world:run(3)
       expect_warning("n1 runs its plain files, and has no leader", apps.files(run.kind, run:new_app()), apps.SCRIPT)
     end)
+
+    it("but not because a new member is waiting to join", function()
+      run.cluster:replace(3)
+      world.net:partition { { members[3].node.name }, { members[1].node.name, members[2].node.name } }
+      world:run(3)
+      local words = { "deploy", apps.SCRIPT, "/n1", "/n2", "/" .. members[3].id }
+      local command = run.cluster:command(words, apps.files(run.kind, run:new_app()))
+      assert(world:run_until(function() return command.exit_code end, 120))
+      assert.matches("n4: change", command:output())
+      assert.not_matches("the log cannot say", command:output "stderr")
+    end)
   end)
 end)
 

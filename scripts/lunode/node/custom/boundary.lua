@@ -109,9 +109,11 @@ end
 ---Why a deploy cannot have a boundary now.
 ---@return string?
 function methods:obstacle()
-  local store, driver = self.member.store, self.driver
+  local store, driver, cluster = self.member.store, self.driver, self.member.settings.cluster
   if not store.has_boundary and is_newer(store, driver:applied_release()) then
     return "has not applied the log up to its last deploy"
+  elseif cluster and cluster.join and driver.applied == 0 then
+    return nil -- it is waiting to join, and must not cost the others their boundary
   elseif not (driver:config().release or driver:leader()) then
     return "runs its plain files, and has no leader"
   end
