@@ -167,7 +167,10 @@ local function check_keys(name, keys)
 end
 
 local function unless_unlogged(entry)
-  return entry and not entry.options.unlogged and entry or nil
+  if not entry or entry.options.unlogged then
+    return nil
+  end
+  return entry
 end
 
 -- The table that the command goes into, its container if it is a subcommand, and its name there.

@@ -54,7 +54,10 @@ end
 ---@param prefix? string
 ---@return { key: string, value: any, shard_key: string? }[]
 function M.list(kind, member, prefix)
-  prefix = prefix == nil and "" or type(prefix) == "string" and prefix or error("rows: the prefix must be a string", 0)
+  if prefix ~= nil and type(prefix) ~= "string" then
+    error("rows: the prefix must be a string", 0)
+  end
+  prefix = prefix or ""
   local rows, is_cut = {}, false
   local function add(key, value, shard_key)
     is_cut = #rows == MAX_ROWS
