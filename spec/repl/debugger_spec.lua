@@ -395,6 +395,23 @@ save "saved_spec.lua"
     assert.matches("1 passed, 0 failed", (run { "test", "saved_spec.lua" }))
   end)
 
+  it("returns an empty list, with a note, for what a node does not have", function()
+    tmp.write(dir .. "/a_spec.lua", [[sim_it("has no store", function(world)
+      world:node("a", function() require("lunode.loop").timer(100, print) end)
+      world:node("late", function() end) -- it starts at the second event
+      world:run(1)
+    end)]])
+    local out, err, code = debug_test("has no store", [[
+      enter "late" return #rows()
+      enter "a" return #rows()
+      crash "a" return #tasks()
+      #connections()
+    ]])
+    assert.equal(0, code, err)
+    assert.equal(4, select(2, out:gsub("%f[^\n]0\n", "")), out)
+    assert.matches("no store of late.*no store of a.*a is down.*a is down", out .. err)
+  end)
+
   it("shows the self, the locals and the decoded rows of a custom node", function()
     tmp.write(dir .. "/node.lua", [[
       return require("lunode.node").define { name = "mine", start = function(self)

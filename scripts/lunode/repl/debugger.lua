@@ -321,8 +321,11 @@ end
 for _, name in ipairs { "tasks", "connections" } do
   commands[name] = function(self)
     local node = node_of(self, self.entered)
-    sim_nodes.check_alive(node)
-    return activity[name](node.env.require)
+    local list = activity[name](node.env.require)
+    if not node:is_running() then
+      listing.cut(list, ("%s is down at this event"):format(node.name))
+    end
+    return list
   end
 end
 

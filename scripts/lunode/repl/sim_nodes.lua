@@ -15,7 +15,6 @@ local function check_alive(node)
     error(("%s is down at this event"):format(node.name), 0)
   end
 end
-M.check_alive = check_alive
 
 -- The member that world:cluster has started in this life of the node. It may have no handle that leads to it.
 local function custom_member(node)
@@ -128,11 +127,7 @@ end
 ---@param node lunode.sim.node
 ---@return lunode.store_handle[]
 function M.stores(node)
-  local stores = find_locals(node).stores
-  if not stores[1] then
-    error(("the prompt sees no store of %s at this event"):format(node.name), 0)
-  end
-  return stores
+  return find_locals(node).stores
 end
 
 -- The ids of the TCP segments that a socket will send again.

@@ -1,13 +1,14 @@
 -- The names of `lunode attach` on a simulated member, such as `store` and `rows`. Its kind of node supplies them.
 
 local collections = require "lunode.collections"
+local listing = require "lunode.repl.listing"
 local rows = require "lunode.repl.rows"
 local sim_clients = require "lunode.repl.sim_clients"
 local sim_nodes = require "lunode.repl.sim_nodes"
 
 local M = {}
 
-local PLAIN_SCRIPT = { views = function() return {} end, stores = sim_nodes.stores }
+local PLAIN_SCRIPT = { views = function() return {} end, stores = function(stores) return stores end }
 local HAS_ROWS = { store = true, db = true } -- among the views
 
 ---@class lunode.repl.sim_scopes
@@ -30,13 +31,25 @@ local function member_for_rows(self, member, kind)
   return member, kind
 end
 
+local function plain_rows(node, prefix)
+  local stores = sim_nodes.stores(node)
+  local list = rows.list(PLAIN_SCRIPT, stores, prefix)
+  if not stores[1] then
+    listing.cut(list, ("the prompt sees no store of %s at this event"):format(node.name))
+  end
+  return list
+end
+
 ---@param node lunode.sim.node
 ---@param prefix string?
 ---@return table[]
 function methods:rows(node, prefix)
+  if node:is_running() and node.waiting == "start" then
+    return plain_rows(node, prefix)
+  end
   local member, kind = sim_nodes.member(node, self.timeline.locked)
   if not member then
-    return rows.list(PLAIN_SCRIPT, node, prefix)
+    return plain_rows(node, prefix)
   end
   member, kind = member_for_rows(self, member, kind)
   return rows.list(kind, member, prefix)
