@@ -65,6 +65,13 @@ local SIMULATED = {
     [[pair(world, %s) world:swarm { duration = 5, kinds = { "kill" } } world:run(5)]] },
   { "the requested fault disk_eio hit nothing", '"disk_eio"', '"pause"',
     [[pair(world, idle) world:explore { duration = 5, kinds = { "kill", %s } } world:run(5)]] },
+  { "hit nothing: disk_rollback counts only if", "", ", duration = 0.5",
+    [[pair(world, chatty) world:fault { kind = "disk_rollback"%s } world:run(1)]] },
+  { "hit nothing: split counts only if", 'world:kill "b"', "",
+    [[pair(world, chatty) %s world:partition { { "a" }, { "b" } } world:run(1)]] },
+  { "no operation met a fault", "", 'assert.equal("up", world:get("a").state)',
+    [[pair(world, idle) assert.truthy(world) read(world, function() world:restart "a" world:run(1) %s end)
+      assert.truthy(world)]] },
   { "no write succeeded, so that class is untested", "fail", "ok",
     [[local h = require("lunode.sim.history").new { world = world }
       for i = 1, 5 do h:%s(h:invoke("ann", "write", "x", i)) end
@@ -117,6 +124,35 @@ describe("an empty test", function()
     check({ IN_BOTH, REAL }, { "--real" })
   end)
 
+  it("is not one that real processes give too few seeds, too little time or a node without faults", function()
+    real.require_sandbox()
+    local text = PRELUDE .. [[
+      sim_it("seeds", { seeds = 2 }, function(world) world:sometimes("never", false) end)
+      sim_it("shares", { seeds = 1 }, function(world)
+        local shared = {}
+        world:node("a", idle) world:node("ann", function() shared.has_run = true end) world:run(0)
+        world:explore { duration = 60, kinds = { "pause" } }
+        assert(world:run_until(function() return world:get("a").state == "paused" end)) world:run(0.01)
+      end)
+      real_it("time", function(world)
+        pair(world, idle) world:explore { duration = 60, kinds = { "pause", "terminate" } }
+        assert(world:run_until(function() return world.schedule[1] end)) world:run(0.01)
+      end)]]
+    kit.has("the time ran out before the requested fault", kit.passes(text, "3 passed", { "--real", "--strict",
+      "--seeds", "1" }))
+    kit.fails(text, "no seed reached: never", "0 passed", { "--real", "--strict", "--seeds", "2", "--filter", "seeds" })
+  end)
+
+  it("is not reported for a real fault whose packets were dropped just before a failure", function()
+    real.require_sandbox()
+    local _, out = kit.run [[real_it("a", function(world)
+      world:node("a", { "sleep", 600 }) world:run(0)
+      world:partition { isolate = "a" }
+      assert(require("lunode.task").connect("a", 1, { connect_timeout = 0.05 }))
+    end)]]
+    kit.has("isolate (a)\n", out)
+  end)
+
   it("is not one that blocks during a real pause", function()
     real.require_sandbox()
     kit.passes([[real_it("a", { strict = true }, function(world)
@@ -155,6 +191,22 @@ describe("an empty test", function()
     world:fault { kind = "terminate", duration = 1 }
     world:run(2)
     assert.same({ 2, 1 }, { node.boot, world.counts.faults })
+  end)
+
+  it("is not one whose working nodes are immune to its fault, which only warns", function()
+    local out = kit.passes(PRELUDE .. [[sim_it("a", { seeds = 1, strict = true }, function(world)
+      pair(world, chatty) world:fault { kind = "dns_outage", nodes = "a" } world:run(1)
+    end)]], "1 passed")
+    assert.matches("1 injected, 0 effective faults\n[^\n]* hit nothing, although the nodes were working", out)
+  end)
+
+  it("passes with the allow that its failure names", function()
+    local text = PRELUDE .. [[sim_it("a", { seeds = 1, strict = true, %s }, function(world)
+      cut(world, idle, { { "a" }, { "b" } })
+    end)]]
+    local code, out = kit.run(text:format "")
+    assert.equal(1, code)
+    kit.passes(text:format((assert(out:match "allow = %b{}", out))), "1 passed")
   end)
 
   it("fails a strict run if it is skipped as a library, and may be the project's own", function()
@@ -231,11 +283,7 @@ describe("a function of the spec that a node calls", function()
   it("repeats with the seed, in another process too", function()
     local text = [[local helpers = {}
       function helpers.draw()
-        local keys = {}
-        for key, value in pairs { a = 1, b = 2, c = 3, d = 4, e = 5, f = 6, g = false, "x" } do
-          keys[#keys + 1] = key .. tostring(value)
-        end
-        return ("drew %d %d %s %s"):format(math.random(1 << 40), os.time(), os.date "%c", table.concat(keys))
+        return ("drew %d"):format(math.random(1 << 40))
       end
       local function run(world)
         local drawn
@@ -248,13 +296,34 @@ describe("a function of the spec that a node calls", function()
     local function drawn()
       return kit.passes(text, "2 passed"):match "drew [^\n]*\ndrew [^\n]*"
     end
-    assert.matches(" 1700000000 .* 1xa1b2c3d4e5f6gfalse", drawn())
-    assert.equal(drawn(), drawn())
+    assert.equal(assert(drawn()), drawn())
   end)
 
   it("is named in the report if it may not repeat", function()
-    kit.fails([[local function visit() for _ in pairs { [{}] = 1, [{}] = 2 } do end end
-      sim_it("a", function(world) world:node("n", function() visit() error "a bug" end) world:run(1) end)]],
-      "the seed may not repeat: a node has called a function of the spec, and spec/x_spec.lua:1 traverses", "0 passed")
+    local calls, tests = { "pairs {}", "os.time()", "os.date()", "os.clock()" }, {}
+    for i, call in ipairs(calls) do
+      tests[i] = ([[local function helper() local _ = %s end sim_it("%d", function(world) ]]):format(call, i)
+        .. [[world:node("n", function() helper() error "a bug" end) world:run(1) end)]]
+    end
+    local _, out = kit.run(table.concat(tests, "\n"))
+    for i, call in ipairs(calls) do
+      kit.has(("the seed may not repeat: a node has called a function of the spec, and spec/x_spec.lua:%d calls %s")
+        :format(i, call:match "[%a.]+"), out)
+    end
+  end)
+
+  it("fails the run if it reads the clock in apply", function()
+    for _, name in ipairs { "time", "date" } do
+      local world = require("lunode.sim").new()
+      world:cluster(tmp.write(kit.dir .. "/node.lua", [[
+        return require("lunode.node").define { name = "a", start = function(self)
+          local raft = self:replicate { state = {}, apply = function() stamp() end }
+          require("lunode.task").spawn(function()
+            repeat require("lunode.task").sleep(0.1) until raft:propose {}
+          end)
+        end }]]), 1)
+      world:get("n1").env.stamp = function() return (os[name]()) end
+      assert.error_matches(function() world:run(3) end, "os." .. name .. " in `apply` differs")
+    end
   end)
 end)

@@ -165,7 +165,7 @@ for _, kind in ipairs(kinds.list) do
           world:explore { kinds = { name }, duration = 2 }
           world:run(2)
           effects.judge(world)
-          has_hit = has_hit or world.exercised[("the requested fault %s hit nothing"):format(name)]
+          has_hit = has_hit or world.exercised[("the requested fault %s hit nothing%s"):format(name, effects.IMMUNE)]
         end
         assert.is_true(has_hit)
       end)

@@ -14,6 +14,44 @@ describe("the spec's own globals", function()
     return { os.time(), os.date "%Y", math.random(1) }
   end
 
+  function helpers.keys(t)
+    local keys = {}
+    for key in pairs(t) do keys[#keys + 1] = key end
+    return keys
+  end
+
+  function helpers.first(t)
+    local iterate = pairs(t)
+    return (iterate(t))
+  end
+
+  local function jobs(count)
+    local set = {}
+    for i = 1, count do set["job" .. i] = true end
+    return set
+  end
+
+  sim_it("give a function the same clock in a node and in the body", STRICT, function(world)
+    local before, during = helpers.stamp(), nil
+    world:node("a", function() during = helpers.stamp() end)
+    world:run(1)
+    assert.is_true(during[1] >= before[1] and during[2] >= before[2])
+  end)
+
+  sim_it("give a function the same order of pairs in a node and in the body", STRICT, function(world)
+    local set, keys = jobs(30), nil
+    world:node("a", function() keys = helpers.keys(set) end)
+    world:run(1)
+    assert.same(helpers.keys(set), keys)
+  end)
+
+  sim_it("let a function drain a large set", { seeds = 1, strict = true }, function(world)
+    local pending = jobs(3000)
+    world:node("a", function() for _ = 1, 3000 do pending[helpers.first(pending)] = nil end end)
+    world:run(1)
+    assert.is_nil(next(pending))
+  end)
+
   sim_it("give a function that seeds them the same numbers in a node and in the body", STRICT, function(world)
     local drawn
     world:node("a", function() drawn = helpers.draw(7) end)
@@ -37,8 +75,33 @@ describe("the spec's own globals", function()
     local stamp
     world:node("a", function() stamp = helpers.stamp() end, {}, { globals = { os = os, math = math } })
     world:run(1)
-    assert.same({ 1700000000, "2023", 1 }, stamp)
+    assert.equal(1, stamp[3])
   end)
+end)
+
+sim_it("a node may require luassert, which tries a C module", STRICT, function(world)
+  local has_run
+  world:node("a", function() has_run = require("luassert").same({ 1 }, { 1 }) end)
+  world:run(1)
+  assert.truthy(has_run)
+end)
+
+sim_it("a workload's final writes need not spread while the test keeps a member down", { seeds = 1 }, function(world)
+  local lists = { ["hub:1"] = {}, ["a:1"] = {}, ["b:1"] = {} }
+  for _, name in ipairs { "hub", "a", "b" } do
+    world:node(name, function() require("lunode.loop").timer(1000, print) end)
+  end
+  local hub = world:get "hub"
+  local workload = world:workload({ "hub:1", "a:1", "b:1" }, "broadcast", { protocol = function(address, name, a, b)
+    for other, list in pairs(name == "broadcast" and lists or {}) do
+      list[#list + 1] = (other == address or hub.state == "up") and (b or a) or nil
+    end
+    return { table.unpack(lists[address]) }
+  end })
+  world:run(0.5)
+  workload:stop()
+  world:kill(hub)
+  workload:check()
 end)
 
 describe("a fault", function()
@@ -121,6 +184,69 @@ describe("a fault", function()
     world:node("a", idle)
     world:fault { kind = "clock_jump", duration = 1 }
     world:run(1)
+  end)
+
+  sim_it("may have the seconds of another kind beside its duration", STRICT, function(world)
+    world:node("a", idle)
+    world:run(0.1)
+    world:fault { kind = "pause", duration = 1, seconds = 0.1 }
+    world:run(2)
+  end)
+
+  local function record_read(h)
+    h:ok(h:invoke("ann", "read", "x"))
+  end
+
+  sim_it("may be followed by an assertion, and then by the check of an earlier history", STRICT, function(world)
+    local h = require("lunode.sim.history").new { world = world }
+    world:node("a", idle)
+    world:run(0.1)
+    record_read(h)
+    power_cycle(world)
+    assert(h:check "register")
+  end)
+
+  sim_it("may prepare the state for a history of the spec's own", STRICT, function(world)
+    local h = require("lunode.sim.history").new { world = world }
+    world:node("a", idle)
+    world:run(0.1)
+    world:fault { kind = "pause", duration = 1 }
+    world:run(2)
+    record_read(h)
+    assert(h:check "register")
+  end)
+
+  describe("may leave working nodes untouched:", function()
+    local function unique_ids(world)
+      local workload = world:cluster("examples/glomers/unique_ids.lua", 2):workload("unique_ids", { clients = 1 })
+      world:run(0.2)
+      return workload
+    end
+
+    sim_it("a partition of members that send each other nothing", { seeds = 1, strict = true }, function(world)
+      local workload = unique_ids(world)
+      local fault = world:partition { { "n1" }, { "n2" }, duration = 0.3 }
+      workload:check()
+      assert.is_false(fault.effect.has_hit)
+    end)
+
+    sim_it("a kind that explore was asked for", STRICT, function(world)
+      local workload = unique_ids(world)
+      world:explore { duration = 2, kinds = { "disk_torn" } }
+      workload:check()
+    end)
+
+    sim_it("a power cut that has no record to tear", STRICT, function(world)
+      world:node("a", function()
+        local db = assert(require("lunode.store").open "data")
+        db:put("k", "v")
+        assert(db:commit(true))
+        require("lunode.loop").timer(1000, print)
+      end)
+      world:run(0.1)
+      world:fault { kind = "disk_torn" }
+      power_cycle(world)
+    end)
   end)
 
   sim_it("may be allowed in the words of 0.8.0", { strict = true, allow = { "a side is empty" } }, function(world)

@@ -23,6 +23,7 @@ local SYNC_MIN, SYNC_MAX = 0.0005, 0.002 -- seconds
 ---@field faults table[]  active ones: { kind, seconds, effect }
 ---@field flipped integer  bits that have flipped, and that no read has met yet
 ---@field free integer?  bytes that remain for log entries; unlimited by default
+---@field accesses integer  reads, writes and syncs so far
 ---@field failed boolean  the node's current process has met an error
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.disk" }
@@ -42,7 +43,9 @@ local metatable = { __index = methods, __name = "lunode.sim.disk" }
 ---@param node lunode.sim.node
 ---@return lunode.sim.disk
 function M.new(node)
-  local self = setmetatable({ node = node, journals = {}, names = {}, faults = {}, flipped = 0 }, metatable)
+  local self = setmetatable({
+    node = node, journals = {}, names = {}, faults = {}, flipped = 0, accesses = 0,
+  }, metatable)
   self.rng = node.world:stream("disk " .. node.name)
   return self
 end
@@ -135,6 +138,7 @@ end
 ---@param what "write"|"sync"
 ---@return number seconds
 function methods:delay(what)
+  self.accesses = self.accesses + 1
   local seconds, stall = 0, meet(self, "stall")
   if what == "sync" then
     local slow = meet(self, "latency")
@@ -170,6 +174,7 @@ end
 ---@param item? any  identifies the row or record in the journal
 ---@return string? code  "EIO", "ECORRUPT"
 function methods:read(journal, item)
+  self.accesses = self.accesses + 1
   if journal and self.flipped > 0 and self.rng:chance(0.25) then
     self.flipped, journal.corrupt[item] = self.flipped - 1, true
     effects.note(self.node.world, "corrupt", self.node)

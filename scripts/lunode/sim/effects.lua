@@ -10,6 +10,9 @@ local ignored = require "lunode.ignored"
 
 local M = {}
 
+-- A part of the warning about a fault that working nodes did not notice. They are immune, so it fails no strict test.
+M.IMMUNE = ", although the nodes were working"
+
 local UNTESTED = {
   idle = "the world did not run after any fault",
   early = "the faults had ended before the workload began",
@@ -35,6 +38,9 @@ local UNTESTED = {
 ---@field ended_at number?
 ---@field before table  `world.counts` and the world's steps at its start
 ---@field after table?  `world.counts` at its end
+---@field covered lunode.sim.node[]  the running nodes that could meet it
+---@field work integer  their I/O before it began
+---@field has_worked boolean?  they did I/O before it ended
 ---@field place string?  of the spec's call; nil if a schedule has injected it
 ---@field requested string?  the kind in the options of `explore` that it stands for
 
@@ -42,10 +48,11 @@ local UNTESTED = {
 ---@field all lunode.sim.effect[]
 ---@field open lunode.sim.effect[]  those with `until_up` that have not ended
 ---@field unobserved lunode.sim.effect[]  those that wait for their event
+---@field asserted_at table<integer, number>  the time of the spec's last assertion, by the number of checks before it
 
 ---@return lunode.sim.effects
 function M.new()
-  return { all = {}, open = {}, unobserved = {} }
+  return { all = {}, open = {}, unobserved = {}, asserted_at = {} }
 end
 
 local function remove(list, effect)
@@ -74,7 +81,7 @@ function M.begin(world, kind, fault)
   local effect = {
     kind = kind, fault = fault, has_hit = false, is_lasting = rule.is_lasting, began_at = world.now,
     before = collections.merge({ steps = world.steps }, world.counts),
-    place = not fault.id and ignored.position() or nil,
+    place = not fault.id and ignored.position() or nil, covered = {}, work = 0,
   }
   local may_follow = not rule.at_start
   for _, node in ipairs(rule.at_start and fault.nodes or {}) do
@@ -92,12 +99,54 @@ function M.begin(world, kind, fault)
   return effect
 end
 
+-- The I/O of real processes is not visible, so their clients' successful operations stand for it.
+local function work_of(world, nodes)
+  if world.is_real then
+    return nodes[1] and world.counts.succeeded or 0
+  end
+  local sum = 0
+  for _, node in ipairs(nodes) do
+    sum = sum + world.net:host(node).packets + node.disk.accesses
+  end
+  return sum
+end
+
+---Completes the record of a fault that has just been applied, and so has its links.
+---@param world lunode.sim.world
+---@param effect lunode.sim.effect
+function M.note_applied(world, effect)
+  effect.began_at = world.now -- a real node may have had to start first
+  local fault, rule = effect.fault, assert(effect.kind.effect)
+  if rule.at_start or rule.is_lasting then -- these do not wait for something that a program could avoid
+    return
+  end
+  for _, subject in ipairs(fault.links and fault.links[1] and fault.links or fault.nodes) do
+    if M.is_running(subject) then
+      table.insert(effect.covered, (subject.from or subject).node or subject)
+    end
+  end
+  effect.work = work_of(world, effect.covered)
+end
+
+---@param world lunode.sim.world
+function M.note_assertion(world)
+  world.effects.asserted_at[world.counts.checks] = world.now
+end
+
+local function has_worked(world, effect)
+  if effect.ended_at then
+    return effect.has_worked
+  end
+  return work_of(world, effect.covered) > effect.work
+end
+
 ---@param world lunode.sim.world
 ---@param effect lunode.sim.effect
 function M.finish(world, effect)
   if effect.ended_at then
     return
   end
+  effect.has_worked = has_worked(world, effect)
   effect.ended_at, effect.after = world.now, collections.merge({}, world.counts)
   -- A real world's clock stands still while the spec blocks, although time passes.
   if effect.kind.effect.needs_time and effect.ended_at == effect.began_at and not world.is_real then
@@ -195,15 +244,22 @@ local function was_tested(world, effect)
   return world.counts.returns > effect.before.returns and not is_before_operations(effect)
 end
 
--- A test that is done with its histories may go on with faults and assertions of its own. Nothing shows whether it
--- does, so such a fault is not counted, but causes no warning either.
-local function may_have_tested(world, hits)
-  for _, effect in ipairs(hits) do
-    if effect.place and world.counts.checks == effect.before.checks and has_run_since(world, effect) then
-      return true
-    end
+-- A test may also examine a fault of its own with assertions, or use one to prepare the state for its own history.
+-- Nothing shows how well it does, so such a fault is not counted, but causes no warning either.
+local function may_be_tested(world, effect)
+  if was_tested(world, effect) then
+    return true
+  elseif not effect.place or not has_run_since(world, effect) then
+    return false
   end
-  return M.count(world) > 0
+  local before = effect.before
+  return world.counts.checks == before.checks
+    or (world.effects.asserted_at[before.checks] or 0) > effect.began_at
+    or not world.meter and world.counts.returns > before.returns
+end
+
+local function is_immune(world, effect)
+  return not effect.has_hit and has_worked(world, effect) and may_be_tested(world, effect)
 end
 
 ---@param world lunode.sim.world
@@ -242,10 +298,13 @@ end
 -- A line of the spec gets a warning if none of its faults hits.
 local function report_miss(world, effect)
   local kind, place = effect.kind, effect.place
-  local missed = ("the fault at %s hit nothing: %s counts only if %s"):format(place, kind.name, kind.effect.text)
+  local rule = ("%s counts only if %s"):format(kind.name, kind.effect.text)
+  local missed = ("the fault at %s hit nothing: %s"):format(place, rule)
+  local immune = ("the fault at %s hit nothing%s: %s"):format(place, M.IMMUNE, rule)
   local empty = ("the fault at %s hit nothing: it names no node, or a side is empty"):format(place)
-  if effect.has_hit then
+  if effect.has_hit or is_immune(world, effect) then
     world.oversights[missed], world.oversights[empty] = false, false
+    world.oversights[immune] = world.oversights[immune] ~= false and not effect.has_hit
   else
     local warning = has_target(effect.fault) and missed or empty
     world.oversights[warning] = world.oversights[warning] ~= false
@@ -256,22 +315,27 @@ end
 ---the runner prints them only if no seed does better.
 ---@param world lunode.sim.world
 function M.judge(world)
-  local exercised, hits = world.exercised, {}
-  local function require_once(warning, is_met)
-    exercised[warning] = exercised[warning] or is_met
+  local exercised, hits, is_tested = world.exercised, {}, false
+  local function require_hit(warning, effect)
+    local is_excused = effect.has_hit or is_immune(world, effect) or false
+    exercised[warning] = exercised[warning] or is_excused
+    if is_excused then
+      exercised[warning .. M.IMMUNE] = exercised[warning .. M.IMMUNE] or effect.has_hit
+    end
   end
   for _, effect in ipairs(world.effects.all) do
     hits[#hits + 1] = effect.has_hit and effect or nil
+    is_tested = is_tested or effect.has_hit and may_be_tested(world, effect)
     if effect.fault.id then
-      require_once("no fault of explore or swarm hit anything", effect.has_hit)
+      require_hit("no fault of explore or swarm hit anything", effect)
     elseif effect.place and not effect.kind.effect.is_step then
       report_miss(world, effect)
     end
     if effect.requested then
-      require_once(("the requested fault %s hit nothing"):format(effect.requested), effect.has_hit)
+      require_hit(("the requested fault %s hit nothing"):format(effect.requested), effect)
     end
   end
-  if hits[1] and not may_have_tested(world, hits) then
+  if hits[1] and not is_tested then
     exercised[why_untested(world, hits)] = false
   elseif hits[1] then
     for _, warning in pairs(UNTESTED) do

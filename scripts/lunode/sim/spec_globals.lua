@@ -3,12 +3,12 @@
 --
 --   require                   gives it the node's modules of lunode
 --   math.random               draws the node's numbers, unless it has seeded Lua's own generator
---   os.time, os.date          read the node's clock
---   pairs                     has a fixed order
 --
--- What cannot be made to repeat is noted in `world.unrepeatable`, for the report of a failure.
+-- The clock and the order of `pairs` stay Lua's own, because the test's body may call the same function and compare
+-- the results. Their use is noted in `world.unrepeatable`, for the report of a failure.
 
 local code = require "lunode.sim.code"
+local libraries = require "lunode.sim.library"
 
 local M = {}
 
@@ -19,26 +19,26 @@ local clock, date, time = os.clock, os.date, os.time
 
 local running ---@type lunode.sim.world?
 
--- Returns the caller of the function that calls this one, if it is a function of the spec that runs in a node.
-local function helper()
-  if not (running and running.current) then
-    return nil
+-- Notes a call of the function that calls this one, if it comes from a function of the spec that runs in a node.
+local function note(name)
+  if not (running and running.current) or running.unrepeatable then
+    return
   end
-  local source = (debug.getinfo(3, "S") or { source = LIBRARY }).source
-  if source:find(LIBRARY, 1, true) or source:find("/luassert/", 1, true) then
-    return nil
+  local caller = debug.getinfo(3, "Sl")
+  if caller and not (caller.source:find(LIBRARY, 1, true) or caller.source:find("/luassert/", 1, true)) then
+    running.unrepeatable = ("%s:%d calls %s"):format(caller.short_src, caller.currentline, name)
   end
-  return debug.getinfo(3, "Sl")
 end
 
-local function note(caller, what)
-  local world = assert(running)
-  world.unrepeatable = world.unrepeatable or ("%s:%d %s"):format(caller.short_src, caller.currentline, what)
+local function refuse_in_apply(name)
+  if running and running.current then
+    libraries.determinism(running.current).varies(name, "entry.time")
+  end
 end
 
 local function lent_random(...)
   local node = running and not running.is_seeded and running.current
-  return (node and node.lent.random or random)(...)
+  return (node and node.lent_random or random)(...)
 end
 
 -- The test's body may give the same seed, and expect the same numbers.
@@ -50,56 +50,29 @@ local function lent_randomseed(...)
 end
 
 local function lent_time(fields)
-  local node = fields == nil and running and running.current
-  return (node and node.lent.time or time)(fields)
+  if fields == nil then
+    note "os.time"
+    refuse_in_apply "os.time"
+  end
+  return time(fields)
 end
 
 local function lent_date(format, at)
-  local node = at == nil and running and running.current
-  return (node and node.lent.date or date)(format, at)
+  if at == nil then
+    note "os.date"
+    refuse_in_apply "os.date"
+  end
+  return date(format, at)
 end
 
--- A spec may measure its nodes' CPU time with it, so it stays the real one.
 local function lent_clock()
-  local caller = helper()
-  if caller then
-    note(caller, "calls os.clock")
-  end
+  note "os.clock"
   return clock()
 end
 
--- Lua's order depends on the process only through the hashes of strings and the addresses of objects.
 local function lent_pairs(...)
-  local caller, t = helper(), ...
-  if not caller or type(t) ~= "table" or (debug.getmetatable(t) or {}).__pairs then
-    return pairs(...)
-  end
-  local keys, others, objects = {}, {}, 0
-  for key in next, t do
-    local kind = type(key)
-    table.insert(kind == "string" and keys or others, key)
-    objects = objects + ((kind == "string" or kind == "number" or kind == "boolean") and 0 or 1)
-  end
-  if objects > 1 then
-    note(caller, "traverses a table whose keys are objects")
-  end
-  if not keys[1] or objects > 1 then
-    return pairs(t)
-  end
-  table.sort(keys)
-  table.sort(others, function(a, b)
-    if type(a) == "number" and type(b) == "number" then
-      return a < b
-    end
-    return type(a) > type(b) or a == false and b == true
-  end)
-  local order, at = table.move(keys, 1, #keys, #others + 1, others), 0
-  return function()
-    repeat
-      at = at + 1
-    until order[at] == nil or rawget(t, order[at]) ~= nil
-    return order[at], rawget(t, order[at])
-  end, t, nil
+  note "pairs"
+  return pairs(...)
 end
 
 -- Each has a table, a field, its original value and its replacement.

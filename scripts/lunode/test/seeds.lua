@@ -40,7 +40,7 @@ local PROMPT_RECORDS = 20000 -- of a run with --repl, whatever the test's own op
 local MAX_RECORDS = 1000000 -- of a run with --trace, and of the run that shows an early violation
 local ONLY_FOR_SPECS = ", where `lunode run` does not search; if the real node has it in LUA_PATH, set that here too"
 -- Parts of the warnings that do not say that a test has checked too little. These fail no strict test.
-local ADVISORY = { oversights.WATCHDOG, errors.APPLY_RAISED }
+local ADVISORY = { oversights.WATCHDOG, errors.APPLY_RAISED, effects.IMMUNE }
 
 ---@class lunode.test.sim_options
 ---@field seeds? integer|integer[]  number of seeds (default 10), or a list of them; --seeds and --seed override it
@@ -139,6 +139,19 @@ local function watch_assertions(world)
   end
 end
 
+local call_assertion ---@type function?  luassert's own
+
+-- Reports assertions such as `assert.equal`, but not `assert(…)`, which specs also use for their preparations.
+---@param world table?  nil to stop
+local function report_assertions(world)
+  local meta = getmetatable(require("luassert").state())
+  call_assertion = call_assertion or meta.__call
+  meta.__call = not world and call_assertion or function(...)
+    effects.note_assertion(world)
+    return call_assertion(...)
+  end
+end
+
 local function watch_modules(world)
   function text_file.on_spec_module(name, path)
     world.warnings[ONLY_FOR_SPECS] = ("a script found the module '%s' in %s%s"):format(name, path, ONLY_FOR_SPECS)
@@ -161,6 +174,15 @@ local function summary(result, kind, name, cpu)
   }
 end
 
+-- The longest phrase of a warning, which as a Lua pattern matches itself.
+local function pattern_of(warning)
+  local longest = ""
+  for phrase in warning:gmatch "%w[%w_ ]*%w" do
+    longest = #phrase > #longest and phrase or longest
+  end
+  return longest
+end
+
 local function check_warnings(self, warnings, only)
   local left = {}
   for _, warning in ipairs((self.options.strict or options_of_run.strict) and warnings or {}) do
@@ -175,7 +197,8 @@ local function check_warnings(self, warnings, only)
     left[#left + 1] = not is_allowed and warning or nil
   end
   if left[1] then
-    require("busted").fail("a strict test has warnings: " .. table.concat(left, "\n"), 0)
+    local remedy = ("if that is intended, give the test the option allow = { %q }"):format(pattern_of(left[1]))
+    require("busted").fail(("a strict test has warnings: %s\n%s"):format(table.concat(left, "\n"), remedy), 0)
   end
 end
 
@@ -224,7 +247,9 @@ local function attempt(self, seed, keep, records, attach)
   -- busted has run before_each for the first attempt. after_each belongs to the attempt, because it may assert.
   local ok = not self.is_used or try(prepare)
   self.is_used = true
+  report_assertions(result.world)
   ok = ok and try(self.fn, result.world)
+  report_assertions(nil)
   local has_not_run = result.world.calm_at and result.world.steps == 0 -- check_finished has the better message
   ok = ok and (has_not_run or try(properties.run_checks, result.world.final_checks))
   ok = try(harness.run_hooks, "after_each") and ok and try(check_seed, self, result)
@@ -596,5 +621,6 @@ end
 -- For lunode.test.real.seeds.
 M.attempt, M.summary, M.show, M.seeds_of = attempt, summary, show, seeds_of
 M.check, M.check_warnings, M.fail = check, check_warnings, fail
+M.DEFAULT_SEEDS = DEFAULT_SEEDS
 
 return M

@@ -19,6 +19,7 @@ local FIRST_EPHEMERAL, LAST_EPHEMERAL = 32768, 60999
 ---@field name string
 ---@field address string
 ---@field down boolean   without power: nothing is answered
+---@field packets integer  that it has sent
 ---@field accept_failures integer  how many faults keep its processes from accepting
 ---@field dns_outages integer  how many faults keep its name server from answering
 ---@field names table<string, string[]>  the answers that differ from those of the other hosts
@@ -39,6 +40,7 @@ function M.new(net, name, own_address)
     name = name,
     address = own_address,
     down = false,
+    packets = 0,
     accept_failures = 0,
     dns_outages = 0,
     names = {},

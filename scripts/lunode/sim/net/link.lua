@@ -159,6 +159,7 @@ end
 function methods:arrival(now, bytes)
   local left = now
   self.bytes = self.bytes + bytes
+  self.from.packets = self.from.packets + 1
   local bandwidth = self.bandwidth
   if bandwidth then
     self:note "bandwidth"

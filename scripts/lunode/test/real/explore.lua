@@ -10,6 +10,10 @@ local targets = require "lunode.sim.kinds.targets"
 
 local M = {}
 
+-- Parts of warnings, by which lunode.test.real.seeds knows them.
+M.OUT_OF_TIME = "the time ran out before the requested fault"
+M.SHARES_DATA = "got no faults, because it shares data with the spec"
+
 local by_name = kinds.by_name
 
 local DEFAULT = {} -- each kind as often as it weighs
@@ -53,13 +57,23 @@ function M.targets(world, given)
       node:require_process()
       table.insert(list, node)
     elseif not node.is_client then
-      world.exercised[("%s got no faults, because it shares data with the spec"):format(node.name)] = false
+      world.exercised[("%s %s"):format(node.name, M.SHARES_DATA)] = false
     end
   end
   if not list[1] then
     world:refuse "a schedule of faults without a node that is a process"
   end
   return list
+end
+
+-- How many faults fit into the duration depends on the machine's load, so that is no mistake of the test.
+local function note_request(plan, name, has_fired)
+  if not plan.allowed[name] then
+    sim_explore.note_request(plan, name, has_fired)
+  elseif plan.requested[name] then
+    local exercised, warning = plan.world.exercised, ("%s %s"):format(M.OUT_OF_TIME, name)
+    exercised[warning] = exercised[warning] or has_fired
+  end
 end
 
 -- Returns a function that draws from a list without repeating an entry before all others have come.
@@ -202,7 +216,7 @@ function M.plan(world, options)
   local draw = drawer(plan, names, options.real_fault_duration or default_length(options.duration))
   world.planned_at, world.calm_at, world.exploration = world.now, math.max(world.calm_at or 0, plan.to), plan
   for name in pairs(plan.requested) do
-    sim_explore.note_request(plan, name, false)
+    note_request(plan, name, false)
   end
   if options.is_up then
     sim_explore.warn_if_never_up(world, plan.nodes, function(node) return plan:counts_as_up(node) end)
@@ -223,7 +237,7 @@ function M.plan(world, options)
     local entry = { at = world.now, kind = fault.kind, duration = fault.duration, text = fault.text }
     plan:enlist(entry)
     fault.id = entry.id
-    sim_explore.note_request(plan, fault.kind, true)
+    note_request(plan, fault.kind, true)
     world:fault(fault).effect.requested = plan.requested[fault.kind] and fault.kind
     entry.at = world.now -- a kill takes time, and `eventually` must outlast the fault
     local over_at = entry.at + fault.duration

@@ -39,9 +39,19 @@ local function run_seed(self, name, seed, count)
   end
 end
 
--- A sim_it may rely on its number of seeds for these, and --real runs only one by default.
-local function needs_many_seeds(warning)
-  return warning:find "^no seed reached: " or warning:find "^in every seed, the requested fault "
+-- A sim_it may rely on its number of seeds, of which --real runs only one by default. It may also have clients that
+-- share data with the spec, to which only the simulator can give faults.
+local function is_excused(self, warning, count)
+  local explore = require "lunode.test.real.explore"
+  if warning:find(explore.OUT_OF_TIME, 1, true) then
+    return true
+  elseif self.is_real then
+    return false
+  elseif warning:find "^no seed reached: " or warning:find "^in every seed, the requested fault " then
+    local declared = self.options.seeds or seeds.DEFAULT_SEEDS
+    return not options_of_run.seeds or count < (type(declared) == "table" and #declared or declared)
+  end
+  return warning:find(explore.SHARES_DATA, 1, true) ~= nil
 end
 
 local function run_all(self, name)
@@ -53,9 +63,9 @@ local function run_all(self, name)
   for index = 0, count - 1 do
     run_seed(self, name, seed_at(index), count)
   end
-  local warnings, has_all_seeds = {}, self.is_real or options_of_run.seeds
+  local warnings = {}
   for _, warning in ipairs(options_of_run.seed and {} or self.tally:warnings("", name)) do
-    warnings[#warnings + 1] = (has_all_seeds or not needs_many_seeds(warning)) and warning or nil
+    warnings[#warnings + 1] = not is_excused(self, warning, count) and warning or nil
   end
   seeds.check_warnings(self, warnings)
 end

@@ -459,6 +459,7 @@ end
 ---Ends its processes, tasks and handles. It then has the methods of the simulator's world, for reports.
 function methods:close()
   self.close = function() end
+  observe_drops(self) -- the body may have failed since the last poll
   for _, node in ipairs(self.nodes) do
     pcall(node.poll, node) -- for its last output
   end
