@@ -48,6 +48,7 @@ local NOTES = {
   ["memory|doctor"] = "different output",
   ["memory|malloc-stats"] = "reports no statistics",
   migrate = "use `lunode import` to copy keys from a Redis server",
+  ["module|help"] = "refused in a transaction, and `ACL CAT` omits it",
   ["module|list"] = "always empty; it is refused in a transaction, and `ACL CAT` omits it",
   ["module|load"] = "write [custom commands](guide/kv.md) in Lua",
   monitor = "the output limits of subscribers apply. Short commands are shown in lower case, SELECT under the "
@@ -107,7 +108,7 @@ local NOTES = {
 for name, other in pairs {
   evalsha = "eval", georadiusbymember = "georadius", lrem = "linsert", ["function|kill"] = "script|kill",
   sort_ro = "sort", spublish = "publish", xtrim = "xadd", zlexcount = "zrangebylex", flushdb = "flushall",
-  ["module|help"] = "module|load", ["module|loadex"] = "module|load", ["module|unload"] = "module|load",
+  ["module|loadex"] = "module|load", ["module|unload"] = "module|load",
 } do
   NOTES[name] = NOTES[other]
 end

@@ -14,7 +14,7 @@ local DIFFERENT = {
   ["wait acl"] = true, -- that of its group is in it
   ["cluster|countkeysinslot tips"] = true, ["cluster|replicas flags"] = true, ["cluster|replicas acl"] = true,
   ["cluster|slaves flags"] = true, ["cluster|slaves acl"] = true,
-  ["module|list flags"] = true, -- no_multi
+  ["module|help flags"] = true, ["module|list flags"] = true, -- no_multi
 }
 
 local PARTS = {
@@ -143,14 +143,14 @@ describe("the tables of commands", function()
     local client = server:client()
     for _, words in ipairs {
       { "SET", "a", 1 }, { "GET", "a" }, { "XADD", "s", "*", "f", "v" }, { "GEOPOS", "g", "a" }, { "PFCOUNT", "h" },
-      { "CLIENT", "LIST" }, { "CLUSTER", "ADDSLOTS", 1 }, { "MODULE", "LIST" }, { "MODULE", "HELP" },
+      { "CLIENT", "LIST" }, { "CLUSTER", "ADDSLOTS", 1 }, { "MODULE", "LIST" }, { "MODULE", "UNLOAD", "x" },
     } do
       client:call(table.unpack(words))
     end
     local block = assert(tmp.read("docs/compatibility.md"):match("```sh\n(.-)```"))
     local changed = block:gsub("6379", server.port):gsub("6380", node.port)
     local code, out, err = process.run { "sh", "-c", changed }
-    assert.same({ 0, "cluster|addslots\nmodule|help\n", "" }, { code, out, err })
+    assert.same({ 0, "cluster|addslots\nmodule|unload\n", "" }, { code, out, err })
   end)
 
   it("give redis-cli the same help and hints as Redis's, but for types and histories", function()

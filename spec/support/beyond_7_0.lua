@@ -48,7 +48,7 @@ function M.update_info(info)
   local name, flags = info[1], info[3]
   if name == "zrank" or name == "zrevrank" then
     info[2] = -3
-  elseif name == "module|list" then -- a difference that docs/compatibility.md states
+  elseif name == "module|list" or name == "module|help" then -- a difference that docs/compatibility.md states
     table.insert(flags, { ok = "no_multi" })
   end
   for i = #flags, 1, -1 do

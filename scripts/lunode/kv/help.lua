@@ -6,13 +6,14 @@ local M = {}
 
 ---Adds HELP to a container.
 ---@param container string
----@param options {group: string, since: string, acl: string[]?, only_if: (fun(run: fun()): fun())?}
+---@param options {group: string, since: string, acl: string[]?, unlogged: boolean?, only_if: (fun(run: fun()): fun())?}
 function M.command(container, options)
   local only_if = options.only_if or function(run)
     return run
   end
   command.command(container .. "|HELP", {
-    arity = 2, flags = { "loading", "stale" }, group = options.group, acl = options.acl,
+    arity = 2, flags = { "loading", "stale", options.unlogged and "no_multi" or nil }, unlogged = options.unlogged,
+    group = options.group, acl = options.acl,
     since = options.since, complexity = "Linear in the number of subcommands",
     summary = "Lists the subcommands of " .. container .. " with their summaries",
     run = only_if(function()

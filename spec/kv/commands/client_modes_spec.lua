@@ -463,6 +463,14 @@ describe("what takes long", function()
     assert.matches("^NOPERM", client:err("MODULE", "LIST"))
   end)
 
+  it("MODULE HELP, which the error of another subcommand names, lists LIST", function()
+    assert.matches("Try MODULE HELP", client:err("MODULE", "LOAD", "x"))
+    assert.equal("LIST", client("MODULE", "HELP")[2])
+    client "MULTI"
+    assert.matches("not allowed inside a transaction", client:err("MODULE", "HELP"))
+    client "DISCARD"
+  end)
+
   it("ROLE, WAIT and LOLWUT answer", function()
     assert.same({ "master", 0, {} }, client "ROLE")
     assert.equal(0, client("WAIT", "1", "100"))

@@ -34,7 +34,7 @@ local LEFT_OUT = {
   ["client|help"] = HELP, ["cluster|help"] = HELP, ["command|help"] = HELP, ["config|help"] = HELP,
   ["latency|help"] = HELP, ["memory|help"] = HELP, ["object|help"] = HELP, ["pubsub|help"] = HELP,
   ["slowlog|help"] = HELP, ["script|help"] = HELP, ["function|help"] = HELP,
-  ["xgroup|help"] = HELP, ["xinfo|help"] = HELP,
+  ["module|help"] = HELP, ["xgroup|help"] = HELP, ["xinfo|help"] = HELP,
   ["script|kill"] = "no script lasts: the error is compared", ["function|kill"] = "as SCRIPT KILL",
   command = "we have fewer: each of ours is compared by COMMAND INFO", ["command|count"] = "we have fewer",
   ["client|reply OFF"] = "it has no reply: what follows is compared",

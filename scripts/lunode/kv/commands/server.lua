@@ -4,6 +4,7 @@ local blocking = require "lunode.kv.path.blocking"
 local command = require "lunode.kv.command"
 local complexity = require "lunode.kv.complexity"
 local errors = require "lunode.kv.errors"
+local help = require "lunode.kv.help"
 local info = require "lunode.kv.commands.info"
 local keys = require "lunode.kv.keys"
 local loop = require "lunode.loop"
@@ -209,3 +210,5 @@ command.command("MODULE|LIST", {
     return {}
   end,
 })
+
+help.command("MODULE", { group = "server", since = "5.0.0", unlogged = true })
