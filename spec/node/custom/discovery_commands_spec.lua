@@ -310,6 +310,20 @@ describe("a deploy to discovered members", function()
     assert.equal(1, cluster:agree { "c" })
   end)
 
+  it("succeeds just after one of three members has stopped, if the seeds are forwarded ports", function()
+    local world, cluster = start(ALL)
+    local addresses = {}
+    for i, host in ipairs(ALL) do
+      addresses[i] = world.net:virtual_address("nat" .. i, { host })
+    end
+    world.net:name(hosts.NAME, addresses)
+    cluster:agree(ALL)
+    world:run(7)
+    world:kill "c"
+    local code, output = cluster:deploy(1, { "a", "b" })
+    assert.equal(0, code, output)
+  end)
+
   it("is refused by a member that reaches no seeds, and by a minority", function()
     local world, cluster = start(ALL)
     cluster:agree(ALL)

@@ -15,6 +15,7 @@ local membership = require "lunode.node.custom.membership"
 local rpc_options = require "lunode.rpc.options"
 local seeds = require "lunode.node.custom.seeds"
 local sorted = require "lunode.sorted"
+local task = require "lunode.task"
 
 local M = {}
 
@@ -24,6 +25,7 @@ local GOSSIP_ROUNDS = 10
 local LINGER = 5 -- seconds for which a member without a connection is dialed
 local FIRST_SEARCH = 10 -- seconds at most, after the seeds have been looked up
 local CONNECT_BACK = 5 -- seconds for which a member that was ready alone stays ready while its first peer dials it
+local CONFIRM, POLL = 10, 0.05 -- seconds for which a deploy waits for the visits of the seeds, and between two looks
 local SETTLE = 0.05 -- seconds in which changes share one call of `on_members`
 
 ---@class lunode.node.custom.discovery: lunode.node.custom.finder
@@ -271,9 +273,13 @@ function methods:suspicion()
 end
 
 ---Why this member must not commit a deploy: the release would later spread, without a trial, to the members that it
----does not reach.
+---does not reach. In a task: just after the loss of a member, it waits for the visits that tell.
 ---@return string?
 function methods:isolation()
+  local deadline = loop.now() + CONFIRM
+  while self:suspicion() and self.seeds:is_confirming() and loop.now() < deadline do
+    task.sleep(POLL)
+  end
   local suspicion = self:suspicion()
   if not suspicion then
     return self:exclusion()

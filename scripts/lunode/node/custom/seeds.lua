@@ -183,6 +183,17 @@ function methods:doubt()
   end
 end
 
+---Whether an indirect address does not count as reached yet, although no visit has failed since it last did.
+---@return boolean
+function methods:is_confirming()
+  for _, place in pairs(self.places) do -- in any order
+    if place.is_indirect and place.visits == 0 and not is_reached(self, place) then
+      return true
+    end
+  end
+  return false
+end
+
 ---Keeps visiting the address of a member that is no longer dialed.
 ---@param address string
 ---@param refusal string?  why it has refused this member
