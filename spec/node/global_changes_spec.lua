@@ -68,6 +68,25 @@ describe("the changes of the globals", function()
     changes:keep()
   end)
 
+  it("are made again for the next code if they lead to an open store, whose lock stays held", function()
+    local store <close> = assert(require("lunode.store").open(tmp.dir() .. "/geo"))
+    change(function() shared.app, shared.guarded = { stores = { store } }, true end)
+    changes:undo()
+    assert.is_nil(shared.app)
+    changes = global_changes.new()
+    change(function() assert.same({ store, true }, { shared.app.stores[1], shared.guarded }) end)
+    changes:keep()
+  end)
+
+  it("are not made again for a file that was open before, or that has replaced another", function()
+    local file <close> = assert(io.open(tmp.dir() .. "/audit", "w"))
+    shared.file = io.stdout
+    change(function() shared.out, shared.file = io.stderr, file end)
+    changes:undo()
+    changes = global_changes.new()
+    change(function() assert.is_nil(shared.out) end)
+  end)
+
   it("stay where they have replaced a file", function()
     shared.file = io.stdout
     change(function() shared.file = io.stderr end)
@@ -129,6 +148,16 @@ describe("on a real member,", function()
     write('_G.require "once" assert(ONCE)', NODE)
     run(0, "reload", "--dry-run", "data")
     run(0, "reload", "data")
+  end)
+
+  it("a deploy gets the log that its dry run has opened", function()
+    local NODE = 'require("lunode.node").define { name = "s", start = function(self) self:serve {} end }'
+    write("", NODE)
+    start()
+    write('_G.audit = _G.audit or assert(require("lunode.log").open "audit")', NODE)
+    run(0, "reload", "--dry-run", "data")
+    assert.equal("nil\n", run(0, "attach", "data", "-e", "_G.audit"))
+    run(0, "deploy", "--directory", "s.lua", "data")
   end)
 
   it("a deploy keeps what the check has set up only once", function()

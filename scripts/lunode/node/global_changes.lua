@@ -3,9 +3,9 @@
 --
 -- The changes are found by comparing copies of the tables that `_G` leads to. Upvalues are not compared.
 --
--- Some effects of a top level cannot be undone: a module that the process has loaded, an open socket, a flag in
--- `package.loaded`. A script that guards its changes with these would not make them a second time. So the changes of
--- such code are only hidden from the running code, and are made again for the next code that loads.
+-- Some effects of a top level cannot be undone: a module that the process has loaded, an open socket or store, a flag
+-- in `package.loaded`. A script that guards its changes with these would not make them a second time, or could not. So
+-- the changes of such code are only hidden from the running code, and are made again for the next code that loads.
 
 -- luacheck: read globals _G debug.getmetatable debug.setmetatable package.loaded
 local collections = require "lunode.collections"
@@ -92,16 +92,16 @@ local function process_tables()
 end
 
 -- Breadth first, and only whole levels, so that the result does not depend on the order of `next`.
-local function copy_reachable(is_seen)
-  local copies, level, total = {}, { _G, debug.getmetatable "" }, 0
-  is_seen[_G] = true
+-- Also returns whether it has met a file, a store or another userdata to be closed, which was not in `is_seen`.
+local function copy_reachable(level, is_seen)
+  local copies, total, has_object = {}, 0, false
   while level[1] do
     local found, deeper = {}, {}
     for _, target in ipairs(level) do
       local copy = copy_of(target)
       found[#found + 1], total = copy, total + (copy and #copy.keys or 0)
       if total > MAX_TOTAL then
-        return copies
+        return copies, has_object
       end
     end
     for _, copy in ipairs(found) do
@@ -110,12 +110,15 @@ local function copy_reachable(is_seen)
         local value = copy.values[key]
         if type(value) == "table" and not (is_seen[value] or is_lunode_object(value)) then
           is_seen[value], deeper[#deeper + 1] = true, value
+        elseif type(value) == "userdata" and not is_seen[value] then
+          is_seen[value] = true
+          has_object = has_object or rawget(debug.getmetatable(value) or {}, "__close") ~= nil
         end
       end
     end
     level = deeper
   end
-  return copies
+  return copies, has_object
 end
 
 -- Calls `fn(key, old, new)` for each key whose value differs from the copy's.
@@ -138,12 +141,25 @@ local function each_difference(copy, fn)
 end
 
 -- Code that replaces a file or a socket has probably closed the old one, so the running code needs the new one.
-local function note_differences(self, copy, is_lasting)
+local function note_differences(list, copy)
   each_difference(copy, function(key, old, new)
     if not (type(old) == "userdata" or type(old) == "table" and is_lunode_object(old)) then
-      self.list[#self.list + 1] = { target = copy.target, key = key, old = old, new = new, is_lasting = is_lasting }
+      list[#list + 1] = { target = copy.target, key = key, old = old, new = new, is_lasting = false }
     end
   end)
+end
+
+-- A store or a log is no handle of the loop, and is not closed with the code. Its lock would fail the next code.
+local function leads_to_open_object(list, script, is_seen)
+  local values = {}
+  for _, change in ipairs(list) do
+    values[#values + 1] = change.new
+  end
+  for _, resource in ipairs(script.resources.opened) do
+    is_seen[resource.object or false] = true
+  end
+  local _, has_object = copy_reachable({ values }, is_seen)
+  return has_object
 end
 
 -- Returns a function that tells whether the code has had an effect outside of the globals since this call.
@@ -180,18 +196,24 @@ end
 ---@param state table?  that keeps its changes, even if a global leads to it
 ---@return table
 function methods:watch(script, state)
-  local ignored, outer = process_tables(), watched
-  ignored[state or package] = true
+  local is_seen, outer = process_tables(), watched
+  is_seen[_G], is_seen[state or package] = true, true
   if hidden then
     adopt_hidden(self, hidden.list)
   end
-  local copies, has_effect = copy_reachable(ignored), watch_effects(script, state)
+  local copies = copy_reachable({ _G, debug.getmetatable "" }, is_seen)
+  local has_effect = watch_effects(script, state)
   watched = copies
   return setmetatable({}, { __close = function()
     watched = outer
-    local is_lasting = has_effect()
+    local list = {}
     for _, copy in ipairs(copies) do
-      note_differences(self, copy, is_lasting)
+      note_differences(list, copy)
+    end
+    local is_lasting = has_effect() or leads_to_open_object(list, script, is_seen)
+    for _, change in ipairs(list) do
+      change.is_lasting = is_lasting
+      self.list[#self.list + 1] = change
     end
   end })
 end
