@@ -26,13 +26,21 @@ return require("lunode.node").define { name = "test", start = function(self)
       return seen
     end,
     get = function() return raft:read() and data.sum end,
+    race = function() -- the leader reads while a command is on its way to the followers
+      if not raft:is_leader() then return end
+      require("lunode.task").sleep(1)
+      raft:propose("1", function() end)
+      require("lunode.task").sleep(0.02)
+      local ok, err = raft:read()
+      return ok and data.sum or err.code
+    end,
   }
 end }]]
 
 -- The old handler reads after the reload, after a command without effect, and twice after one with an effect.
-local function watch(place)
+local function watch(place, script)
   local world, path, seen, sum = sim.new { seed = 1, compare = false }, tmp.dir() .. "/node.lua", nil, nil
-  tmp.write(path, SCRIPT:format(place))
+  tmp.write(path, script or SCRIPT:format(place))
   local cluster = world:cluster(path, 3)
   world:run(4)
   world:node("client", function()
@@ -61,5 +69,29 @@ describe("a read of replaced code", function()
 
   it("succeeds if both machines keep their data in self.state", function()
     assert.same({ 1, 1, 6, 6 }, watch "self.state")
+  end)
+
+  it("succeeds with `cancel_reads = false`, for a handler that finds the new variables in self.state", function()
+    local script = SCRIPT:format("{} self.state.data = data"):gsub("ok and data", "ok and self.state.data")
+    assert.same({ 1, 1, 6, 6 }, watch(nil, (script:gsub("forward =", "cancel_reads = false, %0"))))
+  end)
+
+  it("succeeds if it was in flight at the reload, and the variables lack only later commands", function()
+    local world, path, sums = sim.new { seed = 1 }, tmp.dir() .. "/node.lua", {}
+    tmp.write(path, SCRIPT:format "{}")
+    local cluster = world:cluster(path, 3)
+    world:run(4)
+    world:node("client", function()
+      for i = 1, 3 do
+        local peer = require("lunode.rpc").peer(("n%d:7000"):format(i))
+        require("lunode.task").spawn(function() table.insert(sums, (peer:call "race")) end)
+      end
+    end)
+    world:run(0.5)
+    world:fault { kind = "latency", nodes = { "n1", "n2", "n3" }, latency = 0.1, duration = 5 }
+    world:run(0.58)
+    assert(cluster:reload())
+    world:run(2)
+    assert.same({ 0 }, sums)
   end)
 end)

@@ -1,5 +1,5 @@
 -- A state machine whose code a reload has replaced. Handlers of that code may still be running, and they see its
--- variables, which no entry changes any more. So their reads succeed only while those variables have the current state.
+-- variables, which no entry changes any more. So their reads succeed only if those variables have what the read needs.
 
 local errors = require "lunode.rpc.errors"
 local hash = require "lunode.hash"
@@ -13,6 +13,7 @@ local REPLACED = "a reload has replaced this handler's code, and its state machi
 ---@field private driver lunode.raft.driver
 ---@field private callbacks lunode.node.machine?
 ---@field private store lunode.store_handle?  that it was given last
+---@field private applied integer  the last entry that its variables are known to have
 ---@field private digest integer?  of its snapshot at the switch
 ---@field private changes integer  the number of changes of the state that it is known to have
 ---@field private is_shared boolean?  whether its state follows that of the new machine; nil: not known yet
@@ -31,7 +32,7 @@ end
 function M.new(driver, callbacks, parts, changes)
   return setmetatable({
     driver = driver, callbacks = callbacks, store = driver.store, digest = parts and digest_of(parts),
-    changes = changes, is_shared = nil,
+    applied = driver.applied, changes = changes, is_shared = nil,
   }, metatable)
 end
 
@@ -50,8 +51,12 @@ end
 
 ---Why a read of this machine's code must fail.
 ---@param changes integer  as for `new`, now
+---@param index integer  the read index
 ---@return lunode.rpc.error?
-function methods:refusal(changes)
+function methods:refusal(changes, index)
+  if index <= self.applied and self.store == self.driver.store then
+    return nil -- the later commands are concurrent with the read
+  end
   if self.digest and self.is_shared == nil and changes ~= self.changes then
     local ok, is_shared = pcall(self.compare, self)
     self.changes, self.is_shared = changes, ok and is_shared

@@ -12,24 +12,26 @@ local METHODS = {
 }
 
 local function read(driver, owned, refuse_read, fn)
-  local function check(ok, err)
-    local refusal = ok and refuse_read()
+  local function check(index, err)
+    local refusal = index and refuse_read(index)
     if refusal or err then
       return nil, refusal or err
     end
-    return ok
+    return index and true
   end
   if not fn then
-    return check(driver:read())
+    return check(driver:read_indexed())
+  elseif type(fn) ~= "function" then
+    return driver:read(fn) -- which raises the error
   end
-  return driver:read(owned(type(fn) ~= "function" and fn or function(ok, err)
-    return fn(check(ok, err))
+  return driver:read_indexed(owned(function(index, err)
+    return fn(check(index, err))
   end))
 end
 
 ---@param driver lunode.raft.driver
 ---@param owned? fun(fn: function?): function?  replaces each callback that the script passes
----@param refuse_read? fun(): lunode.rpc.error?  with `owned`: why the caller would not see the current state
+---@param refuse_read? fun(index: integer): lunode.rpc.error?  with `owned`: why the caller would not see that entry
 ---@return lunode.raft.driver
 function M.new(driver, owned, refuse_read)
   local facade = owned and {

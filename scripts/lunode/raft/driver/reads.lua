@@ -23,6 +23,7 @@ local call = requests.call
 ---@field confirmed table[]  lists with the `index` that they wait for
 ---@field refused any[]  to be asked again
 ---@field last_id integer
+---@field answered integer  the read index of the callbacks that are being called
 ---@field timer lunode.timer?  while any read waits
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.reads" }
@@ -34,7 +35,7 @@ local metatable = { __index = methods, __name = "lunode.raft.reads" }
 function M.new(control, health, applier)
   return setmetatable({
     control = control, health = health, applier = applier, fresh = {}, asked = {}, confirmed = {}, refused = {},
-    last_id = 0, timer = nil, patience = PATIENCE * control.options.election_timeout,
+    last_id = 0, answered = 0, timer = nil, patience = PATIENCE * control.options.election_timeout,
   }, metatable)
 end
 
@@ -128,6 +129,13 @@ function methods:add(deadline, fn)
   end
 end
 
+---As `add`, but `fn` gets the read index.
+---@param deadline number
+---@param fn fun(index: integer?, err: lunode.rpc.error?)
+function methods:add_indexed(deadline, fn)
+  self:add(deadline, function(ok, err) fn(ok and self.answered, err) end)
+end
+
 ---Calls `fn` once an index that is known to be committed is applied.
 ---@param index integer
 ---@param fn fun(ok: true?, err: lunode.rpc.error?)
@@ -180,6 +188,7 @@ function methods:answer(applied)
     end
     if list.index <= applied then
       for i = 1, #list, 2 do
+        self.answered = list.index
         call(list[i], true)
       end
     elseif list[1] then
