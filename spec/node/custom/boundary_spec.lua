@@ -34,14 +34,40 @@ local function find_leader()
   end
 end
 
-local function count_switches(member)
+-- Each switch blocks the member for `seconds`.
+local function count_switches(member, seconds)
   local releases, counter = run.runtimes[member.node].releases, { n = 0 }
   local switch = releases.deployer.switch
   function releases.deployer.switch(...)
     counter.n = counter.n + 1
+    member.node.loop.lag = member.node.loop.lag + (seconds or 0)
     return switch(...)
   end
   return counter
+end
+
+-- After each switch, the member waits for the writes of `start` to its own store.
+local function delay_sync(member, seconds)
+  run.runtimes[member.node].track_writes = function()
+    return function() member.node:require("lunode.task").sleep(seconds) end
+  end
+end
+
+-- A client writes through the leader from now on, and notes its slowest write.
+local function keep_writing()
+  local writes, address = { slowest = 0 }, find_leader().host .. ":7000"
+  world:node("writer", function()
+    local task, peer = require "lunode.task", require("lunode.rpc").peer(address, { timeout = 60 })
+    task.spawn(function()
+      while true do
+        local began = world.now
+        peer:call("append", { "other", " " })
+        writes.slowest = math.max(writes.slowest, world.now - began)
+        task.sleep(0.1)
+      end
+    end)
+  end)
+  return writes
 end
 
 describe("a deploy of a machine", function()
@@ -54,6 +80,66 @@ describe("a deploy of a machine", function()
     assert.equal(0, run:deploy(run:new_app()))
     run:check()
     assert.same({ { n = 2 }, { n = 2 }, { n = 2 } }, counters)
+  end)
+
+  it("runs `start` once on each member, although it takes longer than one hold", function()
+    local counters = {}
+    for i, member in ipairs(members) do
+      counters[i] = count_switches(member, 4.5)
+    end
+    keep_writing()
+    assert.equal(0, run:deploy(run:new_app(), QUIET))
+    assert.same({ { n = 1 }, { n = 1 }, { n = 1 } }, counters)
+  end)
+
+  it("keeps holding on a leader whose `start` blocks it, and then waits for the disk", function()
+    local leader = find_leader()
+    local counter = count_switches(leader, 4.5)
+    delay_sync(leader, 0.01)
+    for _, member in ipairs(members) do
+      driver_of(member).core.options.election_timeout = 10 -- so that it stays the leader
+    end
+    world:run(1)
+    keep_writing()
+    assert.equal(0, run:deploy(run:new_app(), QUIET))
+    assert.equal(1, counter.n)
+  end)
+
+  it("releases the writes within five seconds if the command hangs during a slow `start`", function()
+    local follower = find_leader() == members[1] and members[2] or members[1]
+    local counter, writes = count_switches(follower, 8), keep_writing()
+    run:deploy(run:new_app(), { is_quiet = true, on_start = function(command)
+      assert(world:run_until(function() return counter.n == 1 end))
+      world:run(0.7)
+      world:fault { kind = "pause", nodes = { command }, duration = 6 }
+      world:run(6.1)
+    end })
+    assert.is_true(writes.slowest > 4 and writes.slowest < 0.7 + 5, writes.slowest)
+  end)
+
+  it("gives the new code no earlier entry while the writes of its `start` are being synced", function()
+    local follower = find_leader() == members[1] and members[2] or members[1]
+    local counter = count_switches(follower)
+    delay_sync(follower, 6)
+    keep_writing()
+    run:deploy(run:new_app(), { is_quiet = true, on_start = function(command)
+      assert(world:run_until(function() return counter.n == 1 end))
+      world:fault { kind = "pause", nodes = { command }, duration = 5 }
+      world:run(5.1)
+    end })
+    run:check()
+  end)
+
+  it("delays a write by only one member's switch with --no-hold, and warns", function()
+    for _, member in ipairs(members) do
+      count_switches(member, 0.4)
+    end
+    local writes = keep_writing()
+    local code, output = lunode(apps.files(run.kind, run:new_app { weight = 0 }), "--no-hold", apps.SCRIPT)
+    assert.equal(0, code, output)
+    assert.matches("%-%-no%-hold.*acknowledged writes may change", output)
+    world:run(1)
+    assert.is_true(writes.slowest < 0.9, writes.slowest)
   end)
 
   it("holds no write after its commit", function()

@@ -220,6 +220,9 @@ local function watch_calls(self, node, rpc)
     local peer, command = open(address, ...), self.commands[node]
     local function call(_, method, args, ...)
       local step = method == "release" and args[1] or method
+      while command.is_stalled do -- its other tasks hang too
+        node:require("lunode.task").sleep(0.05)
+      end
       command.may_commit = command.may_commit or step == "commit" or step == "reload"
       if not (command.is_quiet or step == "progress") then
         self.world:at(self.world.now, self.start_calls, self)

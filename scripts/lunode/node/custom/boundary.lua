@@ -56,7 +56,7 @@ end
 function methods:has_right_code()
   local member, logged = self.member, self.driver:applied_release()
   local staged = member.staged
-  if staged and staged.undo then
+  if staged and staged.undo and member:running() == staged.name then
     return not staged.has_boundary or name_of(logged) == staged.name
   end
   if self.is_back then -- after a deploy without a leader, the log can use a higher version before it names the release
