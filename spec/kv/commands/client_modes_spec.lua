@@ -465,7 +465,7 @@ describe("what takes long", function()
 
   it("MODULE HELP, which the error of another subcommand names, lists LIST", function()
     assert.matches("Try MODULE HELP", client:err("MODULE", "LOAD", "x"))
-    assert.equal("LIST", client("MODULE", "HELP")[2])
+    assert.equal("LIST", client("MODULE", "HELP")[2].ok)
     client "MULTI"
     assert.matches("not allowed inside a transaction", client:err("MODULE", "HELP"))
     client "DISCARD"
