@@ -47,6 +47,15 @@ local function write(case, role)
     world:run(0.5)
     world:fault { kind = "disk_stall", duration = case.stall }
   end
+  if case.cut_off then
+    world:run(0.5)
+    for _, name in ipairs { "n1", "n2", "n3" } do
+      if name ~= member(world, "leader") and name ~= address:match "%w+" then
+        world:fault { kind = "isolate", nodes = name, duration = case.cut_off }
+        break
+      end
+    end
+  end
   world:run_until(function() return left == 0 end, 200)
   assert.same({ ok = case.clients * (case.rounds + 1 - (case.first or 1)) }, counts)
 end
@@ -59,6 +68,9 @@ for _, role in ipairs { "leader", "follower" } do
       ["of a burst on slow disks"] = { disk = 0.2, timeout = 1, clients = 30, bytes = 100000, rounds = 1 },
       ["if only the leader's disk is slow"] = {
         disk = 0.15, slow = "leader", timeout = 1, clients = 20, bytes = 10000, rounds = 8,
+      },
+      ["on slow disks while another follower is cut off"] = {
+        disk = 0.15, cut_off = 2, timeout = 1, clients = 20, bytes = 10000, rounds = 12,
       },
       ["soon after slow disks have stalled"] = {
         disk = 0.15, stall = 0.9, timeout = 1, clients = 20, bytes = 10000, rounds = 12, first = 6,
