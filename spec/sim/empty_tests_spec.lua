@@ -201,12 +201,15 @@ describe("an empty test", function()
   end)
 
   it("passes with the allow that its failure names", function()
-    local text = PRELUDE .. [[sim_it("a", { seeds = 1, strict = true, %s }, function(world)
-      cut(world, idle, { { "a" }, { "b" } })
-    end)]]
-    local code, out = kit.run(text:format "")
-    assert.equal(1, code)
-    kit.passes(text:format((assert(out:match "allow = %b{}", out))), "1 passed")
+    local text = PRELUDE .. [[sim_it("a", { seeds = 3, strict = true, %s }, function(world) %s end)]]
+    for _, body in ipairs {
+      [[cut(world, idle, { { "a" }, { "b" } })]],
+      [[local h = require("lunode.sim.history").new() h:ok(h:invoke(1, "read", "x"), 5) h:check "register"]],
+    } do
+      local code, out = kit.run(text:format("", body))
+      assert.equal(1, code)
+      kit.passes(text:format(assert(out:match "allow = %b{}", out), body), "1 passed")
+    end
   end)
 
   it("fails a strict run if it is skipped as a library, and may be the project's own", function()

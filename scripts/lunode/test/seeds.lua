@@ -174,10 +174,10 @@ local function summary(result, kind, name, cpu)
   }
 end
 
--- The longest phrase of a warning, which as a Lua pattern matches itself.
+-- The longest phrase of a warning, which as a Lua pattern matches itself. Its counts vary with the number of seeds.
 local function pattern_of(warning)
   local longest = ""
-  for phrase in warning:gmatch "%w[%w_ ]*%w" do
+  for phrase in warning:gmatch "%a[%a_ ]*%a" do
     longest = #phrase > #longest and phrase or longest
   end
   return longest
