@@ -38,7 +38,7 @@ return require("lunode.node").define { name = "test", start = function(self)
 end }]]
 
 -- The old handler reads after the reload, after a command without effect, and twice after one with an effect.
-local function watch(place, script)
+local function watch(place, script, refused)
   local world, path, seen, sum = sim.new { seed = 1, compare = false }, tmp.dir() .. "/node.lua", nil, nil
   tmp.write(path, script or SCRIPT:format(place))
   local cluster = world:cluster(path, 3)
@@ -56,7 +56,8 @@ local function watch(place, script)
     end)
   end)
   world:run(1)
-  assert(cluster:reload())
+  tmp.write(path, refused or tmp.read(path))
+  assert.equal(not refused, cluster:reload() or false)
   assert(world:run_until(function() return seen end, 20))
   assert.equal(6, sum)
   return seen
@@ -73,7 +74,9 @@ describe("a read of replaced code", function()
 
   it("succeeds with `cancel_reads = false`, for a handler that finds the new variables in self.state", function()
     local script = SCRIPT:format("{} self.state.data = data"):gsub("ok and data", "ok and self.state.data")
-    assert.same({ 1, 1, 6, 6 }, watch(nil, (script:gsub("forward =", "cancel_reads = false, %0"))))
+    script = script:gsub("forward =", "cancel_reads = false, %0")
+    assert.same({ 1, 1, 6, 6 }, watch(nil, script))
+    assert.same({ 1, 1, 6, 6 }, watch(nil, script, (script:gsub("self:serve", "error 'a typo' %0"))))
   end)
 
   it("succeeds if it was in flight at the reload, and the variables lack only later commands", function()
