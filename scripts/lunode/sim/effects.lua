@@ -120,7 +120,8 @@ function M.note_applied(world, effect)
   if rule.at_start or rule.is_lasting then -- these do not wait for something that a program could avoid
     return
   end
-  for _, subject in ipairs(fault.links and fault.links[1] and fault.links or fault.nodes) do
+  local has_links = fault.links and fault.links[1]
+  for _, subject in ipairs(has_links and fault.links or fault.nodes) do
     if M.is_running(subject) then
       table.insert(effect.covered, (subject.from or subject).node or subject)
     end
