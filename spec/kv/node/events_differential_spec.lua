@@ -92,6 +92,14 @@ describe("keyspace events", function()
     assert.equal("", table.concat(failures, "\n\n"))
     assert.is_true(count > 1000 and any > 300)
   end)
+
+  it("are those of redis-server if PFADD changes a sketch, and then finds that it is damaged", function()
+    local sequence = {
+      { "PFADD", "b", "element:92813" }, { "SETRANGE", "b", "50000", "\0\xff" },
+      { "PFADD", "b", "00", "element:19901", "10" },
+    }
+    assert.same(events_of(redis.reference(), sequence), events_of(lunode.kv(), sequence))
+  end)
 end)
 
 -- ---- channels

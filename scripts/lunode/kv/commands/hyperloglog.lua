@@ -30,14 +30,16 @@ local function add(ctx, args)
   local row, old = db:find(key)
   local value = strings.inline(db, old) or EMPTY
   local changed, damaged = hll.add(value, start_in(db, value), args, 2)
-  if changed or not old then
+  local is_written = changed or not old
+  if is_written then
     db:put(row, old, changed or value)
-    ctx:notify("$", "pfadd", key)
   end
   if damaged then
-    return DAMAGED -- what came before in it counts, as in Redis
+    return DAMAGED -- as in Redis, the earlier elements stay, and there is no event
+  elseif is_written then
+    ctx:notify("$", "pfadd", key)
   end
-  return (changed or not old) and 1 or 0
+  return is_written and 1 or 0
 end
 
 command.command("PFADD", {
