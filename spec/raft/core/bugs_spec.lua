@@ -21,15 +21,10 @@ local FEW = {
   ["reading before the term's first entry is committed"] = { "^linearizability: read %d+ at n%d+ may miss entry", 5 },
 }
 
--- The first seed that violates an invariant, and the violation. A Lua error, which has a traceback, does not count.
-local function hunt(bug)
-  local model = load_with(bug) "spec.raft.model"
-  for seed = 1, SEEDS do
-    local violation = model.run(seed, { seconds = SECONDS }).violation
-    if violation and not violation:find("stack traceback:", 1, true) then
-      return seed, (violation:gsub("\n.*", ""))
-    end
-  end
+-- A Lua error, which has a traceback, does not count.
+local function violates_invariant(model, seed)
+  local violation = model.run(seed, { seconds = SECONDS }).violation
+  return violation and not violation:find("stack traceback:", 1, true)
 end
 
 describe("the bug bank", function()
@@ -103,16 +98,20 @@ describe("the swarm", function()
   end
 
   it(("finds at least %d bugs of the bank with %d seeds each"):format(AT_LEAST, SEEDS), function()
-    local found = 0
-    for _, bug in ipairs(bank) do
-      local seed, violation
-      if bug.swarm ~= false then
-        seed, violation = hunt(bug)
-      end
-      found = found + (seed and 1 or 0)
-      io.write(("%-75s %s\n"):format(bug.name, seed and ("seed %d: %s"):format(seed, violation) or "-"))
+    local models, found = {}, {}
+    for i, bug in ipairs(bank) do
+      models[i] = bug.swarm ~= false and load_with(bug) "spec.raft.model"
     end
-    io.write(("%d of %d found\n"):format(found, #bank))
-    assert.is_true(found >= AT_LEAST)
+    for seed = 1, SEEDS do -- all bugs in turn, so that those which no seed finds do not take most of the time
+      for i, bug in ipairs(bank) do
+        if models[i] and violates_invariant(models[i], seed) then
+          models[i], found[#found + 1] = false, bug.name
+        end
+      end
+      if #found >= AT_LEAST then
+        return
+      end
+    end
+    error("it has found only these:\n" .. table.concat(found, "\n"))
   end)
 end)
