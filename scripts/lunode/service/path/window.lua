@@ -10,6 +10,7 @@ local loop = require "lunode.loop"
 local M = {}
 
 M.MIN, M.MAX = 32 << 10, 16 << 20 -- bytes; the delay of fewer probably has another cause
+M.BUSY = 4 << 10 -- bytes in flight that can keep a link busy
 local MIN_ITEMS = 2 -- in flight, whatever their size
 local SHARE, MAX_SHARE = 1 / 4, 1 / 2 -- of a timeout: the permitted latency, and what a slow disk can raise it to
 local POLL = 0.005 -- seconds between two looks at the backlog of a link

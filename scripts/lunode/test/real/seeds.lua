@@ -49,7 +49,10 @@ local function is_excused(self, warning, count)
     return false
   elseif warning:find "^no seed reached: " or warning:find "^in every seed, the requested fault " then
     local declared = self.options.seeds or seeds.DEFAULT_SEEDS
-    return not options_of_run.seeds or count < (type(declared) == "table" and #declared or declared)
+    if type(declared) == "table" then
+      declared = #declared
+    end
+    return not options_of_run.seeds or count < declared
   end
   return warning:find(explore.SHARES_DATA, 1, true) ~= nil
 end
