@@ -232,11 +232,12 @@ static void report_c_function(unsigned callback) {
         exit_now();
 }
 
-static void report(unsigned callback, bool is_blocked) {
+static void report(unsigned callback, bool is_blocked, int64_t computed) {
     int due_at = watch.due_at;
     if (due_at == 0)
         watch.due_at = due_at = watch.held;
-    if (!is_blocked)
+    /* A line that runs briefly after a long wait has not caused the stall. */
+    if (!is_blocked && (computed >= FIRST || computed >= watch.held / 2))
         request_hook();
     if (watch.held - due_at >= IN_C)
         report_c_function(callback);
@@ -268,7 +269,7 @@ static bool await_tick(unsigned *last, int *quiet) {
 static void *run_watch(void *arg) {
     unsigned seen = 0, last = 0;
     int quiet = 0;
-    int64_t held = 0, cpu = 0, signalled = 0, deadline = 0, latest = 0, now = 0;
+    int64_t held = 0, waited = 0, cpu = 0, signalled = 0, deadline = 0, latest = 0, now = 0;
     while (await_tick(&last, &quiet)) {
         unsigned callback = watch.running->callback;
         if (callback != seen)
@@ -281,7 +282,7 @@ static void *run_watch(void *arg) {
         if (callback != seen) {
             seen = callback;
             held = signalled = TICK; /* on average, half a tick is missed at each end */
-            deadline = 0;
+            waited = deadline = 0;
             watch.next = FIRST;
             watch.due_at = 0;
             watch.must_exit = false;
@@ -289,6 +290,7 @@ static void *run_watch(void *arg) {
         }
         long call = blocking_call();
         held += call >= 0 ? TICK : cpu - before;
+        waited += call >= 0 ? TICK : 0;
         unsigned signals = ln_signal_pending(SIGTERM) + ln_signal_pending(SIGINT);
         if (deadline == 0) {
             deadline = now + AFTER_SIGNAL;
@@ -306,7 +308,7 @@ static void *run_watch(void *arg) {
         watch.held = held < INT32_MAX / 2 ? (int)held : INT32_MAX / 2;
         watch.running->stalled = callback;
         if (watch.must_exit || held >= watch.next)
-            report(callback, call >= 0);
+            report(callback, call >= 0, held - waited);
     }
     delete_timer();
     return arg;

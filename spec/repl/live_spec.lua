@@ -218,6 +218,16 @@ describe("the stall log", function()
     assert.matches("own.lua:1", node.eval "stalls()")
   end)
 
+  it("names the line that has waited, and not a short computation after it", function()
+    local node = start(KINDS.script)
+    tmp.write(node.dir .. "/own.lua", [[os.execute "sleep 0.5"
+      local ends = os.clock() + 0.04 repeat until os.clock() > ends
+      io.stderr:write "computed"]])
+    node.eval 'local fn = loadfile "own.lua" package.loaded["lunode.loop"].timer(0.1, fn)'
+    node.logs "computed"
+    assert.matches("ago +own.lua:1\n", node.eval "stalls()")
+  end)
+
   it("is off with LUNODE_STALL_LOG=no", function()
     local node = start(KINDS.script, { LUNODE_STALL_LOG = "no" })
     node.eval 'package.loaded["lunode.loop"].timer(0, function() os.execute "sleep 0.3; echo waited >&2" end)'
