@@ -7,4 +7,5 @@ local FILES = programs.OLD_GUIDES .. programs.OLD_TUTORIALS .. [[
 
 programs.describe { commit = "b12de32b", files = FILES, exceptions = {
   ["the second tutorial does what it says"] = programs.SEED,
+  [programs.CLUSTER_PAGE] = "it recovers a killed member without waiting until it has exited, as later pages do",
 } }
