@@ -7,7 +7,7 @@ libyyjson-dev|libyajl-dev libllhttp-dev|node-llhttp'
 lint_packages='clang-format clang-tidy libraft-dev libuv1-dev lua-check shellcheck'
 test_packages='curl git libcmocka-dev lua-busted lua5.4 openssl redis-server redis-tools strace tmux tzdata'
 peer_packages="chromium dnsmasq-base e2fsprogs etcd-server g++ haproxy iproute2 libhiredis-dev librocksdb-dev lua-cjson lua-lpeg lua-penlight lua-redis
-lua-argparse lua-basexx lua-binaryheap lua-fifo lua-inspect lua-logging
+lua-argparse lua-basexx lua-binaryheap lua-fifo lua-inspect lua-logging lua-luaossl
 lua-sec lua-socket lua-sql-sqlite3 luarocks neovim nginx openssh-server prometheus-redis-exporter python3-msgpack python3-redis python3-rq
 postgresql python3-aiosmtpd python3-cryptography python3-jwt python3-snappy python3-websockets ruby-beaneater ruby-sidekiq systemd
 tinyproxy-bin xfsprogs zsh promtool|prometheus"
