@@ -6,9 +6,11 @@ luals=$root/build/luals/bin/lua-language-server
 
 # The checker sorts its checks by their measured time, and what it infers for a cycle of types depends on the check that
 # asks first. Sorted by name, they give the same verdict on a busy machine.
-order_luals_checks() {
-	sed -i 's/return time1 < time2/return a < b/' \
-		build/luals/libexec/lua-language-server/script/core/diagnostics/init.lua
+# It also forgets the files of all modules whenever it opens or parses one, and spends most of its time finding them again.
+patch_luals() {
+	set -- build/luals/libexec/lua-language-server/script
+	sed -i 's/return time1 < time2/return a < b/' "$1/core/diagnostics/init.lua" &&
+		sed -i '/^files.watch(function (_ev/a if _ev == "open" or _ev == "compile" then return end' "$1/workspace/require-path.lua"
 }
 
 # Fails, and prints the reason, if the type checker is not available.
@@ -17,7 +19,7 @@ install_luals() {
 	if [ -z "${LUNODE_NO_INSTALL:-}" ] && command -v micromamba >/dev/null; then
 		rm -rf build/luals
 		timeout 180 micromamba create -q -y -p "$root/build/luals" --override-channels -c conda-forge \
-			"lua-language-server=$luals_version" </dev/null && order_luals_checks && return
+			"lua-language-server=$luals_version" </dev/null && patch_luals && return
 	fi
 	luals=$(command -v lua-language-server) && return
 	echo "lua-language-server $luals_version is missing; put it on PATH, or install micromamba so that ./dev can get it"
