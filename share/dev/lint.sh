@@ -73,9 +73,10 @@ lint_manual() {
 }
 
 # Without the training and the tests, which the other builds have run. These flags halve the time to compile, and keep
-# the hardening, which needs some optimization.
+# the hardening, which needs some optimization. Nobody downloads these packages, so their size does not matter.
 lint_package() {
-	DEB_BUILD_OPTIONS='nopgo nocheck' DEB_CFLAGS_APPEND='-O1 -g1' LUNODE_DEV_LOG=build/package.log ./dev package
+	DEB_BUILD_OPTIONS='nopgo nocheck' DEB_CFLAGS_APPEND='-O1 -g1' DPKG_DEB_COMPRESSOR_LEVEL=0 \
+		LUNODE_DEV_LOG=build/package.log ./dev package
 }
 
 # The exit code of a linter that cannot run here. Its last line of output is the reason.
