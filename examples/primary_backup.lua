@@ -1,5 +1,5 @@
 -- One value on two nodes: the primary has each operation confirmed by the backup, which takes over when the primary
--- stops responding. docs/testing.md shows how a network partition breaks this, and how the witness prevents it.
+-- stops responding. docs/guide/histories.md shows how a partition breaks this, and how the witness prevents it.
 --
 --   lunode up examples/primary_backup.lua --members 2     n1 is the primary, n2 the backup
 --   lunode up examples/primary_backup.lua --members 3     n3 is the witness

@@ -1,5 +1,5 @@
 -- Deterministic simulation and fault injection. A world runs unmodified node scripts in virtual time, on a simulated
--- network and disks; its seed determines all faults and recoveries. Guide: docs/testing.md.
+-- network and disks; its seed determines all faults and recoveries. Guide: docs/guide/simulation.md.
 --
 --   local sim = require "lunode.sim"
 --   local world = sim.new { seed = 7 }

@@ -66,8 +66,7 @@ end
 
 ---Defines a test that runs on real processes, in a network of its own. It has the options of `sim_it`, and one seed by
 ---default. Its world also takes any command: `world:node(name, words, options)`, and
----`world:cluster(function(node, members) return words end, count, options)`. Guide: docs/guide/real.md. All that the
----world supports: docs/details/real.md.
+---`world:cluster(function(node, members) return words end, count, options)`. Guide: docs/guide/real.md.
 ---@param name string
 ---@param options? lunode.test.sim_options
 ---@param fn fun(world: lunode.test.real.world)

@@ -201,7 +201,7 @@ describe("the simulator's", function()
   end)
 
   it("differences and refusals are those in the manual", function()
-    local section = tmp.read("docs/details/simulation.md"):match "\n## Differences from a real process\n(.-)\n## "
+    local section = tmp.read("docs/guide/simulation.md"):match "\n## Differences from a real process\n(.-)\n## "
     local listed = {}
     for cell in section:gmatch "\n|([^|]*)|" do
       for name in cell:gmatch "`(.-)`" do

@@ -8,7 +8,9 @@ local tmp = require "lunode.test.tmp"
 
 local TREE = lunode.bin:gsub("/bin/[^/]*$", "")
 
-for _, name in ipairs { "docs/testing.md", "docs/guide/simulation.md", "docs/guide/histories.md" } do
+local PAGES = { "docs/testing.md", "docs/guide/simulation.md", "docs/guide/faults.md", "docs/guide/histories.md" }
+
+for _, name in ipairs(PAGES) do
   describe(name, function()
     local text = assert(tmp.read(name))
     local blocks, dir = page.blocks(text), nil

@@ -52,7 +52,7 @@ describe("the busted command", function()
     local prefix = lunode.bin:match "^(.*)/bin/"
     paths.lua = ("%s/share/lua/5.4/?.lua;%s/share/lua/5.4/?/init.lua;;"):format(prefix, prefix)
     paths.c = prefix .. "/lib/lua/5.4/?.so;;"
-    tmp.write(dir .. "/.busted", tmp.read("docs/guide/simulation.md"):match "return { _all[^\n]*")
+    tmp.write(dir .. "/.busted", tmp.read("docs/testing.md"):match "return { _all[^\n]*")
     tmp.write(dir .. "/one_spec.lua", 'sim_it("runs", { seeds = 1 }, function(world) world:run(1) end)')
     local code, out = busted "one_spec.lua"
     assert.equal(0, code, out)
