@@ -9,7 +9,7 @@ for _, name in ipairs {
   "docs/guide/listeners.md", "docs/guide/migration.md", "docs/guide/up.md",
   "docs/guide/operations.md", "docs/guide/repair.md", "docs/guide/replication.md", "docs/guide/clients.md",
   "docs/guide/import.md", "docs/guide/security.md", "docs/guide/monitoring.md", "docs/guide/protocols.md",
-  "docs/guide/project.md", "docs/guide/discovery.md",
+  "docs/guide/project.md", "docs/guide/discovery.md", "docs/guide/node-reload.md",
 } do
   describe(name, function()
     it("does what it says", function()
