@@ -5,7 +5,7 @@
 #   sh examples/cluster.sh                 with build/release/bin/lunode, or the lunode on PATH
 #   LUNODE=/path/to/lunode PORT=7000 sh examples/cluster.sh      with another binary, on ports from 7001
 #
-# See docs/guide/up.md and docs/guide/cluster.md.
+# See docs/guide/cluster.md.
 set -eu
 
 here=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)

@@ -6,7 +6,7 @@
 #   sh examples/shards.sh                 with build/release/bin/lunode, or the lunode on PATH
 #   LUNODE=/path/to/lunode PORT=7000 sh examples/shards.sh      with another binary, on ports from 7001
 #
-# See docs/guide/up.md and docs/guide/groups.md.
+# See docs/guide/cluster.md and docs/guide/groups.md.
 set -eu
 
 here=$(CDPATH='' cd -- "$(dirname -- "$0")/.." && pwd)

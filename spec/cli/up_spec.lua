@@ -1,4 +1,4 @@
--- `lunode up`, on real processes. Its guide, docs/guide/up.md, covers the failover and restart of an unsharded kv.
+-- `lunode up`, on real processes. docs/guide/cluster.md covers the failover and restart of an unsharded kv.
 local body = require "lunode.test.body"
 local json = require "lunode.json"
 local loop = require "lunode.loop"

@@ -69,7 +69,7 @@ for _, name in ipairs { "cluster", "production", "groups" } do
         assert.equal("sh", block.kind)
         script[#script + 1] = block.code .. ("printf '%s\\n'\n"):format("\\001")
       end
-      local whole = (name == "groups" and on_own_address or with_free_ports)(table.concat(script))
+      local whole = (name == "production" and with_free_ports or on_own_address)(table.concat(script))
       local env = name == "production" and require("spec.support.sshd").start() or nil
       if name == "production" then
         local function below(code)

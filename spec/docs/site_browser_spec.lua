@@ -59,7 +59,7 @@ describe("the manual in a browser", function()
         "repair a member": "guide/repair.html#repairing-a-member",
         "rollback": "guide/migration.html#rollback-of-a-deploy",
         "leak": "guide/incidents.html#finding-a-memory-leak",
-        "upgrade apply": "guide/replication.html#changing-apply",
+        "upgrade apply": "guide/machine-changes.html#changing-apply",
         "webho": "guide/workflows.html#effects",
       })) {
         input.value = query;
