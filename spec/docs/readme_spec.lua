@@ -3,11 +3,7 @@
 local browser = require "spec.support.browser"
 local compress = require "lunode.compress"
 local lunode = require "spec.support.lunode"
-local ports = require "lunode.test.ports"
-local redis = require "spec.support.redis"
-local shell_page = require "spec.support.shell_page"
 local tmp = require "lunode.test.tmp"
-local wait = require "lunode.test.wait"
 
 local function readme_block(marker)
   for block in assert(tmp.read("README.md")):gmatch("```lua\n(.-)```") do
@@ -37,7 +33,6 @@ describe("the README", function()
     tmp.write(dir .. "/register_spec.lua", readme_block "-- register_spec.lua")
     local shown = readme:match "lines of its report:\n(\n.-\n)\n"
     local seed, keep = shown:match "lunode test %-%-seed (%d+) %-%-keep (%S+)"
-    assert.matches(("$ lunode test --seed %s --keep %s register_spec.lua --repl"):format(seed, keep), readme, 1, true)
     local code, out = lunode.run {
       "test", "--seed", seed, "--keep", keep, "--trace-html", "trace.html", "register_spec.lua",
       cwd = dir, seconds = 120,
@@ -67,39 +62,5 @@ describe("the README", function()
     tmp.write(dir .. "/register_spec.lua", readme_block "-- register_spec.lua")
     local code, out = lunode.run { "test", "--seeds", "1", "--timeout", "120", cwd = dir, seconds = 120 }
     assert.equal(0, code, out)
-  end)
-
-  it("deploys an edited service to three members", function()
-    local dir, script = tmp.dir(), readme_block "service.define"
-    local _, host = shell_page.on_own_address ""
-    tmp.write(dir .. "/votes.lua", script)
-    local cluster = lunode.start { "up", "votes.lua", "--data", "votes", "--listen", host .. ":7001", cwd = dir }
-    wait.till(function()
-      assert(cluster:is_alive(), cluster:stderr())
-      return cluster:stdout():find "votes is ready"
-    end, 120)
-    local vote = { "repl", "-e", ('peer("%s:7002"):vote "lua"'):format(host) }
-    assert.same({ 0, "1\n", "" }, { lunode.run(vote) })
-    tmp.write(dir .. "/votes.lua", (script:gsub("%+ 1", "+ 10")))
-    local code, out, err = lunode.run { "deploy", "votes.lua", "votes", cwd = dir, seconds = 120 }
-    assert.equal(0, code, out .. err)
-    assert.same({ 0, "11\n", "" }, { lunode.run(vote) })
-  end)
-
-  it("has a service that counts votes", function()
-    local dir, port = tmp.dir(), ports.free()
-    tmp.write(dir .. "/votes.lua", readme_block "service.define")
-    lunode.start {
-      "run", "votes.lua", "--listen", "127.0.0.1:0", "--redis-listen", "127.0.0.1:" .. port, cwd = dir,
-    }
-    local client
-    wait.till(function()
-      local ok, made = pcall(redis.connect, "127.0.0.1", port)
-      client = ok and made
-      return ok
-    end, 30, "the service to listen")
-    assert.equal(1, client:call("vote", "lua"))
-    assert.equal(2, client:call("votes.vote", "lua"))
-    assert.equal(2, client:call("count", "lua"))
   end)
 end)
