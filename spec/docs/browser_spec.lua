@@ -1,4 +1,4 @@
--- The page and the proxy of docs/guide/browser.md, in Chromium and nginx.
+-- The page and the proxy of docs/guide/watch.md, in Chromium and nginx.
 
 local browser = require "spec.support.browser"
 local http = require "lunode.http"
@@ -11,7 +11,7 @@ local task = require "lunode.task"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
-local GUIDE = assert(tmp.read "docs/guide/browser.md")
+local GUIDE = assert(tmp.read "docs/guide/watch.md")
 
 local function start_nginx(heading, address, members)
   if not os.execute "test -x /usr/sbin/nginx" then
@@ -55,7 +55,7 @@ describe("a page of another origin, behind nginx", function()
     local nginx = start_nginx("The proxy", proxy, webs)
     local cluster = services.start(mailbox.SCRIPT, 3, "--requirepass", "admin", function(i)
       local options = {}
-      for word in GUIDE:match "lunode run inbox.lua ([^\n]*)":gmatch "%S+" do
+      for word in GUIDE:match "\n    lunode run inbox.lua ([^\n]*)":gmatch "%S+" do
         options[#options + 1] = word:gsub("^[%d.]+:%d+$", webs[i]):gsub("http://localhost:5173", origin)
       end
       return options
