@@ -3,6 +3,8 @@
 
 local M = {}
 
+local RUN_BY_BROWSER_SPEC = { js = true, nginx = true }
+
 ---The code of a page, and beside it the ```text after it.
 ---@param text string
 ---@return {kind: "lua"|"sh", code: string, line: integer, text: string?}[]
@@ -18,7 +20,7 @@ function M.blocks(text)
       if open.kind == "text" then
         assert(#blocks > 0 and not blocks[#blocks].text, "output of nothing in line " .. open.line)
         blocks[#blocks].text = code
-      else
+      elseif not RUN_BY_BROWSER_SPEC[open.kind] then
         assert(open.kind == "lua" or open.kind == "sh", "code that no spec runs in line " .. open.line)
         blocks[#blocks + 1] = { kind = open.kind, code = code, line = open.line, text = nil }
       end
