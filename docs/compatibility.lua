@@ -31,8 +31,8 @@ local NOTES = {
   copy = "copies a collection row by row, which blocks for more than a second per million elements",
   debug = "Redis also refuses it by default",
   dump = "at most 512 MiB",
-  eval = "a script that exceeds a [limit](guide/kv.md#scripts) is aborted and rolled back",
-  fcall = "a library's variables do not persist between calls ([why](guide/kv.md#scripts))",
+  eval = "a script that exceeds a [limit](guide/kv-scripts.md) is aborted and rolled back",
+  fcall = "a library's variables do not persist between calls ([why](guide/kv-scripts.md))",
   failover = "use `lunode cluster transfer` or `RAFT TRANSFER`",
   flushall = "writes range tombstones, regardless of the number of keys; ASYNC and SYNC are equivalent",
   georadius = "goes through the log in a cluster, because it may write; GEOSEARCH and GEORADIUS_RO do not",
@@ -65,7 +65,7 @@ local NOTES = {
   pfdebug = "only for Redis's own tests",
   pfselftest = "only for Redis's own tests",
   psync = "replication uses Raft; see `lunode cluster`",
-  pubsub = "covers [all members](guide/clients.md#results-in-a-cluster) and shards, unless the client is cluster-aware",
+  pubsub = "covers [all members](guide/clients.md#statistics-in-a-cluster) and shards, unless the client is cluster-aware",
   publish = "goes through the log in a cluster, so every member delivers it in order with the writes; the reply counts "
     .. "the subscribers of one member",
   randomkey = "nearly uniform; in a script that may write, slots with few and with many keys are equally likely",
@@ -149,7 +149,7 @@ local GENERAL = [[
 - **Hash field expiry.** An expired field is invisible, also to `HLEN`, and a key whose fields have all expired does
   not exist. Fields are deleted in the background, like keys; `hexpired` events and invalidations are sent then. Such
   a hash lists its fields in no particular order. `INFO keyspace` has no `subexpiry`.
-- **Memory.** Values are stored on disk, so [`maxmemory`](guide/clients.md#client-and-memory-limits) limits their stored
+- **Memory.** Values are stored on disk, so [`maxmemory`](guide/clients.md#using-a-node-as-a-cache) limits their stored
   size, and has no effect with `noeviction`, the default. The `lfu` policies behave like `lru`. `maxmemory-clients`
   defaults to 1gb, whereas Redis has no limit.
 - **Transactions.** The connection is closed at 512 MiB of queued commands. In a cluster, the limit is 16 MiB.
@@ -168,7 +168,7 @@ local GENERAL = [[
   A client may pipeline up to 64 MiB after a blocking command.
 - **Revoked permissions** [end](guide/security.md#passwords-and-users) blocked commands, subscriptions, monitors and
   tracking. In Redis, only the loss of a channel or of the user does. In a cluster, a change takes effect on each member
-  [when that member applies it](details/security.md#when-changes-take-effect), so a follower may still accept a write
+  [when that member applies it](guide/security.md#when-changes-take-effect), so a follower may still accept a write
   just after another member has acknowledged the change.
 - **Key patterns** apply to every key after `STORE` or `STOREDIST` in GEORADIUS and GEORADIUSBYMEMBER, and COMMAND
   GETKEYS names them all. Redis checks the first of each option, but writes the last.

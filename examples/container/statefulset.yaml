@@ -1,4 +1,4 @@
-# Three members of lunode kv. It needs a Secret named lunode; see docs/guide/containers.md.
+# Three members of lunode kv. It needs a Secret named lunode; see docs/guide/production.md.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
--- docs/guide/containers.md: the entry point of examples/container, with the StatefulSet's command and variables. A pod
+-- docs/guide/production.md: the entry point of examples/container, with the StatefulSet's command and variables. A pod
 -- is a process with a network, a host name and an /etc/hosts of its own; its volume is its working directory.
 local body = require "lunode.test.body"
 local json = require "lunode.json"
@@ -92,7 +92,7 @@ describe("members in containers", function()
     pods["lunode-1"]:close()
     volume = start "lunode-1"
     wait.till(function() return pods["lunode-1"]:stderr():find "lunode cluster remove lunode%-1 " end, 120)
-    local logged, command = tmp.read("docs/guide/containers.md"):match "(start%-member: .-)….- %-%- ([^\n]*)"
+    local logged, command = tmp.read("docs/guide/production.md"):match "(start%-member: .-)….- %-%- ([^\n]*)"
     assert.is_truthy(pods["lunode-1"]:stderr():find(logged, 1, true))
     assert.is_nil(tmp.read(volume .. "/identity"))
     wait.till_final(function()
