@@ -65,7 +65,8 @@ local NOTES = {
   pfdebug = "only for Redis's own tests",
   pfselftest = "only for Redis's own tests",
   psync = "replication uses Raft; see `lunode cluster`",
-  pubsub = "covers [all members](guide/clients.md#statistics-in-a-cluster) and shards, unless the client is cluster-aware",
+  pubsub =
+    "covers [all members](guide/clients.md#statistics-in-a-cluster) and shards, unless the client is cluster-aware",
   publish = "goes through the log in a cluster, so every member delivers it in order with the writes; the reply counts "
     .. "the subscribers of one member",
   randomkey = "nearly uniform; in a script that may write, slots with few and with many keys are equally likely",

@@ -4,12 +4,6 @@
 local TARGET = assert(arg[1], "usage: site.lua DIR [DOCS]")
 local DOCS = arg[2] or arg[0]:match "^(.*)/[^/]*$" or "."
 
-local TUTORIALS = { "guide/tutorial-node.md", "guide/tutorial.md" }
-local CONCEPTS = {
-  "guarantees.md", "architecture.md", "performance.md", "internals/modules.md", "internals/deploys.md",
-  "internals/sessions.md", "internals/raft.md", "internals/development.md",
-}
-
 ---@param text string
 ---@return string
 local function quote(text)
@@ -95,11 +89,22 @@ local function unescape_pipes(row)
   return (row:gsub("%b``", function(code) return (code:gsub("\\|", "|")) end))
 end
 
+---Removes the lines that only make a spec wait, because a reader who types the commands does not need them.
+---@param block string  of shell commands
+---@return string
+local function hide_waits(block)
+  return (block:gsub("\n *until ([^\n]*); do sleep [%d.]+; done%f[\n]", function(condition)
+    local is_silent = condition:find "^%[ " or condition:find "grep %-q"
+    return is_silent and "" or nil
+  end))
+end
+
 ---Writes a page with its links checked and pointed at the site's pages. Links to source files become plain text.
 ---@param name string  in the site
 ---@param origin string  relative to DOCS
 ---@param text string
 local function publish(name, origin, text)
+  text = text:gsub("\n```sh\n.-\n```", hide_waits):gsub("\n```text\n", "\n```{ .text .output }\n")
   write("pages/" .. name, map_prose(text, function(prose)
     prose = prose:gsub("\n|[^\n]*", unescape_pipes)
     return (prose:gsub("(%b[])%(([^():# ]*)#?([^(): ]*)%)", function(label, path, anchor)
@@ -119,47 +124,36 @@ local function publish(name, origin, text)
   end))
 end
 
-local sections = {
-  Tutorials = TUTORIALS, ["How-to guides"] = {}, Concepts = CONCEPTS, ["Limits and details"] = {}, Reference = {},
-}
-sections["Lua API"] = { "reference/README.md" }
-for name in (sources["reference/README.md"] or ""):gmatch "%((lunode[%w_.]*%.md)%)" do
-  table.insert(sections["Lua API"], "reference/" .. name)
-end
-table.insert(sections["Lua API"], "reference/internals.md")
 publish("index.md", "../README.md", sources["../README.md"])
-local listed = table.concat(TUTORIALS, " ") .. table.concat(CONCEPTS, " ")
 for _, name in ipairs(names) do
   publish(name, name, sources[name])
-  if not (name:find "^reference/" or listed:find(name, 1, true)) then
-    local title = (name:find "^guide/" or name == "testing.md") and "How-to guides"
-      or name:find "^details/" and "Limits and details" or "Reference"
-    table.insert(sections[title], name)
-  end
-end
-
--- The guides and their details follow the order of the index page, which comes first.
-local index = "(README.md)" .. (sources["guide/README.md"] or "")
-
----@param name string
----@return integer
-local function position(name)
-  return index:find("[(/]" .. name:match "([^/]+)%.md$" .. "%.md%)") or #index
-end
-for _, title in ipairs { "How-to guides", "Limits and details" } do
-  table.sort(sections[title], function(a, b)
-    return position(a) < position(b) or position(a) == position(b) and a < b
-  end)
 end
 
 local config = {
   "site_name: lunode", "docs_dir: pages", "use_directory_urls: false",
   "theme: { name: null, custom_dir: theme, locale: en, include_search_page: true }",
-  "nav:", "  - Overview: index.md",
+  "markdown_extensions: [codehilite: { guess_lang: false }]",
+  "nav:", "  - Overview: index.md", "  - All pages: guide/README.md",
 }
-for _, title in ipairs { "Tutorials", "How-to guides", "Concepts", "Lua API", "Limits and details", "Reference" } do
-  config[#config + 1] = ("  - %s: [%s]"):format(title, table.concat(sections[title], ", "))
+
+-- The menu has the sections of the index page, without the internals.
+local index = (sources["guide/README.md"] or ""):gsub("\n## ", "\0")
+for title, text in index:gmatch "\0([^\n]+)([^\0]*)" do
+  local pages = {}
+  for path in text:gmatch "%]%(([^()#]+%.md)%)" do
+    local page = resolve("guide/README.md", path)
+    if sources[page] and not (page:find "^internals/" or page:find "^reference/") then
+      pages[#pages + 1] = page
+    end
+  end
+  config[#config + 1] = ("  - %s: [%s]"):format(title, table.concat(pages, ", "))
 end
+
+local api = { "reference/README.md" }
+for name in (sources["reference/README.md"] or ""):gmatch "%((lunode[%w_.]*%.md)%)" do
+  api[#api + 1] = "reference/" .. name
+end
+config[#config + 1] = ("  - Lua API: [%s, reference/internals.md]"):format(table.concat(api, ", "))
 write("mkdocs.yml", table.concat(config, "\n") .. "\n")
 
 if broken[1] then

@@ -1,5 +1,5 @@
 /* Encodes a state as a snapshot: a tree as one MessagePack value, and any other state as a graph,
- * [tables, links, tags]. Formats: docs/data-format.md.
+ * [tables, links, tags]. Formats: docs/internals/data-format.md.
  *
  * Most of the time goes to cache misses. So the links are written while the state is listed, and as
  * soon as a shared table shows that it is no tree, each table is encoded right after it is listed.

@@ -1,6 +1,6 @@
 /* The log: entries with consecutive indexes, from 1 on, each with a term, a small type and bytes,
  * kept in segment files of one directory; beside them a hard state (a term and a vote). What the
- * files hold, log_format.h and docs/log-format.md say.
+ * files hold, log_format.h and docs/internals/log-format.md say.
  *
  * Every change is a record in one journal: an entry, a truncation, a state. So a crash, whenever it
  * comes, leaves what the log was after some prefix of the calls; after a power cut, a prefix that
@@ -28,7 +28,7 @@
  * record that is not intact is a torn one if nothing intact behind it says that it was written
  * after that place had been synced, and if the damage is one that a torn write makes: sectors of
  * 512 bytes that were not written, and so are zero. Else it is damage, and the log does not open.
- * See docs/log-format.md.
+ * See docs/internals/log-format.md.
  *
  * Not thread-safe: all calls come from the loop's thread. */
 #ifndef LUNODE_LOG_H

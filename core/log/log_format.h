@@ -1,4 +1,4 @@
-/* The bytes of the log, for its own files: what they mean, docs/log-format.md says at length.
+/* The bytes of the log, for its own files. docs/internals/log-format.md describes them.
  *
  *   segment := header record* zero*             a file NUMBER.log, 16 hexadecimal digits
  *   header  := magic[8] checksum:u64 version:u32 previous_end:u32 number:u64 synced:u64

@@ -15,7 +15,7 @@
  *
  * begin and rollback undo the writes of one command.
  *
- * The directory is specified in docs/data-format.md.
+ * The directory is specified in docs/internals/data-format.md.
  *
  * Keys and values are copied in. What is handed out is borrowed, each for as long as it says.
  * Callbacks come from the loop, never from within a call. Not thread-safe. */

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* Rows of ours, from LN_SYSTEM_START and a zero byte on; docs/data-format.md has them. */
+/* Rows of ours, from LN_SYSTEM_START and a zero byte on; docs/internals/data-format.md has them. */
 #define APPLIED    "\xff\xff\0applied"
 #define MARK       "\xff\xff\0range"
 #define SURVIVOR   "\xff\xff\0row"

@@ -3,7 +3,7 @@
  *
  * An engine without ranges of its own gets them deleted row by row. Up to a bound that happens in
  * the flush's own batch, and nobody ever sees the difference. What is left of the ranges goes into
- * the batch as marks, together with the keys in them that were written since (docs/data-format.md);
+ * the batch as marks, together with the keys in them that were written since (see data-format.md);
  * then the rows go in bounded batches, and the marks last. While there are marks, the overlay that
  * they came from has to stay above the engine: it hides what is still there. After a crash the
  * marks bring it back. */

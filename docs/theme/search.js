@@ -12,7 +12,7 @@ async function loadSections() {
     doc.title = decoder.value.replaceAll("`", "");
     titles.set(doc.location, doc.title);
   }
-  return docs.filter((doc) => doc.location.includes("#"))
+  return docs.filter((doc) => doc.location.includes("#") && !doc.location.startsWith("internals/"))
     .map((doc) => ({ ...doc, page: titles.get(doc.location.split("#")[0]) }));
 }
 

@@ -120,7 +120,7 @@ need_for() {
 	package) need "./dev package" $build_packages $package_packages ;;
 	test) need "./dev test" $build_packages $test_packages ;;
 	peers) need './dev test, for specs with outside peers,' $peer_packages && need_node ;;
-	all) need './dev test --all' $fuzz_packages $lint_packages $package_packages mkdocs ;;
+	all) need './dev test --all' $fuzz_packages $lint_packages $package_packages mkdocs python3-pygments ;;
 	soak) need "./dev $1" $build_packages $test_packages lua-sql-sqlite3 ;;
 	mutate) need "./dev $1" $build_packages $test_packages ;;
 	fuzz) need "./dev fuzz" $build_packages $fuzz_packages ;;
@@ -132,6 +132,6 @@ need_for() {
 	lint) need "./dev lint" $build_packages libcmocka-dev librocksdb-dev $lint_packages ;; # clang-tidy reads how all is compiled
 	types) need "./dev types" $build_packages libcmocka-dev ;;
 	fmt) need "./dev fmt" clang-format ;;
-	docs) need "./dev docs" $build_packages lua5.4 mkdocs ;;
+	docs) need "./dev docs" $build_packages lua5.4 mkdocs python3-pygments ;;
 	esac
 }

@@ -17,6 +17,8 @@ generate_docs() {
 	mv build/compatibility.md docs/compatibility.md
 	build/release/bin/lunode run docs/errors.lua >build/errors.md
 	mv build/errors.md docs/errors.md
+	build/release/bin/lunode run docs/commands.lua >build/commands.md
+	mv build/commands.md docs/commands.md
 	build/release/bin/lunode test --rewrite spec/metrics/reference_spec.lua
 	build_site
 	say 'the manual is in build/site; search needs a server: python3 -m http.server --bind 127.0.0.1 -d build/site'

@@ -49,6 +49,14 @@ describe("the manual in a browser", function()
     ]])
   end)
 
+  it("highlights keywords and strings", function()
+    assert.equal(3, evaluate [[
+      const page = await visit("index.html");
+      const color = (selector) => page.defaultView.getComputedStyle(page.querySelector(selector)).color;
+      return new Set(["pre code", "pre .kd", "pre .s2"].map(color)).size;
+    ]])
+  end)
+
   it("finds common tasks among its first five results", function()
     assert.same({}, evaluate [[
       const page = await visit("search.html?q=ctx:after"), input = page.querySelector("input");

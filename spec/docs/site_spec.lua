@@ -12,6 +12,27 @@ describe("the manual", function()
     assert.matches("lunode.task.md[^\n]*, reference/internals.md%]", tmp.read(dir .. "/mkdocs.yml"))
   end)
 
+  it("has each page in its menu once, except for the internals, and hides the lines that only wait", function()
+    local dir = tmp.dir()
+    assert.equal(0, (process.run { "lua5.4", "docs/site.lua", dir }))
+    local menu = tmp.read(dir .. "/mkdocs.yml")
+    local _, paths = process.run { "find", "docs", "-name", "*.md", "!", "-path", "docs/reference/*" }
+    for name in paths:gmatch "docs/([^\n]+)" do
+      local _, count = menu:gsub("[ []" .. name:gsub("%p", "%%%0"), "")
+      assert.equal(name:find "^internals/" and 0 or 1, count, name)
+    end
+    local page = tmp.read(dir .. "/pages/guide/repair.md")
+    assert.matches("until [ -s ready ]", tmp.read "docs/guide/repair.md", 1, true)
+    assert.is_nil(page:find "until %[" or page:find "until grep %-q")
+    assert.matches("until grep -m 1", page, 1, true) -- its output is shown
+  end)
+
+  it("has a current page of commands", function()
+    local code, out, err = process.run { process.executable(), "run", "docs/commands.lua" }
+    assert.same({ 0, "" }, { code, err })
+    assert.is_true(out == tmp.read "docs/commands.md", "run `lunode run docs/commands.lua >docs/commands.md`")
+  end)
+
   it("is refused with the links that are broken", function()
     local dir = tmp.dir()
     assert(os.execute("mkdir " .. tmp.quote(dir .. "/docs")))
@@ -33,7 +54,7 @@ describe("the manual", function()
 
   it("names only existing specs for its guarantees", function()
     local count = 0
-    for path in tmp.read "docs/guarantees.md":gmatch "`([%w_/]+_spec%.lua)`" do
+    for path in tmp.read "docs/internals/guarantees.md":gmatch "`([%w_/]+_spec%.lua)`" do
       assert.is_string(tmp.read("spec/" .. path), path)
       count = count + 1
     end

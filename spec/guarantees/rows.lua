@@ -1,4 +1,4 @@
--- Defines the rows of the table in docs/guarantees.md, with one test for each kind of node.
+-- Defines the rows of the table in docs/internals/guarantees.md, with one test for each kind of node.
 --
 --   local rows = require "spec.guarantees.rows"
 --   rows.simulated(sim_it, "a power failure", { all = function(cluster) cluster:launch() … end })

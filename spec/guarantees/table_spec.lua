@@ -1,4 +1,4 @@
--- The table in docs/guarantees.md shows exactly the cells of the specs in this directory.
+-- The table in docs/internals/guarantees.md shows exactly the cells of the specs in this directory.
 -- `lunode test --rewrite spec/guarantees/table_spec.lua` updates it.
 
 local diff = require "lunode.test.diff"
@@ -6,7 +6,7 @@ local files = require "spec.guarantees.files"
 local rows = require "spec.guarantees.rows"
 local tmp = require "lunode.test.tmp"
 
-local PAGE = "docs/guarantees.md"
+local PAGE = "docs/internals/guarantees.md"
 local PARTS = "^(.*<!%-%- table: [^\n]*\n\n)(.-)(\n<!%-%- end of the table %-%->.*)$"
 
 local function ignore() end

@@ -13,7 +13,7 @@
 --   "joined"                      that it has become a voter after it had asked for that
 --   "diverged"                    why this member's data are known to differ from the others': see integrity.lua
 --   "outvoted", "outdated"        further causes that outlast a restart: see health.lua
---   "note/" name                  facts about the data: see docs/data-format.md
+--   "note/" name                  facts about the data: see docs/internals/data-format.md
 --   "commands/" id                the commands that the peer has reported last: see kv/cluster/vocabulary.lua
 --   "disk/" id                    the peer's disk, as it was met first
 --   "chunk/" name "/" n:u32be     the pieces of snapshots, n from 1 on

@@ -193,7 +193,7 @@ function M.run(run, name)
   self.is_standalone = deployment.topology == "standalone"
   local users = run.world:stream(name .. " users")
   local draw = rng:chance(0.2) and from_generators or from_templates
-  -- Before keys format 5, members can differ in a stream's hint and a list's chunk size (docs/data-format.md).
+  -- Before keys format 5, a stream's hint and a list's chunk size can differ (docs/internals/data-format.md).
   while not (run.ends or deployment:has_current_format()) do
     task.sleep(0.05)
   end

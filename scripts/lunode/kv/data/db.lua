@@ -51,7 +51,7 @@ local M = {}
 ---@field chunks lunode.chunks  … and many in a row
 ---@field packs boolean  small collections may be written as one row
 ---@field format_4 boolean  keys format 4 is in force: commands may write its layouts and have its outcomes
----@field format_5 boolean  keys format 5 is in force: commands have its outcomes (docs/data-format.md lists them)
+---@field format_5 boolean  keys format 5 is in force: commands have its outcomes (docs/internals/data-format.md)
 ---@field format_6 boolean  the same for keys format 6
 ---@field format_7 boolean  the same for keys format 7
 ---@field format_8 boolean  keys format 8 is in force: a small hash may have field deadlines

@@ -1,4 +1,5 @@
--- The rows and log entries of a custom node's store, for the node and the offline tools. See docs/data-format.md.
+-- The rows and log entries of a custom node's store, for the node and the offline tools.
+-- See docs/internals/data-format.md.
 
 local msgpack = require "lunode.msgpack"
 

@@ -1,5 +1,5 @@
 -- The snapshot of a machine that is a table. It keeps values, shared tables, cycles, and the tags that tell JSON's {}
--- from []. Equal states need not have equal bytes. Formats: docs/data-format.md.
+-- from []. Equal states need not have equal bytes. Formats: docs/internals/data-format.md.
 
 local collections = require "lunode.collections"
 local msgpack = require "lunode.msgpack"
