@@ -46,6 +46,7 @@ local strings = getmetatable("") -- its __index is the `string` of the node that
 ---@field process userdata  owns the C loop
 ---@field dead boolean    its process has ended: nothing is called any more
 ---@field paused boolean
+---@field system lunode.sim.system
 ---@field lag number      seconds that the running turn has spent waiting; add to it where a call blocks
 ---@field module table    what `require "lunode.loop"` gives
 ---@field stopping boolean
@@ -485,7 +486,8 @@ function M.new(node)
     spare_alarm = false, -- one that has happened
   }, metatable)
   self.entry = { fn = on_queued, a = self, b = false, cancelled = false }
-  self.process = processes.new(self, systems.new(node, self), handle, errors.handle_strings, node.world)
+  self.system = systems.new(node, self)
+  self.process = processes.new(self, self.system, handle, errors.handle_strings, node.world)
   self:set_monotonic(node.monotonic)
   self.module = new_module(self)
   return self

@@ -58,6 +58,9 @@ local function is_excused(world)
       return true
     end
   end
+  if world.net.stream_run then
+    return world.now < world.net.stream_run:ends_at()
+  end
   return world.net.extra_latency and world.now < world.calm_at
 end
 

@@ -61,6 +61,7 @@ local M = {}
 ---@field seed_count integer?  of a test on real processes
 ---@field strategy string?  what `explore` has chosen: "storm", "chase" or a tactic
 ---@field exploration lunode.sim.plan?  of the latest `explore`
+---@field endpoints lunode.sim.endpoints?  in a sim_it test that may have stream runs
 ---@field calm_seeds integer  how many of every eleven seeds `explore` makes calm
 ---@field traffic lunode.sim.traffic  how the clients of a workload behave
 ---@field fault_log lunode.sim.fault[]  all that have begun

@@ -5,9 +5,9 @@
 --   { kind = "trouble", name, message }           a failure outside of any test
 --   { kind = "note", text }                       what a long test is about, nil at its end
 --   { kind = "seed", name, cpu, reached, histories, undecided }   a seed of a sim_it has run
---   { kind = "future", … }                        the same for one of its futures or plain runs
+--   { kind = "future", … }                        the same for one of its futures, plain runs or stream runs
 --   { kind = "found", name, message }             a seed has failed; the test's result follows after shrinking
---   { kind = "plain" }                            the test's plain runs are left to a second process of the file
+--   { kind = "plain", name, features }            the test's plain and stream runs are left to a second process
 --   { kind = "real" }                             a real_it is left to a second process of the file
 --   { kind = "more" }                             in a search: a test has seeds left
 --   { kind = "coverage", path, lines }            executions of a source file's lines, by line

@@ -183,7 +183,7 @@ function M.spec(failure, options, fails)
     .. "  -- the body of the test%s\nend)"):format(failure.seed, literal(source and keep or all),
     source or all[1] and "  -- `keep` selects the faults that are listed above; they cannot be written as steps"
       or "  -- `keep` turns the faults off, because none is needed",
-    (options.world or options.allow) and "; keep its other options too" or "")
+    (options.world or options.allow or options.streams) and "; keep its other options too" or "")
 end
 
 return M

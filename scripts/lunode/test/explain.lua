@@ -9,6 +9,7 @@ local fault_list = require "lunode.test.fault_list"
 local highlights = require "lunode.sim.highlights"
 local layout = require "lunode.test.layout"
 local options_of_run = require "lunode.test.options"
+local stream_reads = require "lunode.test.stream_reads"
 local tmp = require "lunode.test.tmp"
 local traces = require "lunode.sim.trace"
 local trail = require "lunode.sim.trail"
@@ -20,6 +21,7 @@ local LAST = 30 -- records at the end of a transcript
 local BEFORE, AFTER = 40, 10 -- records around a violation
 local MAX_STACKS, MAX_FRAMES = 12, 8
 local BRIEF_FRAMES = 5
+local CONNECTIONS = 5 -- whose reads a stream run shows
 local LIBRARY = debug.getinfo(1, "S").source:match "^@(.*/)test/explain%.lua$" or "\0"
 
 ---The conditions and faults of the world's schedule that `keep` has allowed, by id.
@@ -248,6 +250,8 @@ function M.failure(failure, name, shrinking, directed)
     report:add(stopped_nodes(world))
     report:add(waiting_tasks(world))
   end
+  local reads = stream_reads.lines(world, M.violated_at(failure), CONNECTIONS)
+  report:add(reads[1] and "the last reads of scripts, by connection:\n  " .. table.concat(reads, "\n  "))
   add_events(report, failure)
   report:add_detail(directed and "this directed test fails in the same way:\n  " .. directed:gsub("\n", "\n  "))
   local command = M.replay_command(failure, name)

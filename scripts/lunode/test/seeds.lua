@@ -16,6 +16,7 @@ local decide = require "lunode.sim.history.decide"
 local diff = require "lunode.test.diff"
 local directed = require "lunode.test.directed"
 local effects = require "lunode.sim.effects"
+local endpoints = require "lunode.sim.endpoints"
 local errors = require "lunode.sim.errors"
 local explain = require "lunode.test.explain"
 local fields = require "lunode.sim.fields"
@@ -28,6 +29,9 @@ local oversights = require "lunode.sim.oversights"
 local plain = require "lunode.sim.explore.plain"
 local properties = require "lunode.sim.properties"
 local simplify = require "lunode.test.simplify"
+local stream_kinds = require "lunode.sim.kinds.stream"
+local stream_run = require "lunode.sim.net.stream_run"
+local streams = require "lunode.test.streams"
 local tallies = require "lunode.test.tally"
 local text_file = require "lunode.text_file"
 local tmp = require "lunode.test.tmp"
@@ -36,6 +40,7 @@ local M = {}
 
 local DEFAULT_SEEDS = 10
 local PLAIN_FROM, SECOND_PLAIN_FROM = 3, 10 -- seeds of a test with one plain run, and with two
+local STREAM_INTERVAL = 11 -- seeds of a search for each with stream runs; a prime, so that all jobs get some
 local PROMPT_RECORDS = 20000 -- of a run with --repl, whatever the test's own option says
 local MAX_RECORDS = 1000000 -- of a run with --trace, and of the run that shows an early violation
 local ONLY_FOR_SPECS = ", where `lunode run` does not search; if the real node has it in LUA_PATH, set that here too"
@@ -46,6 +51,8 @@ local ADVISORY = { oversights.WATCHDOG, errors.APPLY_RAISED, effects.IMMUNE }
 ---@field seeds? integer|integer[]  number of seeds (default 10), or a list of them; --seeds and --seed override it
 ---@field full? integer  number of seeds with LUNODE_FULL=1 (default: ten times as many)
 ---@field world? lunode.sim.options  options for sim.new; `seed` is the first seed (default 1)
+---@field streams? boolean  true: every finding of a stream run fails the test; false: there are no such runs (default:
+---  a finding is a warning, unless `explore` permits such a peer or `on_writable` raises)
 ---@field strict? boolean  warnings fail the test
 ---@field allow? string[]  Lua patterns for the warnings that do not fail a strict test
 
@@ -106,9 +113,13 @@ local function keep_tasks(_, name, module)
   end
 end
 
-local function simulated_world(options)
+local function simulated_world(options, self)
   local world = require("lunode.sim").new(options)
   world:on_load(keep_tasks)
+  if self.options.streams ~= false then
+    world.endpoints = endpoints.observe(world, self.fn, self.options.streams == true)
+    stream_run.attach(world, world.endpoints)
+  end
   return world
 end
 
@@ -204,6 +215,9 @@ end
 
 local function check_seed(self, result)
   check_finished(result.world)
+  if result.world.net.stream_run then -- the seeds show whether the test checks enough
+    return
+  end
   local tally = tallies.new()
   tally:add("", summary(result, "seed", "", 0))
   check_warnings(self, tally:warnings("", "", true))
@@ -223,7 +237,8 @@ local function attempt(self, seed, keep, records, attach)
   options.seed, options.keep = seed, keep
   collections.merge(decide.counts, { histories = 0, undecided = 0, violated = 0, empty = 0 })
   options.trace = records or options_of_run.trace and MAX_RECORDS or options.trace
-  local result = { seed = seed, keep = keep, world = (self.new_world or simulated_world)(options), late = false }
+  local world = self.new_world and self.new_world(options) or simulated_world(options, self)
+  local result = { seed = seed, keep = keep, world = world, late = false }
   watch_assertions(result.world)
   watch_modules(result.world)
   if attach then
@@ -242,7 +257,7 @@ local function attempt(self, seed, keep, records, attach)
     end, ...)
   end
   -- The resets of a future leave more outcomes unknown than the test's own seeds do, which is no bug of its nodes.
-  decide.undecided_passes = futures.base_of(keep) ~= nil
+  decide.undecided_passes = futures.base_of(keep) ~= nil or world.net.stream_run ~= nil
   decide.unchecked_histories = result.world.unchecked_histories
   -- busted has run before_each for the first attempt. after_each belongs to the attempt, because it may assert.
   local ok = not self.is_used or try(prepare)
@@ -403,6 +418,7 @@ local function run_once(self, name, seed, future)
   end
   conclude(self, name, result, summary(result, future and "future" or "seed", name, os.clock() - cpu))
   show(result, name)
+  streams.add_features(self.features, world)
   return world
 end
 
@@ -447,8 +463,29 @@ local function run_plain(self, name, seed, keep)
 end
 
 local function has_time()
-  local deadline = options_of_run.share.deadline
+  local deadline = options_of_run.share and options_of_run.share.deadline
   return not deadline or loop.time() <= deadline
+end
+
+local function run_streams(self, name, seed)
+  local trial = { features = self.features, is_required = self.options.streams == true }
+  function trial.attempt(keep)
+    channel.emit { kind = "note", text = ("a stream run of seed %d"):format(seed) }
+    return attempt(self, seed, keep)
+  end
+  for position, kind in ipairs(self.options.streams ~= false and stream_kinds or {}) do
+    if self.features[kind.needs] and has_time() then
+      local cpu = os.clock()
+      local finding, fails_test = streams.run(trial, position)
+      body.extend() -- a run that was late must not end the test
+      local event = uncounted(name, cpu)
+      event.is_stream, event.seed, event.failed = true, seed, fails_test
+      if finding and not fails_test then -- one warning for each way of failing
+        event.warnings = { [simplify.signature(finding)] = streams.warning(finding, name) }
+      end
+      conclude(self, name, fails_test and finding or {}, event)
+    end
+  end
 end
 
 local function search_seed(self, name, seed)
@@ -457,6 +494,9 @@ local function search_seed(self, name, seed)
     if self.has_plain_runs and has_time() then
       run_plain(self, name, seed, keep)
     end
+  end
+  if self.is_search and self.index % STREAM_INTERVAL == 0 then
+    run_streams(self, name, seed)
   end
   for _, future in ipairs(self.choose_futures and self.choose_futures(world) or {}) do
     if self.choose_futures and has_time() then
@@ -471,12 +511,15 @@ local function has_futures()
   return run.share and not (run.seed or run.keep or run.trace or run.coverage)
 end
 
+-- A replay has no other runs, and they would overwrite the golden text of their seed.
+local function allows_other_runs(self)
+  local is_replay = options_of_run.seed or options_of_run.keep or (self.options.world or {}).keep
+  return not is_replay and (os.getenv "LUNODE_REWRITE" or "") == ""
+end
+
 -- A test that lists its seeds or gets them from the command line runs exactly these.
 local function count_plain_runs(self, seeds)
-  local run = options_of_run
-  if run.seed or run.seeds or run.keep or (self.options.world or {}).keep or type(self.options.seeds) == "table" then
-    return 0
-  elseif (os.getenv "LUNODE_REWRITE" or "") ~= "" then -- a plain run would overwrite the golden text of its seed
+  if not allows_other_runs(self) or options_of_run.seeds or type(self.options.seeds) == "table" then
     return 0
   end
   if seeds >= SECOND_PLAIN_FROM then
@@ -487,20 +530,23 @@ end
 
 local function run_all(self, name)
   local run, seed_at, count = options_of_run, seeds_of(self)
-  local explores = false
   for index = 0, count - 1 do
     channel.emit { kind = "note", text = ("seed %d of %d"):format(seed_at(index), seed_at(count - 1)) }
     self.index = index
     local world = run_once(self, name, seed_at(index))
     if index == 0 then -- the seed of the plain runs
-      explores = world.exploration ~= nil
+      self.features.explore = world.exploration and true
     end
   end
   if not (run.seed or run.keep) then -- a replay need not reach everything, and a directed test only its steps
     check_warnings(self, self.tally:warnings("", name), (self.options.world or {}).keep and "no event matched")
   end
-  if explores and count_plain_runs(self, count) > 0 then
-    channel.emit { kind = "plain" }
+  if self.options.streams and allows_other_runs(self) then -- in this process, so that the busted command has them too
+    run_streams(self, name, seed_at(0))
+  end
+  local has_more = self.features.explore or self.features.sockets and not self.options.streams
+  if has_more and count_plain_runs(self, count) > 0 then
+    channel.emit { kind = "plain", name = name, features = self.features }
   end
   for _, warning in ipairs(channel.is_open() and {} or self.tally:warnings("", name)) do -- under the busted command
     io.stderr:write(("\nwarning: %s: %s\n"):format(name, warning))
@@ -510,9 +556,13 @@ end
 -- These have a process of their own, because a spec may count its runs, or collect results from them.
 local function run_plain_runs(self, name)
   local seed_at, count = seeds_of(self)
-  for i = 1, count_plain_runs(self, count) do
+  self.features = options_of_run.plain[name] or {}
+  for i = 1, self.features.explore and count_plain_runs(self, count) or 0 do
     channel.emit { kind = "note", text = ("a plain run of seed %d"):format(seed_at(0)) }
     run_plain(self, name, seed_at(0), plain.batch(0)[i])
+  end
+  if not self.options.streams then
+    run_streams(self, name, seed_at(0))
   end
 end
 
@@ -561,12 +611,14 @@ local function check(name, options, fn, what)
   elseif type(options) ~= "table" then
     error(("%s: options must be a table, got a %s"):format(what, type(options)), 4)
   end
-  fields.check(what, options, fields.set "seeds full world strict allow", 4)
+  fields.check(what, options, fields.set "seeds full world streams strict allow", 4)
   local is_list = type(options.seeds) == "table" and options.seeds[1] ~= nil
   if is_list and not is_list_of(options.seeds, is_integer) or not is_integer((options.world or {}).seed or 1) then
     error(what .. ": each seed must be an integer", 4)
   elseif type(options.strict or false) ~= "boolean" or not is_list_of(options.allow or {}, is_pattern) then
     error(what .. ": strict must be a boolean, and allow a list of Lua patterns", 4)
+  elseif type(options.streams or false) ~= "boolean" then
+    error(("%s: streams must be true or false, got %s"):format(what, tostring(options.streams)), 4)
   end
   for _, key in ipairs { "full", not is_list and "seeds" or nil } do
     local count = options[key]
@@ -599,7 +651,8 @@ function M.it(name, options, fn)
   local self = {
     options = options, fn = fn, is_used = false, tally = tallies.new(),
     index = 0, -- of the current seed
-    choose_futures = is_search and futures.chooser(), has_plain_runs = is_search, -- in a search
+    features = {}, -- that the seeds have used: see lunode.test.streams
+    is_search = is_search, choose_futures = is_search and futures.chooser(), has_plain_runs = is_search,
   }
   local file = options_of_run.repl and defining_file() or ""
   local function test()

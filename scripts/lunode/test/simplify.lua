@@ -31,7 +31,7 @@ local metatable = { __index = methods }
 ---other faults, and with or without a restore.
 ---@param failure lunode.test.attempt
 ---@return string
-local function signature(failure)
+function M.signature(failure)
   local line, places = assert(failure.text):match "^[^\n]*", {}
   line = line:match '^.-always ".-" is violated' or line:match '^.-eventually ".-" did not hold' or line
   line = line:match "^.-members have diverged" or line
@@ -46,7 +46,7 @@ end
 ---@param failure lunode.test.attempt
 ---@return boolean
 function M.fails_alike(result, failure)
-  return result.failed == true and signature(result) == signature(failure)
+  return result.failed == true and M.signature(result) == M.signature(failure)
 end
 
 ---@param failure lunode.test.attempt

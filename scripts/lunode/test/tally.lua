@@ -7,6 +7,7 @@ local M = {}
 local MAX_LISTED = 40 -- tests; of more, only those with warnings are listed
 local KINDS = { seed = { field = "seeds", name = "seed" }, future = { field = "futures", name = "a future of seed" } }
 local PLAIN = { field = "plain_runs", name = "a plain run of seed" }
+local STREAM = { field = "stream_runs", name = "a stream run of seed" }
 
 ---@class lunode.test.coverage_of_seeds
 ---@field title string  file and test
@@ -14,6 +15,7 @@ local PLAIN = { field = "plain_runs", name = "a plain run of seed" }
 ---@field failed boolean?
 ---@field futures integer
 ---@field plain_runs integer
+---@field stream_runs integer
 ---@field warnings table<string, string>  by subject
 ---@field cpu number  seconds
 ---@field reached table<string, boolean>  the conditions of world:sometimes
@@ -42,11 +44,11 @@ function methods:add(file, event)
   if not test then
     test = {
       title = title, seeds = 0, futures = 0, plain_runs = 0, cpu = 0, reached = {}, exercised = {}, counts = {},
-      warnings = {}, oversights = event.oversights or {},
+      stream_runs = 0, warnings = {}, oversights = event.oversights or {},
     }
     self.tests[title], self.count = test, self.count + 1
   end
-  local kind = event.is_plain and PLAIN or KINDS[event.kind]
+  local kind = event.is_plain and PLAIN or event.is_stream and STREAM or KINDS[event.kind]
   self.seeds, self.cpu = self.seeds + (event.kind == "seed" and 1 or 0), self.cpu + event.cpu
   test[kind.field], test.cpu = test[kind.field] + 1, test.cpu + event.cpu
   test.failed, test.warnings[kind.field] = test.failed or event.failed, test.warnings[kind.field] or event.warning
@@ -73,10 +75,14 @@ local HISTORIES = {
 }
 
 local function runs_of(test)
-  if test.plain_runs == 0 then
-    return ("%d seeds"):format(test.seeds)
+  local text = ("%d seeds"):format(test.seeds)
+  for _, kind in ipairs { "plain", "stream" } do
+    local count = test[kind .. "_runs"]
+    if count > 0 then
+      text = ("%s, %d %s run%s"):format(text, count, kind, count > 1 and "s" or "")
+    end
   end
-  return ("%d seeds, %d plain run%s"):format(test.seeds, test.plain_runs, test.plain_runs > 1 and "s" or "")
+  return text
 end
 
 local function work_of(counts)

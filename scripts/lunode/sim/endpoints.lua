@@ -1,0 +1,237 @@
+-- Finds the sockets on which a test's scripts speak a protocol of their own, as opposed to lunode's RPC, HTTP or Raft.
+-- It observes the modules that each node loads, and changes nothing outside of a stream run (net/stream_run.lua).
+
+local collections = require "lunode.collections"
+
+local M = {}
+
+local LIBRARY = debug.getinfo(1, "S").source:match "^(.*/)sim/endpoints%.lua$" or "\0"
+-- The modules that open a socket on behalf of their caller.
+local RELAYS = { "^sim/", "^task[/.]", "^socket[/.]", "^node/wrappers", "^node/listeners", "^node/resources" }
+
+---A listener, the connections to a port, or a member's link.
+---@class lunode.sim.endpoint
+---@field node lunode.sim.node
+---@field is_of_spec boolean?
+---@field is_link boolean?
+---@field splits_input boolean?  the script finds the ends of messages, and not a built-in decoder
+---@field has_on_writable boolean?
+
+---@class lunode.sim.endpoints
+---@field private world lunode.sim.world
+---@field private spec string  the source of the test's body
+---@field private covers_spec boolean  the spec's own sockets are tested, because no script has one
+---@field private known table<string|lunode.sim.socket, lunode.sim.endpoint|false>
+---@field private opening table?  the callbacks of the `self:listen` or the `protocol` whose port is being opened
+---@field private links table<lunode.sim.node, lunode.node.custom.links>
+local methods = {}
+local metatable = { __index = methods }
+
+-- Returns the path within lunode, if the source is lunode's.
+local function library_path(source)
+  return source:sub(1, #LIBRARY) == LIBRARY and source:sub(#LIBRARY + 1) or nil
+end
+
+local function is_relay(path)
+  for _, pattern in ipairs(RELAYS) do
+    if path:find(pattern) then
+      return true
+    end
+  end
+  return false
+end
+
+-- Returns the source of the code that is opening a socket, unless that is one of lunode's protocols.
+local function opener(self)
+  for level = 2, math.maxinteger do
+    local frame = debug.getinfo(level, "S")
+    if not frame then -- a task has made a tail call
+      return self.spec
+    end
+    local path = library_path(frame.source)
+    if path and not is_relay(path) then
+      return nil
+    elseif not path and frame.what ~= "C" then
+      return frame.source
+    end
+  end
+end
+
+-- A member is a function of lunode's that runs a script.
+local function runs_script(node)
+  if type(node.source) == "function" then
+    return not node.is_client and library_path(debug.getinfo(node.source, "S").source) ~= nil
+  end
+  return node.source ~= nil
+end
+
+local function is_spec(self, source)
+  return source == self.spec or source:find "_spec%.lua$" ~= nil or source:find "[@/]spec/" ~= nil
+end
+
+-- The streams of tasks handle a full queue themselves.
+local function is_own_callback(fn)
+  if type(fn) ~= "function" then
+    return false
+  end
+  local path = library_path(debug.getinfo(fn, "S").source) or ""
+  return not (path:find "^task/" or path:find "^socket/")
+end
+
+local function key_of(name, role, port)
+  return ("%s %s %s"):format(name, role, math.tointeger(tonumber(port)) or 0)
+end
+
+local function add(self, key, endpoint)
+  self.known[key] = endpoint
+  self.covers_spec = self.covers_spec and endpoint.is_of_spec
+end
+
+-- Returns the endpoint that a call of `listen` or `connect` opens, if any, and the options for that call.
+local function prepare(self, node, options)
+  local source = self.opening and "" or opener(self)
+  if not source or type(options) ~= "table" then
+    return nil, options
+  end
+  local endpoint = {
+    node = node,
+    is_of_spec = not runs_script(node) and is_spec(self, source),
+    splits_input = not options.decoder or type(options.decoder) == "function",
+    has_on_writable = is_own_callback((self.opening or options).on_writable),
+  }
+  local run = self.world.net.stream_run
+  if run and run.watermarks and endpoint.has_on_writable and self:is_tested(endpoint) then
+    local on_writable = options.on_writable
+    options = collections.merge(collections.merge({}, options), run.watermarks)
+    function options.on_writable(conn)
+      run:call_on_writable(conn, on_writable, conn)
+    end
+  end
+  return endpoint, options
+end
+
+-- ---------------------------------------------------------------- the observed modules
+
+local observers = {}
+
+observers["lunode.tcp_server"] = function(self, node, module)
+  local listen = module.listen
+  function module.listen(host, port, given, ...)
+    local endpoint, options = prepare(self, node, given)
+    local server, err, code = listen(host, port, options, ...)
+    if not server then
+      return nil, err, code
+    elseif endpoint then
+      add(self, key_of(node.name, "listen", (select(2, server:sock()))), endpoint)
+    end
+    return server
+  end
+end
+
+observers["lunode.tcp_client"] = function(self, node, module)
+  local connect = module.connect
+  function module.connect(host, port, given, ...)
+    local endpoint, options = prepare(self, node, given)
+    if endpoint then
+      add(self, key_of(node.name, "connect", port), endpoint)
+    end
+    return connect(host, port, options, ...)
+  end
+end
+
+observers["lunode.node.custom.ports"] = function(self, _, module)
+  local open = module.open
+  function module.open(what, given, ...)
+    local _ <close> = setmetatable({}, { __close = function() self.opening = nil end })
+    self.opening = what == "listen" and given or nil
+    return open(what, given, ...)
+  end
+end
+
+observers["lunode.node.custom.links"] = function(self, node, module)
+  local new, run = module.new, self.world.net.stream_run
+  function module.new(...)
+    local links = new(...)
+    local emit = links.emit
+    self.links[node] = links
+    if run and run.watermarks then
+      function links.emit(_, name, id, ...)
+        if name == "on_writable" then
+          return run:call_on_writable(links.outgoing[id].connection.conn, emit, links, name, id)
+        end
+        return emit(links, name, id, ...)
+      end
+    end
+    return links
+  end
+end
+
+observers["lunode.node.custom.link"] = function(self, node, module)
+  local new, run = module.new, self.world.net.stream_run
+  function module.new(connection, ...)
+    local conn, callbacks = connection.conn, self.links[node] and self.links[node].callbacks or {}
+    local socket = type(conn) == "userdata" and node.loop.system.files[conn:stats().fd] -- not the link to itself
+    if socket and (callbacks.on_read or callbacks.on_writable) then
+      add(self, socket, { node = node, is_link = true, has_on_writable = callbacks.on_writable ~= nil })
+      if run and run.watermarks and callbacks.on_writable then
+        conn:set(run.watermarks)
+      end
+    end
+    return new(connection, ...)
+  end
+end
+
+-- ---------------------------------------------------------------- the results
+
+---A spec's own clients and mocks may be careless, unless `explore` targets them.
+---@param endpoint lunode.sim.endpoint
+---@return boolean
+function methods:is_tested(endpoint)
+  local plan = self.world.exploration
+  return not endpoint.is_of_spec or self.covers_spec or plan ~= nil and plan.targets[endpoint.node] ~= nil
+end
+
+---Returns the endpoint of a socket, if it is tested.
+---@param socket lunode.sim.socket
+---@return lunode.sim.endpoint?
+function methods:of(socket)
+  local known, name = self.known, socket.host.name
+  if known[socket] == nil then
+    known[socket] = known[key_of(name, "listen", socket.local_port)]
+      or known[key_of(name, "connect", socket.remote_port)] or false
+  end
+  local endpoint = known[socket]
+  return endpoint and self:is_tested(endpoint) and endpoint or nil
+end
+
+---Adds what the tested endpoints have to a set: see `needs` in lunode.sim.kinds.stream.
+---@param features table<string, true>
+function methods:add_features(features)
+  for _, endpoint in pairs(self.known) do -- into a set: the order does not show
+    if endpoint and self:is_tested(endpoint) then
+      features.sockets = true
+      features.splits_input = endpoint.splits_input or features.splits_input
+      features.on_writable = endpoint.has_on_writable or features.on_writable
+    end
+  end
+end
+
+---REQUIRES: the world has no nodes yet.
+---@param world lunode.sim.world
+---@param body function  of the test
+---@param covers_spec boolean  test the spec's own sockets, if no script has one
+---@return lunode.sim.endpoints
+function M.observe(world, body, covers_spec)
+  local self = setmetatable({
+    world = world, spec = debug.getinfo(body, "S").source, covers_spec = covers_spec, known = {}, links = {},
+    opening = nil,
+  }, metatable)
+  world:on_load(function(node, name, module)
+    if observers[name] and not node.env.package.preload[name] then -- a mock may be shared between nodes
+      observers[name](self, node, module)
+    end
+  end)
+  return self
+end
+
+return M

@@ -1,0 +1,117 @@
+-- Chooses the stream runs of a sim_it test (sim/net/stream_run.lua), and decides what their failures mean.
+--
+-- A failure is a finding if the control passes, which has the same delays without the condition. A finding fails the
+-- test only if the test cannot have ruled the condition out, because a spec may assume that a short write arrives
+-- whole.
+
+local errors = require "lunode.sim.errors"
+local explain = require "lunode.test.explain"
+local kinds = require "lunode.sim.kinds.stream"
+local reads = require "lunode.test.stream_reads"
+local simplify = require "lunode.test.simplify"
+local stream_run = require "lunode.sim.net.stream_run"
+
+local MILD, CONTROL, CONFINED = stream_run.MILD, stream_run.CONTROL, stream_run.CONFINED
+
+local M = {}
+
+local ADVICE = "streams = true makes this a failure, and streams = false turns these runs off"
+
+---@class lunode.test.stream_trial
+---@field features table<string, true>  see `add_features`
+---@field is_required boolean  the test has `streams = true`
+---@field attempt fun(keep: integer[]): lunode.test.attempt
+
+---Adds to a set what the scripts of a run have used, and the names of the conditions that its `explore` permits.
+---@param features table<string, true>
+---@param world lunode.sim.world
+function M.add_features(features, world)
+  if world.endpoints then
+    world.endpoints:add_features(features)
+  end
+  for _, kind in ipairs(world.exploration and kinds or {}) do
+    local is_permitted = kind.permitted_by ~= nil
+    for _, fault in ipairs(kind.permitted_by or {}) do
+      is_permitted = is_permitted and world.exploration.allowed[fault]
+    end
+    features[kind.name] = is_permitted or nil
+  end
+end
+
+-- Whether no delay and no lost connection excuses a failure: a violated history, or a runtime error of a script.
+local function is_defect(failure)
+  local err = failure.world.failures[1]
+  if err then
+    return errors.is_mistake(err.text) and not err.text:find "^[^\n:]*_spec%.lua:"
+  end
+  return explain.violated_at(failure) ~= nil
+end
+
+local function has_on_writable_raised(failure)
+  local run = failure.world.net.stream_run
+  return run.form.spares_on_writable and run.has_on_writable_raised and failure.world.failures[1] ~= nil
+end
+
+local function is_finding(trial, position, flags, result)
+  if not result.failed then
+    return false
+  end
+  local control = trial.attempt(stream_run.keep(position, flags | CONTROL))
+  if not control.failed then
+    return true
+  end
+  -- The test relies on its timing or on its seeds' faults, which does not excuse every failure.
+  return (is_defect(result) or has_on_writable_raised(result)) and not simplify.fails_alike(control, result)
+end
+
+-- Returns the finding of the mildest form that has one.
+local function find(trial, position, flags)
+  local usual = trial.attempt(stream_run.keep(position, flags))
+  if usual.failed and kinds[position].mild then
+    local mild = trial.attempt(stream_run.keep(position, flags | MILD))
+    if is_finding(trial, position, flags | MILD, mild) then
+      return mild
+    end
+  elseif usual.failed and flags & CONFINED == 0 and not is_defect(usual) then
+    return nil -- the test expects its calls to succeed, and this condition disrupts them
+  end
+  return is_finding(trial, position, flags, usual) and usual or nil
+end
+
+---Makes the run of one condition.
+---@param trial lunode.test.stream_trial
+---@param position integer  of the condition
+---@return lunode.test.attempt? finding
+---@return boolean? fails_test
+function M.run(trial, position)
+  local kind = kinds[position]
+  local is_permitted = trial.features[kind.name]
+  local is_confined = kind.disrupts and is_permitted
+  local finding = find(trial, position, is_confined and CONFINED or 0)
+  if not finding or trial.is_required then
+    return finding, finding ~= nil
+  elseif finding.late then
+    return finding, false
+  elseif is_confined or has_on_writable_raised(finding) then
+    return finding, true
+  end
+  local confined = is_permitted and find(trial, position, CONFINED) -- the finding may precede `explore`
+  if confined then
+    return confined, true
+  end
+  return finding, false
+end
+
+---@param finding lunode.test.attempt
+---@param name string  the test's
+---@return string
+function M.warning(finding, name)
+  local lines = { ("the test fails if %s: %s"):format(finding.world.net.stream_run.form.text,
+    assert(finding.text):match "^[^\n]*") }
+  lines[#lines + 1] = reads.lines(finding.world, explain.violated_at(finding), 1)[1]
+  table.insert(lines, "to see it: " .. explain.replay_command(finding, name))
+  table.insert(lines, ADVICE)
+  return table.concat(lines, "\n    ")
+end
+
+return M
