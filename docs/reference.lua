@@ -300,11 +300,21 @@ local function put_function(item)
   end
 end
 
-local function put_entry(entry, heading)
+-- The Markdown under a module's heading in the file of examples, or nil.
+local function example_of(name)
+  local text = read "docs/reference-examples.txt" .. "\n# "
+  return text:match("\n# " .. name:gsub("%.", "%%.") .. "\n\n(.-)\n\n# ")
+end
+
+local function put_entry(entry, heading, example)
   local item = entry.item
   put("%s", heading)
   put ""
-  paragraphs(item.text)
+  if example then
+    paragraphs { item.text[1], example, table.unpack(item.text, 2) }
+  else
+    paragraphs(item.text)
+  end
   if item.kind == "alias" then
     put("`%s`", item.type)
     put ""
@@ -335,8 +345,10 @@ local function title_of(entry, entries)
 end
 
 local function put_module(entries)
-  for i, entry in ipairs(entries) do
-    put_entry(entry, i == 1 and "# " .. entry.item.name or "## " .. title_of(entry, entries))
+  local name = entries[1].item.name
+  put_entry(entries[1], "# " .. name, example_of(name))
+  for i = 2, #entries do
+    put_entry(entries[i], "## " .. title_of(entries[i], entries))
   end
 end
 
@@ -348,7 +360,7 @@ local function put_index(modules)
     put("- [%s](%s.md)", entries[1].item.name, entries[1].item.name)
   end
   put("\n`./dev docs` generates these pages from the list in `docs/public.txt` and the annotations in "
-    .. "`bindings/lunode.meta.lua` and `scripts/lunode`; edit those.\n")
+    .. "`bindings/lunode.meta.lua` and `scripts/lunode`, with `docs/reference-examples.txt`; edit those.\n")
   put "## Conventions\n"
   put("%s\n", C_HEADER[2])
   put "`name?` marks a value that is optional or may be nil. `→` introduces a function's results.\n"

@@ -8,6 +8,7 @@ local task = require "lunode.task"
 
 local M = {}
 
+---The options of `dns.lookup`.
 ---@class lunode.dns.options
 ---@field timeout? number  seconds (default 5)
 

@@ -12,11 +12,13 @@ local require = require -- the simulator replaces the global one while it runs
 local READ_OPTIONS = { max = { "count", 16 << 20 }, callback = { "callback", nil } }
 local WRITE_OPTIONS = { mode = { "text", nil }, callback = { "callback", nil } }
 
+---The options of `file.read`.
 ---@class lunode.file.read_options
 ---@field max? integer  maximum file size in bytes (default 16 MiB)
 ---@field callback? fun(text: string?, err: string?, code: lunode.code?)  receives the outcome; the call then returns
 ---  immediately
 
+---The options of `file.write`.
 ---@class lunode.file.write_options
 ---@field mode? string  octal digits, as in "0600" for a secret (default: the mode of the existing file; for a new
 ---  file, "0644" less the umask)

@@ -125,6 +125,7 @@ local function signature_of(signer, text)
   return signer.algorithm == "ES256" and openssl.p256_from_der(signature) or signature
 end
 
+---The options of `jwt.sign`.
 ---@class lunode.jwt.sign_options
 ---@field kid? string  the key's id in the token's header (default: that of a JWK)
 
@@ -275,6 +276,7 @@ local function fault_of_claims(claims, options, now)
   end
 end
 
+---The options of `jwt.verify`.
 ---@class lunode.jwt.verify_options
 ---@field audience? string  `aud` must be or contain it (default: a token with `aud` is rejected)
 ---@field issuer? string  `iss` must equal it (default: any issuer)

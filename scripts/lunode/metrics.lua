@@ -79,6 +79,7 @@ local function number_text(value)
   return math.type(value) == "integer" and ("%d"):format(value) or ("%.15g"):format(value)
 end
 
+---The object to which a collector writes its samples.
 ---@class lunode.metrics.writer
 ---@field private families table<string, { kind: string, help: string, series: string[] }>
 ---@field private values table<string, number>  by the name and labels of a series
@@ -105,6 +106,7 @@ local function add_family(self, name, kind, help)
   return self.families[name]
 end
 
+---Adds one sample of a metric to the output.
 ---@param name string
 ---@param kind "counter"|"gauge"|"histogram"
 ---@param help string
@@ -147,6 +149,7 @@ end
 
 -- ---------------------------------------------------------------- metrics
 
+---A counter, a gauge or a histogram.
 ---@class lunode.metrics.metric
 ---@field private name string
 ---@field private kind string
@@ -428,6 +431,7 @@ function M.text()
   return table.concat(parts)
 end
 
+---The options of `metrics.listen`.
 ---@class lunode.metrics.listen_options
 ---@field ready? fun(): boolean, string?  returns false and a reason if the node is not ready
 ---@field routes? table<string, lunode.http.handler>  routes to add or override

@@ -6,6 +6,7 @@ local suggest = require "lunode.options.suggest"
 
 local M = {}
 
+---The definition of a custom node, for `node.define`.
 ---@class lunode.node.definition
 ---@field name string  letters, digits, _ and -. Members with different names refuse each other
 ---@field settings? table<string, string|number|boolean|lunode.setting>  the defaults of `self.settings`; each setting

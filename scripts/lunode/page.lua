@@ -35,6 +35,7 @@ local POLICY = "default-src 'none'; script-src 'self'; style-src 'self'; connect
 ---@field admits? fun(user: string, password: string): boolean
 ---@field is_private? fun(): boolean  without a password, serve the page only to the node's own machine
 
+---A table on the status page.
 ---@class lunode.page.table
 ---@field title string
 ---@field columns { name: string, unit: ""|"s"|"B"|"%"|"time"|"code"|"text", spare: boolean? }[]  `spare` columns are

@@ -30,6 +30,7 @@ local GRACE = 2               -- seconds between SIGTERM and SIGKILL
 ---@field timeout? number  seconds until the program is killed (default 60)
 ---@field max_output? integer  maximum bytes of output for `run` (default 16 MiB)
 
+---A subprocess, as `process.start` returns it.
 ---@class lunode.process.program
 ---@field code integer?  the exit code, once the program has exited
 ---@field signal string?  the signal that terminated it: "TERM", "SEGV", …

@@ -11,6 +11,7 @@ local clients = require "lunode.redis.client"
 
 local M = {}
 
+---The options of `redis.connect`.
 ---@class lunode.redis.options
 ---@field timeout? number  seconds for a command, including the time to connect (default 5); a blocking command's own
 ---  timeout is added

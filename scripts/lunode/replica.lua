@@ -60,6 +60,7 @@ local RETAINED = 1 << 30 -- bytes of the log that are kept for somebody who copi
 -- Bytes proposed and not yet committed: past that, `room` says EAGAIN.
 local IN_FLIGHT = buggify.value("replica bytes in flight", 64 << 20, 500)
 
+---A log entry, as a replica's `apply` receives it.
 ---@class lunode.entry
 ---@field index integer
 ---@field time integer  milliseconds since the epoch, from the proposer's clock; it may decrease
@@ -67,6 +68,7 @@ local IN_FLIGHT = buggify.value("replica bytes in flight", 64 << 20, 500)
 ---@field payload string
 ---@field context any  the value that the proposer passed; nil during replay
 
+---The options of `replica.open`.
 ---@class lunode.replica_options
 ---@field dir string
 ---@field sync "always"|"everysec"|"no"
@@ -81,6 +83,7 @@ local IN_FLIGHT = buggify.value("replica bytes in flight", 64 << 20, 500)
 ---@field limit? integer  bytes of unflushed writes above which writes wait
 ---@field segment? integer  size of a log segment in bytes
 
+---A store with its write-ahead log, as `replica.open` returns it.
 ---@class lunode.replica
 ---@field store lunode.store_handle
 ---@field log lunode.log_handle
@@ -455,6 +458,7 @@ function methods:sync_log()
   end
 end
 
+---Changes when the log is synced to disk.
 ---@param sync "always"|"everysec"|"no"
 function methods:set_sync(sync)
   self.sync = sync

@@ -6,6 +6,7 @@ local server = require "lunode.rpc.server"
 
 local M = {}
 
+---The options of `rpc.serve`.
 ---@class lunode.rpc.server_options : lunode.listener_options
 ---@field concurrency? integer  maximum concurrent handlers per connection; further requests are queued (default 64)
 ---@field total_concurrency? integer  maximum concurrent handlers of all connections (default 1024)
@@ -28,6 +29,7 @@ local M = {}
 ---@field on_connect? fun(connection: lunode.rpc.connection)
 ---@field on_close? fun(connection: lunode.rpc.connection, err: string?)
 
+---The options of `rpc.peer`.
 ---@class lunode.rpc.peer_options
 ---@field timeout? number  seconds for a call, including the time to connect (default 5)
 ---@field connect_timeout? number     seconds (default 5)

@@ -328,6 +328,7 @@ function M.define(definition)
   return service
 end
 
+---Returns whether a value is a result of `service.define`.
 ---@param value any
 ---@return boolean
 function M.is_service(value)
@@ -363,6 +364,7 @@ function M.shards(clusters, options)
   return require("lunode.service.client.shards").connect(clusters, options)
 end
 
+---The options of `service.simulate`.
 ---@class lunode.service.simulate_options
 ---@field limits? lunode.service.limits  as for `service.start`
 ---@field idempotency_window? number  as for `service.start`

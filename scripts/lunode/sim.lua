@@ -12,6 +12,7 @@ local world = require "lunode.sim.world"
 
 local M = {}
 
+---Creates a world without nodes.
 ---@param options? lunode.sim.options
 ---@return lunode.sim.world
 function M.new(options)

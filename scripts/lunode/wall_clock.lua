@@ -9,6 +9,7 @@ local M = {}
 
 local LOOK = 10 -- seconds: a clock that was set is noticed within these
 
+---A timer, as `wall_clock.at` returns it.
 ---@class lunode.wall_clock.timer
 ---@field private time number
 ---@field private fn fun()

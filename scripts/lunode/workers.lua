@@ -5,6 +5,7 @@ local pool = require "lunode.workers.pool"
 
 local M = {}
 
+---The options of `workers.start`.
 ---@class lunode.workers.options
 ---@field count? integer  maximum number of processes; each runs one call at a time (default 1)
 ---@field settings? table  for a module that returns a function: `service.settings`, `self.settings` or any table of

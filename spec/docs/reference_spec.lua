@@ -59,6 +59,20 @@ describe("docs/reference", function()
     assert.is_true(modules >= 9 and functions > 40)
   end)
 
+  it("describes every module, type and function", function()
+    local undescribed = {}
+    for _, name in ipairs(sorted.keys(committed)) do
+      local page = committed[name]:gsub("^# %S+\n\n(## %S+_module\n)", "%1") -- that type describes the module
+      for heading, line in ("\n" .. page .. "\n"):gmatch "\n#+ ([^\n]*)\n\n([^\n]*)" do
+        local is_only_type = line:find "^`[^`]*`$" or line:find "^It also has the fields"
+        if line == "" or line:find "^[#|-]" or is_only_type then
+          undescribed[#undescribed + 1] = name .. ": " .. heading
+        end
+      end
+    end
+    assert.same({}, undescribed, "begin the annotations of these entries with a sentence")
+  end)
+
   it("has every module that a guide or an example requires", function()
     local texts, count = { tmp.read "README.md", tmp.read "docs/testing.md" }, 0
     for directory, pattern in pairs { ["docs/guide"] = "*.md", examples = "*.lua" } do
@@ -77,7 +91,7 @@ describe("docs/reference", function()
     local root = tmp.dir()
     assert.equal(0, process.run { "mkdir", "-p", root .. "/docs", root .. "/bindings", root .. "/scripts/lunode" })
     assert.equal(0, process.run { "cp", "docs/reference.lua", "docs/annotations.lua", "docs/wrap.lua",
-      root .. "/docs" })
+      "docs/reference-examples.txt", root .. "/docs" })
     assert.equal(0, process.run { "cp", "bindings/lunode.meta.lua", root .. "/bindings" })
     tmp.write(root .. "/scripts/lunode/a.lua", "-- A module.\n\n---@class lunode.a.state\n\n"
       .. "---@return lunode.a.state\nfunction M.listed() end\n\n---A helper.\nfunction M.unlisted() end\n")

@@ -1,4 +1,5 @@
--- The pages on testing, each run in one directory: ```lua that begins with `-- name.lua` becomes that file,
+-- The pages on testing and the reference's examples. Each page runs in one directory:
+-- ```lua that begins with `-- name.lua` becomes that file,
 -- other ```lua is run and prints what stands behind `-->` or in the ```text after it; so does ```sh its ```text.
 
 local lunode = require "spec.support.lunode"
@@ -9,11 +10,15 @@ local tmp = require "lunode.test.tmp"
 local TREE = lunode.bin:gsub("/bin/[^/]*$", "")
 
 local PAGES = { "docs/testing.md", "docs/guide/simulation.md", "docs/guide/faults.md", "docs/guide/histories.md" }
+for module in tmp.read("docs/reference-examples.txt"):gmatch "\n# (lunode%S+)" do
+  PAGES[#PAGES + 1] = "docs/reference/" .. module .. ".md"
+end
 
 for _, name in ipairs(PAGES) do
   describe(name, function()
     local text = assert(tmp.read(name))
     local blocks, dir = page.blocks(text), nil
+    assert(#blocks > 0, "the page has no example")
 
     setup(function()
       dir = tmp.dir()

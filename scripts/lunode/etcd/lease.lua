@@ -10,6 +10,7 @@ local wire = require "lunode.etcd.wire"
 
 local M = {}
 
+---A lease that the client renews automatically. Its keys are deleted when it ends.
 ---@class lunode.etcd.lease
 ---@field id integer  known before the lease is granted
 ---@field private client lunode.etcd.client

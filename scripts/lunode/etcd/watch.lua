@@ -15,12 +15,14 @@ M.OPTIONS = {
 
 local LASTING = 1 -- seconds after which a stream that breaks is asked for anew at once
 
+---A change of a watched key.
 ---@class lunode.etcd.event
 ---@field type "put"|"delete"
 ---@field key string
 ---@field value string?  the new value, for "put"
 ---@field mod_revision integer
 
+---The callbacks and options of `client:watch`.
 ---@class lunode.etcd.watch_options
 ---@field on_reset fun(rows: lunode.etcd.row[], revision: integer)  receives all current keys: at the start, and
 ---  whenever events may have been missed
@@ -30,6 +32,7 @@ local LASTING = 1 -- seconds after which a stream that breaks is asked for anew 
 ---@field from_revision? integer  start with the events from this revision instead of on_reset (default: list the keys
 ---  first)
 
+---A running watch, as `client:watch` returns it.
 ---@class lunode.etcd.watch
 ---@field private client lunode.etcd.client
 ---@field private range table     the request of its keys

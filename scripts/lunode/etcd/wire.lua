@@ -43,6 +43,7 @@ function M.key(key)
   return { key = base64.encode(key) }
 end
 
+---A key in etcd, with its value and metadata.
 ---@class lunode.etcd.row
 ---@field key string
 ---@field value string

@@ -5,6 +5,7 @@ local options = require "lunode.rpc.options"
 
 local M = {}
 
+---The rules for pages of other origins, in a server's option `cors`.
 ---@class lunode.http.cors_options
 ---@field origins string[]|"*"  origins as browsers send them, such as "https://app.example.com"; "*" allows all
 ---@field credentials? boolean  pages may send cookies and HTTP authentication; not with "*" (default false)

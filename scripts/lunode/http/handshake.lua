@@ -13,12 +13,14 @@ local wire = require "lunode.http.wire"
 
 local M = {}
 
+---The options of `request:websocket`.
 ---@class lunode.http.websocket_options
 ---@field protocols? string[]  subprotocols, the preferred one first (default: none)
 ---@field max_message? integer  maximum bytes of a received message (default 1 MiB)
 ---@field max_queue? integer  maximum bytes queued for sending, at least 1024 (default 4 MiB)
 ---@field ping_interval? number  seconds between pings; a peer that is silent for that long is dropped (default 30)
 
+---The options of `http.websocket`.
 ---@class lunode.http.websocket_client_options : lunode.http.websocket_options
 ---@field headers? table<string, string|string[]>  headers of the opening request
 ---@field timeout? number  seconds for connecting and the handshake (default 30)

@@ -4,6 +4,7 @@ local urls = require "lunode.http.url"
 
 local M = {}
 
+---A file in a multipart form.
 ---@class lunode.http.upload
 ---@field filename string  as the client sent it: do not use it as a path
 ---@field content_type string?

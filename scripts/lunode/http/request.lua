@@ -58,6 +58,7 @@ function M.is_refusal(err)
   return getmetatable(err) == refusal_metatable
 end
 
+---A request, as a server's handler receives it.
 ---@class lunode.http.request
 ---@field method string
 ---@field path string      as the client sent it: not decoded, and without the query

@@ -10,6 +10,7 @@ local M = {}
 ---The server's certificate in DER for each response over TLS, which the prompt shows.
 M.certificates = setmetatable({}, { __mode = "k" }) ---@type table<lunode.http.response, string?>
 
+---A response, as a client receives it.
 ---@class lunode.http.response
 ---@field status integer
 ---@field reason string

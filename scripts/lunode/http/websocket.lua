@@ -24,6 +24,7 @@ local MAX_UNREAD = 64 << 10 -- bytes of decoded messages above which the connect
 local MESSAGE_COST = 64 -- bytes that each message counts in addition, so that empty ones are bounded too
 local NORMAL, GOING_AWAY, NO_CODE, ABNORMAL, TOO_BIG = 1000, 1001, 1005, 1006, 1009
 
+---One end of a WebSocket, on a server or a client.
 ---@class lunode.http.websocket
 ---@field protocol string?  the subprotocol that both sides agreed on
 ---@field close_code integer?  set when it closes: the code of the side that closed first, 1005 for none, or 1006 if

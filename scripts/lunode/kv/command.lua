@@ -24,6 +24,7 @@ local syntax = require "lunode.kv.syntax"
 
 local M = {}
 
+---The definition of a custom command, for `kv.command`.
 ---@class lunode.kv.command_options
 ---@field arity integer
 ---@field run? fun(ctx: lunode.kv.ctx, ...): any  may raise a resp.error as its reply, in which case nothing is written

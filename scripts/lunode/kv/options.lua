@@ -5,6 +5,7 @@ local suggest = require "lunode.options.suggest"
 
 local M = {}
 
+---The options of `kv.start`.
 ---@class lunode.kv.options
 ---@field host? string         (default "127.0.0.1")
 ---@field port? integer        0 lets the kernel choose (default 6380)
@@ -30,11 +31,13 @@ local M = {}
 ---@field id? string  this member's id in the cluster
 ---@field cluster? lunode.kv.cluster_options  makes the node a cluster member; see kv.cluster
 
+---The TLS settings for a kv node's clients.
 ---@class lunode.kv.tls_options : lunode.tls_options
 ---@field port? integer  a separate TLS port next to the plaintext one; 0 lets the kernel choose (default: the node's
 ---  port)
 ---@field host? string  host of the TLS port (default: that of the plaintext port)
 
+---The options that make a node a member of a cluster.
 ---@class lunode.kv.cluster_options
 ---@field listen string  "HOST:PORT", for the other members
 ---@field address? string  address advertised to the other members (default: from `init`, or `listen`)

@@ -14,6 +14,7 @@ local MOST = 3600 // M.INTERVAL -- samples
 local MOST_OWN = 24 -- charts of metrics that are not the node's: a script's, a service's
 local OURS = { lunode = true, process = true, redis = true } -- what the names of the node's metrics begin with
 
+---The recent samples that the status page plots.
 ---@class lunode.page.history
 ---@field private charts lunode.page.chart[]
 ---@field private own table<string, boolean>  metrics that have a chart of their own

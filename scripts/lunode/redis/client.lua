@@ -20,6 +20,7 @@ M.OPTIONS = addresses.client.declare {
   cluster = { "boolean", false },
 }
 
+---A Redis client. Besides these methods, it has one for each command.
 ---@class lunode.redis.client
 ---@field private server lunode.redis.link|lunode.redis.cluster
 ---@field private handlers table<string, function>  "message news" → what is called

@@ -70,7 +70,7 @@ local function read_reference()
     local marks, title = line:match "^(##?#?) `?(.-)`?$"
     if marks then
       entries[#entries + 1] = { name = title:match "^[^(]*", level = #marks, title = title, lines = {} }
-    elseif entries[1] then
+    elseif entries[1] and not line:find "^```" then
       table.insert(entries[#entries].lines, line)
     end
   end

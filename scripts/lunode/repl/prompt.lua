@@ -22,6 +22,7 @@ local M = {}
 ---@field read_line? fun(): string?  likewise; it returns nil at Ctrl-D or Ctrl-C
 ---@field complete fun(self, before: string): lunode.repl.completion  in a task
 
+---A prompt, as `repl.start` returns it.
 ---@class lunode.repl.prompt
 ---@field private backend lunode.repl.backend
 ---@field private screen lunode.repl.screen?   nil: no terminal

@@ -11,6 +11,7 @@ local null = msgpack.null
 
 local M = {}
 
+---The error of a failed call.
 ---@class lunode.rpc.error
 ---@field code string       "ECONNREFUSED", "ETIMEDOUT", …; "ENOMETHOD", "EHANDLER" or the handler's own
 ---@field message string

@@ -19,6 +19,7 @@ local M = {}
 -- A chunk counts with so much more than its bytes: empty ones are not free.
 local OVERHEAD = 32
 
+---A call that streams strings in both directions.
 ---@class lunode.rpc.stream
 ---@field private connection lunode.rpc.connection
 ---@field private id integer

@@ -11,10 +11,12 @@ local M = {}
 local CLUSTER_ID = "14841639068965178418"
 local LOST = "etcdserver: request timed out, possibly due to previous leader failure"
 
+---The options of a simulated etcd cluster.
 ---@class lunode.sim.etcd.options
 ---@field members? integer    (default 3)
 ---@field compaction? number  seconds for which events are kept (default 30)
 
+---A simulated etcd cluster.
 ---@class lunode.sim.etcd
 ---@field endpoints string[]  for etcd.connect
 ---@field nodes lunode.sim.node[]
@@ -33,6 +35,7 @@ local LOST = "etcdserver: request timed out, possibly due to previous leader fai
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.etcd" }
 
+---Adds an etcd cluster to a world.
 ---@param world lunode.sim.world
 ---@param name string
 ---@param options? lunode.sim.etcd.options

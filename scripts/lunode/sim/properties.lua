@@ -168,6 +168,7 @@ local function matches(match, record)
     and (not match.text or traces.describe(record):find(match.text) ~= nil)
 end
 
+---The description of the event that `world:when` waits for.
 ---@class lunode.sim.match
 ---@field kind? string
 ---@field node? string

@@ -7,6 +7,7 @@ local hash = require "lunode.hash"
 
 local M = {}
 
+---A random number generator that follows from the world's seed.
 ---@class lunode.sim.random
 ---@field private state integer
 local methods = {}
@@ -28,6 +29,7 @@ local function bits(self)
   return z ~ (z >> 31)
 end
 
+---Returns a uniformly distributed number.
 ---@return number  in [0, 1)
 function methods:float()
   return (bits(self) >> 11) * 2.0 ^ -53
@@ -52,6 +54,7 @@ function methods:integer(low, high)
   return low + draw
 end
 
+---Returns true with the given probability, from 0 to 1.
 ---@param probability number
 ---@return boolean
 function methods:chance(probability)
@@ -75,6 +78,7 @@ function methods:spread(low, high)
   return low * (high / low) ^ self:float()
 end
 
+---Returns a random element of a list.
 ---@generic T
 ---@param list T[]  not empty
 ---@return T

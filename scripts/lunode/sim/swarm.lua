@@ -110,6 +110,7 @@ local function enlist(world, drawn)
   end
 end
 
+---The options of `world:swarm`.
 ---@class lunode.sim.swarm_options
 ---@field duration? number   virtual seconds from now on (default 30)
 ---@field quiet? number  seconds without faults at the end of the duration (default: a quarter of it)
@@ -118,6 +119,7 @@ end
 ---  socket)
 ---@field nodes? (lunode.sim.node|string)[]  the nodes to target (default: all current nodes)
 
+---An entry of `world.schedule`.
 ---@class lunode.sim.planned
 ---@field id integer
 ---@field at number         virtual time

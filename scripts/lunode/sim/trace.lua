@@ -16,6 +16,7 @@ local M = {}
 
 local FIELDS = 10 -- of a message's record
 
+---One event in a world's trace.
 ---@class lunode.sim.record
 ---@field t number      virtual time
 ---@field kind string   "boot", "print", "send", "deliver", "connect", "close", "fault", …

@@ -19,6 +19,7 @@ local TOLERANCE = 1.1 -- a percentile that may be higher by more than this facto
 ---@field p99 number
 ---@field max number
 
+---The result of `workload:stats`.
 ---@class lunode.sim.workload_stats
 ---@field operations integer  the calls before the final reads
 ---@field failed integer  those of them that did not succeed

@@ -32,6 +32,7 @@ local M = {}
 ---@field advance fun(self, limit: number)
 ---@field count fun(self): integer
 
+---A deterministic simulation, with its nodes, network and virtual clock.
 ---@class lunode.sim.world
 ---@field now number     virtual seconds since the world began
 ---@field seed integer
@@ -76,6 +77,7 @@ local M = {}
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.world" }
 
+---The options of `sim.new`.
 ---@class lunode.sim.options
 ---@field seed? integer   (default 1)
 ---@field epoch? number  initial wall-clock time, in seconds since the Unix epoch (default 1700000000)

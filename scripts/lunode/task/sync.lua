@@ -40,6 +40,7 @@ local event_methods = {}
 local event_metatable = { __index = event_methods, __name = "lunode.task.event" }
 M.event_metatable = event_metatable
 
+---Creates an event, which resolves once for all current and future waiters.
 ---@return lunode.task.event
 function M.event()
   return setmetatable({ values = false, first = false, last = false }, event_metatable)
@@ -79,6 +80,7 @@ function event_methods:wait(seconds)
   return table.unpack(self.values, 1, self.values.n)
 end
 
+---Returns whether the event has been resolved, without waiting.
 ---@return boolean
 function event_methods:is_resolved()
   return self.values ~= false
@@ -147,6 +149,7 @@ local function search(self, holder)
   end
 end
 
+---Creates a semaphore, which limits concurrency. With one permit, it is a lock.
 ---@param permits integer  at least 1
 ---@return lunode.task.semaphore
 function M.semaphore(permits)
@@ -246,6 +249,7 @@ function semaphore_methods:release()
   self.free = free
 end
 
+---Returns the number of permits that are not taken.
 ---@return integer permits  available permits
 function semaphore_methods:available()
   return self.free
@@ -271,6 +275,7 @@ local channel_metatable = { __index = channel_methods, __name = "lunode.task.cha
 
 local CLOSED = setmetatable({}, { __name = "closed" })
 
+---Creates a bounded queue that delivers each value once.
 ---@param capacity? integer  number of values that can be buffered; with 0 (the default), each sender waits for a
 ---  receiver
 ---@return lunode.task.channel
@@ -477,11 +482,13 @@ function channel_methods:close(excess)
   end
 end
 
+---Returns whether the channel has been closed.
 ---@return boolean
 function channel_methods:is_closed()
   return self.closed
 end
 
+---Returns the number of values in the buffer.
 ---@return integer values  buffered values
 function channel_methods:size()
   return self.count

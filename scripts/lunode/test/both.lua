@@ -21,6 +21,7 @@ local cleanup = require "lunode.test.cleanup"
 
 local M = {}
 
+---The real or simulated environment that a test of `describe_both` receives.
 ---@class lunode.test.world
 ---@field simulated boolean
 ---@field now number  seconds since the test started; virtual in the simulated world

@@ -148,6 +148,7 @@ local function open_test(file, options, print_text)
   return debugger.new(timeline, { print = print_text })
 end
 
+---The options of `test.prompt`.
 ---@class lunode.test.prompt_options
 ---@field members? integer  (default 3)
 ---@field seed? integer  (default 1)

@@ -21,6 +21,7 @@ local M = {}
 ---@field stdin? string  standard input (default: empty)
 ---@field seconds? number  deadline of `run` (default 60)
 
+---A child process of a test.
 ---@class lunode.test.process
 ---@field pid integer
 ---@field dir string     its standard output and error are the files `out` and `err` here

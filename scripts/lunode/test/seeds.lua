@@ -47,6 +47,7 @@ local ONLY_FOR_SPECS = ", where `lunode run` does not search; if the real node h
 -- Parts of the warnings that do not say that a test has checked too little. These fail no strict test.
 local ADVISORY = { oversights.WATCHDOG, errors.APPLY_RAISED, effects.IMMUNE }
 
+---The options of `sim_it` and `real_it`.
 ---@class lunode.test.sim_options
 ---@field seeds? integer|integer[]  number of seeds (default 10), or a list of them; --seeds and --seed override it
 ---@field full? integer  number of seeds with LUNODE_FULL=1 (default: ten times as many)

@@ -19,6 +19,7 @@ local STARTED = resp.status("Background saving started")
 local IN_PROGRESS = resp.error("ERR Background save already in progress")
 local NO_CLIENT = resp.error("ERR SAVE needs a client connection that can wait for the reply; use BGSAVE")
 
+---The part of a kv node that makes backups.
 ---@class lunode.kv.save
 ---@field copies lunode.node.copies
 ---@field job lunode.node.backup?  the backup in progress

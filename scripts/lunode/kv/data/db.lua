@@ -32,6 +32,7 @@ local PLAIN = keys.STRING -- a string without expiry has nothing but its type in
 
 local M = {}
 
+---The keys of one numbered database, as a command sees them.
 ---@class lunode.kv.db
 ---@field store lunode.store_handle
 ---@field number integer   of the database that is selected

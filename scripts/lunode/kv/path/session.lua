@@ -14,6 +14,7 @@ M.UNBLOCK = "\0unblock"
 
 -- Each field has one module that writes it. The optional fields of other modules are absent from a new session.
 
+---The state of one client's connection.
 ---@class lunode.kv.session
 ---@field node lunode.kv.node
 ---@field conn lunode.conn

@@ -29,6 +29,7 @@ function metatable.__text(self)
   return require("lunode.node.custom.peer_status").describe(self.member.links)
 end
 
+---The callbacks of `peers:listen`.
 ---@class lunode.node.peer_callbacks
 ---@field on_connect? fun(id: string)  `write` can reach that member from now on
 ---@field on_read? fun(id: string, value: any)  called with each value that a member has written, in order
@@ -36,6 +37,7 @@ end
 ---@field on_close? fun(id: string)  the connection is lost, and the last values written may be lost with it
 ---@field on_members? fun(ids: string[], previous: string[])  called when the member list has changed
 
+---The options of a call to other members.
 ---@class lunode.node.call_options
 ---@field timeout? number  seconds (default 1)
 ---@field inherit_deadline? boolean  the call ends on the other member when the calling task reaches its deadline or is
@@ -44,6 +46,7 @@ end
 ---@field count? integer  `quorum`: the number of successful replies to wait for (default: a majority of `members`;
 ---  required with `discover`)
 
+---One member's result or error, from `peers:all` or `peers:quorum`.
 ---@class lunode.node.reply
 ---@field id string
 ---@field value any  the handler's result

@@ -40,6 +40,7 @@ function methods:get(key)
   return err and error(err, 2)
 end
 
+---Stores a value under a key, and replaces any earlier one.
 ---@param key string
 ---@param value any  a string, number, boolean or a table of such values
 function methods:put(key, value, excess, excess2)
@@ -53,6 +54,7 @@ function methods:put(key, value, excess, excess2)
   self[STORAGE]:write(row, msgpack.encode(value))
 end
 
+---Deletes a key, if it exists.
 ---@param key string
 function methods:delete(key, excess, excess2)
   if excess or excess2 then

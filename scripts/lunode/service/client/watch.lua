@@ -15,6 +15,7 @@ M.IDLE = buggify.value("service idle watch", 15, 1)
 ---@field snapshot boolean  `changes` are all rows under the prefix
 ---@field changes { key: string, value: any }[]  a change without a value is a deletion or an expiry
 
+---The options of a watch.
 ---@class lunode.service.watch_options
 ---@field after? string  a cursor (default: start with a snapshot)
 ---@field key? string|number  in a sharded service, the key whose rows are watched

@@ -18,6 +18,7 @@ local M = {}
 local NONE = { ctx = false, store = false }
 local op = NONE ---@type lunode.service.operation
 
+---The `ctx` that an operation receives. It is valid until the operation returns.
 ---@class lunode.service.context
 ---@field store lunode.service.store
 ---@field tables table<string, lunode.service.table>  the `tables` of the definition

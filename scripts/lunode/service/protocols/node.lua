@@ -16,6 +16,7 @@ local M = {}
 local PAUSE = 0.05 -- seconds between two attempts of a watch
 local TRANSIENT = { EAGAIN = true, ENOLEADER = true }
 
+---The member that `serve` and `stop` receive, and through which they call operations.
 ---@class lunode.service.node
 ---@field id string  this member's id
 ---@field host string  the host of its --listen address, in the form that precedes ":PORT"

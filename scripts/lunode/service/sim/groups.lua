@@ -7,6 +7,7 @@ local M = {}
 
 local PATIENCE = 120 -- simulated seconds
 
+---The shards of a simulated service, as `service.simulate` returns them.
 ---@class lunode.service.simulated_groups
 ---@field etcd lunode.sim.etcd
 ---@field private world lunode.sim.world

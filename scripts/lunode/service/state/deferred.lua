@@ -48,6 +48,7 @@ local UNSHARDED = OWNER:pack(requests.NO_SLOT, "s", "")
 ---@field error? string  why the last attempt failed
 ---@field has_failed? boolean  it does not run until it is retried; `due` is when it failed
 
+---The options of `ctx:effect` and `ctx:send`.
 ---@class lunode.service.effect_options
 ---@field done? string  a write operation that runs once, with the effect's arguments followed by its result
 ---@field attempts? integer  number of attempts before the effect fails (default 20)

@@ -49,6 +49,7 @@ M.FINISHED = "this ctx belongs to an operation that has returned, or is suspende
 local op = { ctx = false, store = false }
 local is_migrating = false -- it changes only between two time slices
 
+---The rows of a service or of one shard key, as an ordered map.
 ---@class lunode.service.store
 local methods = {}
 M.metatable = { __index = methods, __name = "lunode.service.store", __metatable = false }

@@ -12,6 +12,7 @@ local M = {}
 
 local MAX_ARGUMENTS = 256
 
+---The rule for an argument of an operation.
 ---@class lunode.service.argument: lunode.service.field
 ---@field name? string  for errors (default: "argument 1", …)
 

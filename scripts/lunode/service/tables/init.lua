@@ -38,6 +38,7 @@ local NONE, REVERSE = {}, { reverse = true }
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.table" }
 
+---The options of `table:page`.
 ---@class lunode.service.page_options
 ---@field where? any[]  the values of the index's first fields
 ---@field from? any  the lowest value of the next field, inclusive
@@ -46,6 +47,7 @@ local metatable = { __index = methods, __name = "lunode.service.table" }
 ---@field limit? integer  1 … 1000 records (default 100)
 ---@field reverse? boolean  descending order
 
+---One page of records, as `table:page` returns it.
 ---@class lunode.service.page
 ---@field records table[]
 ---@field cursor string?  nil on the last page

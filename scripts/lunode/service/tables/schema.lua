@@ -16,6 +16,7 @@ local MAX_TABLES, MAX_FIELDS, MAX_INDEXES, MAX_PARTS = 256, 256, 16, 8
 local NAME = "^%a[%w_]*$"
 local TYPES = { "boolean", "integer", "number", "string", "table" }
 
+---The declaration of a table, in a service's `tables`.
 ---@class lunode.service.table_definition
 ---@field fields table<string, string|lunode.service.field>  the type of each field: "string", "integer", "number",
 ---  "boolean" or "table", followed by "?" if the field is optional
@@ -25,6 +26,7 @@ local TYPES = { "boolean", "integer", "number", "string", "table" }
 ---@field keep_undeclared? boolean  `put` and `update` keep stored fields that are not declared, such as those of a
 ---  newer release after a rollback (default false)
 
+---The rule for the values of a field.
 ---@class lunode.service.field
 ---@field type string
 ---@field min? number  the minimum value, or the minimum length of a string in bytes

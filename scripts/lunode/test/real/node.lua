@@ -20,6 +20,7 @@ local SHARED = fields.set "note output where"
 local FOREGROUND = "a server must stay in the foreground, and not run as a daemon"
 local MAX_PAUSE = 0.5 -- seconds between looks at a port
 
+---A node of a test on real processes.
 ---@class lunode.test.real.node: lunode.sim.node
 ---@field dir string  its working directory, which is kept across restarts
 ---@field world lunode.test.real.world
@@ -42,6 +43,7 @@ local MAX_PAUSE = 0.5 -- seconds between looks at a port
 ---@field private timed_since { patient: number, real: number }?  when the time limit of this start began
 local methods = {}
 
+---The options of `world:node` in a test on real processes.
 ---@class lunode.test.real.node_options
 ---@field port? integer  the TCP or UDP port of a command. The world waits until the node listens there, and fails if
 ---  the node exits
