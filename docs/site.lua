@@ -90,10 +90,11 @@ local function unescape_pipes(row)
 end
 
 ---Removes the lines that only make a spec wait, because a reader who types the commands does not need them.
+---An indented line stays, because its loop needs it.
 ---@param block string  of shell commands
 ---@return string
 local function hide_waits(block)
-  return (block:gsub("\n *until ([^\n]*); do sleep [%d.]+; done%f[\n]", function(condition)
+  return (block:gsub("\nuntil ([^\n]*); do sleep [%d.]+; done%f[\n]", function(condition)
     local is_silent = condition:find "^%[ " or condition:find "grep %-q"
     return is_silent and "" or nil
   end))
