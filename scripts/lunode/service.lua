@@ -106,8 +106,8 @@ M.settings = settings.view(function() end)
 local metatable = codes.DEFINITION
 
 local CLUSTER_OPTIONS = {
-  "address", "election_timeout", "groups", "heartbeat", "init", "join", "listen", "log_keep", "secret", "self_repair",
-  "tls",
+  "address", "election_timeout", "groups", "heartbeat", "init", "join", "listen", "log_keep", "replace_slow_leader",
+  "secret", "self_repair", "tls",
 }
 local FIELDS = {
   "arguments", "check", "effects", "figures", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels",

@@ -54,6 +54,7 @@ local M = {}
 ---  that serves a key instead of being forwarded (default: `port` + 10000)
 ---@field election_timeout? number  seconds (default 0.3)
 ---@field heartbeat? number  seconds
+---@field replace_slow_leader? boolean  replace a leader that is much slower than the other voters (default true)
 ---@field self_repair? boolean  rebuild damaged or diverged data from a sound majority automatically (default true)
 ---@field log_keep? integer  bytes of the log that are kept for members that lag
 ---@field groups? { name: string, map: table?, topology: lunode.groups.topology_options?, cross_slot: boolean? }  makes
@@ -73,7 +74,7 @@ M.NAMES = suggest.names(OPTIONS)
 local CLUSTER = {
   listen = "string", address = "string", init = "table", join = "string", name = "string", secret = "string",
   announce = "string", redirect = { "forward", "moved" }, redirect_port = { 0, 65535 },
-  election_timeout = "number", heartbeat = "number", self_repair = "boolean",
+  election_timeout = "number", heartbeat = "number", self_repair = "boolean", replace_slow_leader = "boolean",
   log_keep = { 0, math.maxinteger }, tls = "table", groups = "table",
 }
 

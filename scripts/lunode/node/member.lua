@@ -25,6 +25,7 @@ local UNREADABLE = { ECORRUPT = true, EFOREIGN = true, EVERSION = true, EENGINE 
 ---@field tls? lunode.raft.tls_options  members come by TLS
 ---@field election_timeout? number  seconds (default 0.3)
 ---@field heartbeat? number         seconds (default a tenth of it)
+---@field replace_slow_leader? boolean  replace a leader that is much slower than the other voters (default true)
 ---@field self_repair? boolean     a member rebuilds its damaged or diverged data from a sound majority (default true)
 ---@field log_keep? integer         bytes of the log that are kept for members that lag
 ---@field is_init_implied? boolean  `world:cluster` has supplied `init`, which must not help a script that discovers
@@ -58,6 +59,7 @@ function M.open(given, options)
   options.members, options.join, options.log_keep = given.init, given.join, given.log_keep or options.log_keep
   options.election_timeout, options.heartbeat = given.election_timeout or ELECTION_TIMEOUT, given.heartbeat
   options.self_repair = given.self_repair
+  options.replace_slow_leader = given.replace_slow_leader
   local group, on_failure = given.groups and given.groups.name, assert(options.on_failure)
   -- The log, and the rows that say who this member is, hold its promises: no snapshot can bring those back.
   local function advise(err, code)

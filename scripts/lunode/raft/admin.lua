@@ -82,7 +82,7 @@ local function own_status(admin)
     code = admin.node.code and admin.node.code(),
     listener_problem = listener_problem,
     state = health.state, problem = problem, warning = health:warnings() or listener_failure,
-    full = health.causes.full ~= nil,
+    full = health.causes.full ~= nil, slow = health.slow and true,
     compared = admin.repair.integrity:last_comparison(), differs = health.warning ~= nil,
     outdated = health.causes.outdated ~= nil, -- `state` shows only the most serious cause
     diverged = health:is_diverged() or health.needs_repair, -- older releases have no other word for data that are bad
@@ -298,7 +298,7 @@ local function member_row(admin, id, answers, leader, commit, map)
     "code", tostring(code.running or ""), "deploy", tostring(code.deploy or ""),
     "deploy-reason", tostring(code.reason or ""), "compared", own and tostring(own.compared or "") or "",
     "differs", (own and own.differs or code.is_unequal) and "yes" or "no", "rollback", tostring(code.rollback or ""),
-    "rollback-obstacle", tostring(code.rollback_obstacle or ""),
+    "rollback-obstacle", tostring(code.rollback_obstacle or ""), "slow", own and own.slow and "yes" or "no",
   }
 end
 

@@ -48,6 +48,7 @@ local strings = getmetatable("") -- its __index is the `string` of the node that
 ---@field paused boolean
 ---@field system lunode.sim.system
 ---@field lag number      seconds that the running turn has spent waiting; add to it where a call blocks
+---@field busy number     the sum of the earlier lags, which counts as CPU time
 ---@field module table    what `require "lunode.loop"` gives
 ---@field stopping boolean
 ---@field turns integer
@@ -219,7 +220,7 @@ end
 
 -- The rest of the turn follows when the disk, or the pause, lets it.
 local function suspend(self, phase)
-  self.free_at = self.world.now + self.lag
+  self.free_at, self.busy = self.world.now + self.lag, self.busy + self.lag
   self.phase, self.turning, self.lag, self.due = phase, false, 0, -1
   self:wake(self.free_at)
 end
@@ -424,7 +425,8 @@ local function new_module(self)
 
   function module.process()
     return {
-      pid = node.boot, max_files = math.maxinteger, rss = 0, peak_rss = 0, system_memory = 0, user = 0.0, system = 0.0,
+      pid = node.boot, max_files = math.maxinteger, rss = 0, peak_rss = 0, system_memory = 0,
+      user = self.busy, system = 0.0,
     }
   end
 
@@ -472,6 +474,7 @@ function M.new(node)
     stopping = false,
     phase = 0, -- above 0 while a turn is suspended
     lag = 0,
+    busy = 0.0,
     due = huge, -- when the C loop has work
     late = 0, -- seconds by which it oversleeps its next timer
     free_at = 0,

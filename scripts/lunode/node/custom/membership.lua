@@ -74,6 +74,8 @@ function M.fault(member, list)
     option = "--election-timeout"
   elseif cluster.heartbeat then
     option = "--heartbeat-interval"
+  elseif cluster.replace_slow_leader ~= nil then
+    option = "--replace-slow-leader"
   end
   if option then
     local remedy = member.cluster_name and "peers:discover takes the seeds" or "--cluster-init lists the members"

@@ -111,6 +111,8 @@ M.options = {
     accepts = "yes or no",
     parse = options.one_of { "yes", "no" },
   },
+  kinds.option("replace-slow-leader", kinds.YES_NO,
+    "replace a leader that is much slower than the other voters; same on all members (default yes)"),
 }
 
 local function read_secret(path)
@@ -203,6 +205,7 @@ local function combine(settings, default_timeout)
   return {
     election_timeout = election_timeout, heartbeat = heartbeat,
     self_repair = settings.self_repair and settings.self_repair == "yes",
+    replace_slow_leader = settings.replace_slow_leader,
     listen = settings.cluster_listen, address = settings.cluster_address, init = init, join = settings.join,
     secret = secret_of(settings, tls), tls = tls,
     announce = settings.announce, redirect = settings.redirect,

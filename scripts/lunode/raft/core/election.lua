@@ -41,7 +41,7 @@ end
 ---One to two election timeouts from now, so that servers seldom run at the same time (3.4).
 ---@param busy? number  seconds for which the leader is busy
 function M:reset_election_timer(busy)
-  local least = self.health.handicap > 0 and 1 + RELUCTANCE or 1
+  local least = (self.health.handicap > 0 or self.health.slow) and 1 + RELUCTANCE or 1
   self.election_deadline = self.now + self.options.election_timeout * (least + self.random()) + (busy or 0)
 end
 

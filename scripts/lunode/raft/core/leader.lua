@@ -224,12 +224,16 @@ local function transfer_if_ready(self, p)
   end
 end
 
--- In an idle cluster, a member that has just failed differs from the others only in its missed heartbeats.
 local function is_ahead(self, p, other)
+  local slow = self.health.slow_peers
+  if slow and slow[p.id] ~= slow[other.id] then
+    return not slow[p.id]
+  end
+  -- In an idle cluster, a member that has just failed differs from the others only in its missed heartbeats.
   return p.match > other.match or p.match == other.match and p.heard > other.heard + self.options.heartbeat
 end
 
----The best voter to hand over to: the soundest of those that answer, and then the most up to date.
+---The best voter to hand over to: the soundest of those that answer, then a fast one, then the most up to date.
 ---@param max_handicap integer
 ---@return string? id
 function M:successor(max_handicap)

@@ -99,8 +99,9 @@ end
 ---@param from string
 ---@param frame any[]
 ---@param reply fun(frame: any[])
-function methods:was_asked(from, frame, reply)
-  reply { "clock", frame[2], loop.time() }
+---@param report table?  see pace.lua
+function methods:was_asked(from, frame, reply, report)
+  reply { "clock", frame[2], loop.time(), report }
   if frame[3] and self.offsets[from] then
     self:ask(from)
   end

@@ -16,6 +16,8 @@ local AGAIN = 0.1 -- seconds until a full disk is tried again
 ---@field backlog { update: table, after: table[]? }[]  not written yet
 ---@field writing table?  the batch of this iteration: `persisted` and `after`
 ---@field syncing table[]  earlier batches, oldest first, with the time at which their sync `began`
+---@field syncs integer  completed since `take_sync_time`
+---@field sync_seconds number  their sum
 ---@field on_synced fun(err: string?)
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.journal" }
@@ -25,9 +27,12 @@ local metatable = { __index = methods, __name = "lunode.raft.journal" }
 ---@param send fun(messages: table[])
 ---@return lunode.raft.journal
 function M.new(control, disk, send)
-  local self = setmetatable({ control = control, storage = disk, send = send, backlog = {}, syncing = {} }, metatable)
+  local self = setmetatable({
+    control = control, storage = disk, send = send, backlog = {}, syncing = {}, syncs = 0, sync_seconds = 0,
+  }, metatable)
   self.on_synced = disk:when_durable(function() -- the log completes syncs in order
     local batch = table.remove(self.syncing, 1)
+    self.syncs, self.sync_seconds = self.syncs + 1, self.sync_seconds + loop.now() - batch.began
     if batch.after then
       send(batch.after)
     end
@@ -112,6 +117,14 @@ function methods:begin_sync()
   if not ok then
     self.control.fail(assert(err))
   end
+end
+
+---The mean duration of the syncs since the last call, or the age of an unfinished one if that is more.
+---@return number? seconds  nil if there was none
+function methods:take_sync_time()
+  local oldest, mean = self.syncing[1], self.syncs > 0 and self.sync_seconds / self.syncs or nil
+  self.syncs, self.sync_seconds = 0, 0
+  return oldest and math.max(mean or 0, loop.now() - oldest.began) or mean
 end
 
 ---Drops the log, and the entries that wait for it, in favor of a snapshot.
