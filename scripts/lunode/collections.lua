@@ -94,4 +94,18 @@ function M.prefix_end(prefix)
   return sub(prefix, 1, n - 1) .. char(byte(prefix, n) + 1)
 end
 
+---The values of a function's upvalues, without its globals and without nil.
+---@param fn function
+---@return any[]
+function M.upvalues(fn)
+  local values = {}
+  for i = 1, debug.getinfo(fn, "u").nups do
+    local name, value = debug.getupvalue(fn, i) -- luacheck: read globals debug.getupvalue
+    if name ~= "_ENV" then
+      values[#values + 1] = value
+    end
+  end
+  return values
+end
+
 return M

@@ -9,7 +9,7 @@ describe("the changes of the globals", function()
   local shared, changes
 
   local function change(fn, data)
-    local _ <close> = changes:watch({ modules = {}, resources = { opened = {} } }, data)
+    local _ <close> = changes:watch({ modules = {}, chunks = {}, resources = { opened = {} } }, data)
     fn()
   end
 
@@ -157,6 +157,22 @@ describe("on a real member,", function()
     write('_G.audit = _G.audit or assert(require("lunode.log").open "audit")', NODE)
     run(0, "reload", "--dry-run", "data")
     assert.equal("nil\n", run(0, "attach", "data", "-e", "_G.audit"))
+    run(0, "deploy", "--directory", "s.lua", "data")
+  end)
+
+  it("a deploy gets the stores that its check has left in upvalues", function()
+    local NODE = 'require("lunode.node").define { name = "s", start = function(self) self:serve {} end }'
+    local OPEN = [[
+      if not _G.NAME then
+        local db = assert(require("lunode.store").open "NAME")
+        local function get(key) return db:get(key) end
+        _G.NAME = { find = function(key) return get(key) end }
+      end]]
+    write("", NODE)
+    start()
+    write(OPEN:gsub("NAME", "of_script"), NODE)
+    run(0, "deploy", "--directory", "s.lua", "data")
+    write("", NODE, (OPEN:gsub("NAME", "of_module")))
     run(0, "deploy", "--directory", "s.lua", "data")
   end)
 

@@ -91,9 +91,15 @@ local function process_tables()
   return tables
 end
 
+local function is_function_of(script, value)
+  local file = type(value) == "function" and debug.getinfo(value, "S").source:sub(2)
+  return file and (file == script.file or script.chunks[file] ~= nil)
+end
+
 -- Breadth first, and only whole levels, so that the result does not depend on the order of `next`.
 -- Also returns whether it has met a file, a store or another userdata to be closed, which was not in `is_seen`.
-local function copy_reachable(level, is_seen)
+-- With `script`, it also follows the upvalues of that code's functions.
+local function copy_reachable(level, is_seen, script)
   local copies, total, has_object = {}, 0, false
   while level[1] do
     local found, deeper = {}, {}
@@ -110,6 +116,8 @@ local function copy_reachable(level, is_seen)
         local value = copy.values[key]
         if type(value) == "table" and not (is_seen[value] or is_lunode_object(value)) then
           is_seen[value], deeper[#deeper + 1] = true, value
+        elseif script and not is_seen[value] and is_function_of(script, value) then
+          is_seen[value], deeper[#deeper + 1] = true, collections.upvalues(value)
         elseif type(value) == "userdata" and not is_seen[value] then
           is_seen[value] = true
           has_object = has_object or rawget(debug.getmetatable(value) or {}, "__close") ~= nil
@@ -158,7 +166,7 @@ local function leads_to_open_object(list, script, is_seen)
   for _, resource in ipairs(script.resources.opened) do
     is_seen[resource.object or false] = true
   end
-  local _, has_object = copy_reachable({ values }, is_seen)
+  local _, has_object = copy_reachable({ values }, is_seen, script)
   return has_object
 end
 
