@@ -197,6 +197,21 @@ describe("a member's releases", function()
     assert.is_nil(configs.decode(of_older_leader).release.has_boundary)
   end)
 
+  it("have a predecessor in the log only after a forward deploy", function()
+    local configs, text = require "lunode.raft.core.config", tmp.read "spec/formats/config-predecessor-1"
+    local config = assert(configs.decode(text))
+    assert.same({ text, {}, "46bbc5390c02" }, { config:encode(), config.removed, config.release.predecessor })
+    local function predecessor(name, takes_earlier)
+      local change = { kind = "release", id = name, generation = 1798700000001, takes_earlier = takes_earlier }
+      return config:with(change).release.predecessor
+    end
+    assert.equal("55ca454692a0", predecessor("other", true))
+    assert.is_nil(predecessor("other", false))
+    assert.equal("46bbc5390c02", predecessor("55ca454692a0", false))
+    local of_older_leader = text:gsub("1798700000000:55", "1798700000001:55")
+    assert.is_nil(configs.decode(of_older_leader).release.predecessor)
+  end)
+
   it("are bounded, and each is kept once", function()
     local store = { kept = {} }
     for name in ("abcdefd"):gmatch "." do

@@ -5,7 +5,6 @@ local collections = require "lunode.collections"
 local configs = require "lunode.raft.core.config"
 local core = require "lunode.raft.core"
 local file_io = require "lunode.file_io"
-local files = require "lunode.command.files"
 local loop = require "lunode.loop"
 local machine_code = require "lunode.node.custom.machine_code"
 local messages = require "lunode.node.release.messages"
@@ -142,7 +141,7 @@ local function load(rollout, member, release)
   if not is_doubtful and without_lines(err) ~= without_lines((try_load(member.kind, member.store.current))) then
     refuse("%s does not load: %s", release.file, err)
   end
-  files.complain(("warning: %s does not load here, perhaps because it needs the members' environment or working "
+  rollout:warn(("%s does not load here, perhaps because it needs the members' environment or working "
     .. "directory: %s"):format(messages.label(release.name), err))
 end
 
@@ -215,14 +214,14 @@ local function has_current_name(code, member)
   return current ~= nil and current.name == code.name
 end
 
-local function check_script(code, member, machines)
+local function check_script(rollout, code, member, machines)
   local certain, _, version = require("lunode.node.custom.preview").find_certain(code, {})
   for _, machine in ipairs(machines) do
     local err = version and machine_code.version_error(version, machine.version)
     if code.name ~= machine.name and not has_current_name(code, member) then
       refuse("%s defines %s, but %s is a member of %s", code.file, code.name, machine.label, machine.name)
     elseif err and not certain then
-      files.complain(("warning: %s will not start, unless its settings or environment decide the version: %s"):format(
+      rollout:warn(("%s will not start, unless its settings or environment decide the version: %s"):format(
         machine.label, err))
     elseif err then
       refuse("%s: %s", machine.label, err)
@@ -280,8 +279,7 @@ local function check_replay(rollout, name, cause, is_minority)
     refuse("%s. Start the members and then roll back on all of them, or deploy a correction of the code that ran; to "
       .. "accept the risk, run `%s`", risk, messages.catch_up(name))
   end
-  files.complain(("warning: %s. To be safe, raise `version`, or start the members and then deploy to all of them")
-    :format(risk))
+  rollout:warn(risk .. ". To be safe, raise `version`, or start the members and then deploy to all of them")
 end
 
 ---Refuses a release with which the members would not start, and a rollback that may change their data. In a task.
@@ -296,7 +294,7 @@ function M.run(rollout, members, release)
   end
   local machines, failure = read_machines(members)
   if code then
-    check_script(code, members[1], machines)
+    check_script(rollout, code, members[1], machines)
   end
   local cause, is_minority = find_replay(machines)
   cause = failure or cause

@@ -36,6 +36,7 @@ local MAX_NAMED = 10 -- requests in a line of the log
 
 ---@class lunode.node.resources
 ---@field name string?  of the service, once its code is loaded
+---@field release_name string?  of the release that has the code, in a custom node
 ---@field is_loading boolean  the top level of the script is running
 ---@field opened lunode.node.resource[]
 ---@field tasks lunode.task[]  some of them may have ended

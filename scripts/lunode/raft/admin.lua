@@ -30,8 +30,10 @@ local CHANGE_PATIENCE = 10
 ---@field code? fun(): lunode.code_report
 ---@field listeners? fun(): string?, string?  why the script's listeners are not open yet; why they have failed
 ---@field running? fun(): lunode.raft.machine, string  for the simulator: a script's current machine, and its code's id
----@field on_apply_failure? fun(save_earlier: fun(machine: lunode.raft.machine))  called before the member stops. The
----  argument saves the state before that entry, or raises an error
+---@field on_apply_failure? fun(save_earlier: fun(machine: lunode.raft.machine)): boolean?  the argument restores and
+---  saves the state before that entry, or raises an error. The member stops, unless the result is true
+---@field origin? fun(): string?  the release of the code that is calling `propose`
+---@field accepts? fun(origin: string): boolean  whether a leader may log a proposal of that release now
 ---@field may_apply? fun(version: integer): boolean  whether the machine's code is right for the next command
 ---@field holds_proposals? fun(): boolean?  whether a leader keeps proposals out of its log for now
 ---@field before_role? fun()  called when the role changes, before any pending request ends

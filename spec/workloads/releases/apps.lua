@@ -72,6 +72,22 @@ function methods.late_get(_, key, seconds)
   return ok and rows:get(key) or false
 end ]]
 
+-- Each dialect has its own command in place of `append`, with another order of the arguments than the one before.
+local DIALECTS = [[
+local function arrange(dialect, a, b)
+  if dialect %% 2 == 0 then return a, b end
+  return b, a
+end
+for _, dialect in ipairs { %s } do
+  writes["append" .. dialect] = function(...) return writes.append(arrange(dialect, ...)) end
+end
+setmetatable(writes, { __index = function(_, name) error("an unknown command: " .. name) end })
+function methods.append(_, key, text, seconds)
+  local dialect = %d
+  if seconds then require("lunode.task").sleep(seconds) end
+  return raft:propose(msgpack.encode { "append" .. dialect, arrange(dialect, key, text) })
+end ]]
+
 local KV = [[
 local kv = require "lunode.kv"
 kv.command("LABEL", { arity = 2, flags = { "readonly" }, keys = { 1, 1, 1 }, run = label })
@@ -95,6 +111,10 @@ local WORKER = 'require("lunode.workers").start "job" '
 local function custom_script(script, app)
   local worker = app.flaw == "worker" and WORKER or ""
   script = script:gsub("self:serve", "methods.label = label guard() " .. worker .. LATE_GET .. "%0")
+  if app.dialects then
+    local commands = DIALECTS:format(table.concat(app.dialects, ", "), app.dialects[1])
+    script = script:gsub("self:serve", function(rest) return commands .. rest end)
+  end
   script = script:gsub("machine.forward =", ("machine.version = %d %%0"):format(app.version))
   script = script:gsub("local function apply%(entry%)", "%0 version = entry.version")
   if app.has_new_snapshot then -- it reads both formats
@@ -123,7 +143,8 @@ end
 
 ---@param kind table  of spec/guarantees/kinds
 ---@param app { number: integer, version: integer, is_sharded: boolean?, step: string?, flaw: string?,
----  has_library: boolean?, has_plugin: boolean?, shares: string?, has_new_snapshot: boolean?, weight: integer? }
+---  has_library: boolean?, has_plugin: boolean?, shares: string?, has_new_snapshot: boolean?, weight: integer?,
+---  dialects: integer[]? }  a machine proposes the first of its dialects, and applies all of them.
 ---  `append` adds `weight` times "+" to its text, and a machine one more for each version after the first
 ---@return table<string, string> files  by path
 function M.files(kind, app)

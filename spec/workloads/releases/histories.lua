@@ -8,6 +8,7 @@ local operators = require "spec.workloads.releases.operator"
 local M = {}
 
 local HELD = 5 -- seconds for which a deploy may hold writes
+local SILENT = 8 -- the same, if a member falls silent
 
 -- The groups of a sharded deployment have one member each.
 M.KINDS = {}
@@ -98,6 +99,7 @@ local POINTS = {
   ["an objection"] = { "try first" },
   ["a failing worker"] = { "stage first" },
 }
+local OF_MACHINES = { "catch_up last", "hold first" } -- of an edit and a rollback
 local OF_SERVICES = { ["try first"] = "reload first", ["try last"] = "prepare last" }
 
 local function crash(run, member)
@@ -111,6 +113,23 @@ local function hang(run)
   run:ask("append", { run.cluster.members[1], last_member(run) }, " ")
   assert(run.world.now < began + HELD, "a command that hangs holds the writes")
   run:write()
+end
+
+-- The command continues, and waits for that member.
+local function silence(index)
+  return function(run, command)
+    local others, began = { table.unpack(run.cluster.members) }, run.world.now
+    local silent = table.remove(others, index)
+    if run.cluster.members[2].node.state ~= "up" then -- there would be no majority
+      return
+    end
+    run.world:fault { kind = "pause", nodes = { silent.node }, duration = SILENT + 2 }
+    run.commands[command].is_stalled = false
+    run.world:run(1)
+    run:ask("append", others, " ")
+    assert(run.world.now < began + SILENT, "a silent member holds the writes")
+    run.world:run(began + SILENT + 2 - run.world.now)
+  end
 end
 
 local function change_leader(run)
@@ -145,9 +164,14 @@ local CUTS = {
     run:cut_power()
   end },
   { "the command hangs", is_machine, hang },
+  { "the first member falls silent", is_machine, silence(1) },
+  { "the second member falls silent", is_machine, silence(2) },
+  { "the last member falls silent", is_machine, silence(3) },
   { "the leader changes", is_machine, change_leader },
   { "the last member lags", is_machine, slow_down },
-  { "another deploy", always, function(run) run:deploy(run:new_app(), { is_disturbed = true }) end },
+  { "another deploy", always, function(run, _, states)
+    run:deploy(run:new_app(nil, states), { is_disturbed = true })
+  end },
   { "a backup is restored", function(kind) return kind.size == 1 or has_followers(kind) end,
     function(run, _, states) run:check_backup(states) end },
 }
@@ -280,6 +304,18 @@ local KEEPS_APPLY = {
   ["a deploy to one member, to which another objects"] = true,
 }
 
+-- That member has not seen the entry, so it returns to the faulty release for it.
+local function correct_through_survivor(run)
+  change_apply(run, "entry")
+  local survivor, members = leave_behind(run), run.cluster.members
+  run:on_each(function(member) run.cluster:call(member, "touch", "") end, { members[1] })
+  assert(run.world:run_until(function() return members[1].node.exit_code or members[2].node.exit_code end))
+  run:cut_power()
+  run.world:restart(survivor.node)
+  run:running { survivor }
+  assert(run:deploy(run:new_app(), { is_disturbed = true }) == 0, "a correction is refused")
+end
+
 local SEQUELS = {
   { "a rollback", always, roll_back },
   { "an edit and a rollback", always, function(run)
@@ -323,6 +359,7 @@ local SEQUELS = {
     run:stop()
     assert(roll_back_stopped(run) == 0, "a rollback after a failing entry is refused")
   end },
+  { "a failing entry, and a correction through the survivor", is_machine, correct_through_survivor },
   { "another apply, and a rollback of one member that lags", is_machine, function(run)
     change_apply(run)
     if run:deploy_on(leave_behind(run), nil) == 0 then
@@ -373,7 +410,11 @@ local SEQUELS = {
 function M.list(kind)
   local list = {}
   for _, command in ipairs(choices(COMMANDS, kind)) do
-    for _, point in ipairs(POINTS[command]) do
+    local points = { table.unpack(POINTS[command]) }
+    if kind.is_machine and (command == "an edit" or command == "a rollback") then
+      table.move(OF_MACHINES, 1, #OF_MACHINES, #points + 1, points)
+    end
+    for _, point in ipairs(points) do
       point = kind.family == "service" and OF_SERVICES[point] or point
       for _, cut in ipairs(choices(CUTS, kind)) do
         list[#list + 1] = { command = command, point = point, cut = cut }

@@ -6,7 +6,7 @@ local methods = {}
 
 ---@param first table  the application in the members' own files
 function M.new(first)
-  return setmetatable({ states = { { app = first } }, writes = {} }, { __index = methods })
+  return setmetatable({ states = { { app = first } }, writes = {}, refused = {} }, { __index = methods })
 end
 
 ---@param app table?  nil: a rollback
@@ -75,9 +75,17 @@ function methods:acknowledge(place, token, length, time)
   table.insert(self.writes, { place = place, token = token, length = length, time = time })
 end
 
+---A write has failed definitely.
+function methods:refuse(token)
+  table.insert(self.refused, token)
+end
+
 ---Another `apply` adds another number of "+", which moves the end of this write and of all later ones.
 ---@param began number  when the read of the value began
 function methods:check_value(place, value, began)
+  for _, token in ipairs(self.refused) do
+    assert(not value:find(" " .. token .. "%f[%D]"), "a refused write was applied")
+  end
   for _, write in ipairs(self.writes) do
     if write.place == place and write.time < began then
       local first, last = value:find(" " .. write.token .. "%f[%D]%+*")

@@ -23,12 +23,17 @@ local function place_of(self, member, key)
   return self.kind.has_own_data and member.id .. key or key
 end
 
-local function append(self, member)
+-- The handler of a machine first waits for `seconds`, so other code may run when it proposes.
+local function append(self, member, seconds)
   self.tokens = self.tokens + 1
   local token, key = self.tokens, clusters.KEYS[member.shard]
-  local length = self.cluster:call(member, "append", key, " " .. token)
+  local began = self.world.now
+  local length, err = self.cluster:call(member, "append", key, " " .. token, table.unpack { seconds })
   if length then
     self.model:acknowledge(place_of(self, member, key), token, length, self.world.now)
+  elseif self.kind.is_machine and err.message:find "made this proposal" then
+    assert(began < self.calm_since, "a write fails although no code was withdrawn")
+    self.model:refuse(token)
   end
 end
 
@@ -74,7 +79,7 @@ function methods:start_calls()
   local writer, reader, delay = random:pick(members), random:pick(members), random:between(0, 0.005)
   spawn(self, function()
     self.client:require("lunode.task").sleep(delay)
-    append(self, writer)
+    append(self, writer, self.kind.is_machine and random:chance(0.3) and random:spread(0.001, 0.5) or nil)
   end)
   if not self.shares or random:chance(0.5) then
     return self:start_read(reader, random:pick { 0, random:spread(0.001, 0.5) })
@@ -115,6 +120,7 @@ end
 function methods:start_all()
   for _, member in ipairs(self.cluster.members) do
     if member.node.state ~= "up" then
+      assert(not member.node:output "stderr":find "an unknown command", "a member has stopped at an unknown command")
       self.world:restart(member.node)
     end
   end
@@ -195,13 +201,28 @@ end
 
 -- ---------------------------------------------------------------- commands
 
+-- A release accepts the commands of those that it may replace, and no others.
+local function new_dialects(self, is_unchanged, states)
+  if is_unchanged then
+    return self.model:newest().dialects
+  end
+  local dialects = { self.last }
+  for _, state in ipairs(states or self.model.states) do
+    dialects[#dialects + 1] = state.app.dialects[1]
+  end
+  return dialects
+end
+
 ---A new release with other writes. While `keeps_apply` is set, a machine has them only if `fields` has a weight.
-function methods:new_app(fields)
+---A machine also has other commands, except in those two cases.
+---@param states table[]?  of the model, that it may replace (default: the present ones)
+function methods:new_app(fields, states)
   local newest = self.model:newest()
   self.last = self.last + 1
   return collections.merge({
     number = self.last, version = newest.version, step = newest.step, is_sharded = newest.is_sharded,
     weight = self.kind.is_machine and self.keeps_apply and newest.weight or self.last % 3, shares = self.shares,
+    dialects = self.kind.is_machine and new_dialects(self, self.keeps_apply or fields and fields.weight, states) or nil,
   }, fields or {})
 end
 
@@ -290,6 +311,9 @@ function methods:deploy(app, plan)
   local node = self.cluster:command(words, files or apps.files(self.kind, app))
   local command = { node = node, point = plan.point, is_quiet = plan.is_quiet }
   self.commands[node] = command
+  local is_disturbed = plan.is_disturbed or plan.point ~= nil
+  local is_forward = app and app.number == self.last and not app.flaw
+  self.calm_since = is_forward and not (is_disturbed or self.is_unfinished) and self.world.now or math.huge
   if plan.on_start then
     plan.on_start(node)
   end
@@ -301,7 +325,8 @@ function methods:deploy(app, plan)
     self.world:run_until(function() return command.has_resumed or node.state ~= "up" end)
   end
   assert(self.world:run_until(function() return node.state ~= "up" end, COMMAND_SECONDS), "a command hangs")
-  return conclude(self, app, command, plan.is_disturbed or plan.point ~= nil)
+  self.calm_since = math.huge
+  return conclude(self, app, command, is_disturbed)
 end
 
 ---Runs `lunode deploy` on the machine of a stopped member. The caller updates the model.
@@ -343,9 +368,11 @@ end
 ---@param kind table  of histories.lua
 function M.start(world, kind)
   local first = { number = 0, version = 1, weight = 0, is_sharded = kind.is_sharded }
+  first.dialects = kind.is_machine and { 0 } or nil
   local self = setmetatable({
     world = world, kind = kind, first = first, model = models.new(first), random = world:stream "operator",
     last = 0, tokens = 0, commands = {}, runtimes = {},
+    calm_since = math.huge, -- when the running command began, if that is a forward deploy without faults
   }, { __index = methods })
   self.shares = self.random:chance(0.6) and self.random:pick(apps.SHARED) or nil
   world:on_load(function(node, name, module)

@@ -7,10 +7,14 @@
 -- A member applies no command with other code than the log names. If it runs a later release, it waits for a snapshot,
 -- or runs the earlier release up to the boundary. That alone is correct. The leader also holds proposals during a
 -- trial, so that a member normally switches once.
+--
+-- Each proposal carries the release of the code that has made it. The leader logs it only behind that release, or
+-- behind the successor of a forward deploy, so older code never gets a newer command.
 
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local messages = require "lunode.node.release.messages"
+local releases = require "lunode.node.release"
 local stores = require "lunode.node.release.store"
 local task = require "lunode.task"
 
@@ -61,6 +65,7 @@ function methods:has_right_code()
   end
   if self.is_back then -- after a deploy without a leader, the log can use a higher version before it names the release
     return member:running() == name_of(logged) and self.version <= self.replicated:version()
+      and not self.replicated:has_failed_at_next()
   end
   local newest = assert(stores.newest(member.store, logged))
   return member:running() == name_of(logged) or not newest.has_boundary or self.waived == generation_of(logged)
@@ -79,6 +84,47 @@ function methods:may_apply(version)
     self.replicated.code:note_unnamed()
   end
   return not self.is_blocked
+end
+
+---`apply` has failed. If it is that of an earlier release, the committed one takes over and gets the entry.
+---@return boolean
+function methods:has_correction()
+  if self.is_back then
+    logger.warn("deploy: the `apply` of %s has failed at entry %d, so %s applies that entry",
+      messages.label(self.member:running()), self.driver.applied + 1, messages.label(self.member.store.name))
+  end
+  return self.is_back
+end
+
+-- ---------------------------------------------------------------- proposals
+
+---Whether this release is on trial without a boundary, so that the old code gets its commands.
+---@param name string
+---@return boolean?
+function methods:is_unchecked(name)
+  local staged = self.member.staged
+  return staged and staged.name == name and staged.is_written and not staged.has_boundary
+end
+
+---Whether this member, which leads, may log a proposal of that release now.
+---@param origin string
+---@return boolean
+function methods:accepts(origin)
+  local store, logged = self.member.store, self.driver:config().release
+  if origin == name_of(logged) or logged and origin == logged.predecessor then
+    return true
+  end
+  -- After a deploy to stopped members or a restore, a release applies entries before the log names it.
+  return origin == store.name and is_newer(store, logged) and not (logged and store.has_boundary)
+end
+
+---Whether the release of this deploy may get the commands of the one that it replaces.
+---@param deploy lunode.raft.release
+---@return boolean
+function methods:takes_earlier_commands(deploy)
+  local staged = self.member.staged
+  local is_forward = staged ~= nil and not staged.is_rollback and deploy.name ~= releases.FILES
+  return is_forward or not deploy.has_boundary
 end
 
 ---Whether this member, which leads, keeps proposals out of the log until that names the new release.
@@ -150,7 +196,11 @@ local function switch_back(self, logged)
   elseif self.replicated:has_failed_at_next() then
     return "its `apply` has failed there"
   end
-  return (self.member:switch(release, false, true))
+  local was_back = self.is_back
+  self.is_back = true -- already, because that code can get an entry before `switch` returns
+  local err = self.member:switch(release, false, true)
+  self.is_back = was_back or not err
+  return err
 end
 
 -- The leader can only send the outcome of these commands once the cluster has passed them.
@@ -168,7 +218,6 @@ local function finish_earlier(self, logged)
   local driver, label = self.driver, messages.label(name_of(logged))
   local err = switch_back(self, logged)
   if not err then
-    self.is_back = true
     logger.info("deploy: %s runs until its entries are applied", label)
   elseif self.replicated:has_failed_at_next() or not ask_for_snapshot(self, logged) then
     self.waived = generation_of(logged)
@@ -206,6 +255,20 @@ local function unblock(self)
   end
 end
 
+-- Once the hold has ended, the leader refuses the proposals of code on trial, so the old code must serve again.
+local function has_stalled_trial(self)
+  local staged = self.member.staged
+  return staged and staged.undo and loop.now() >= (staged.holds_until or math.huge)
+    and name_of(self.member:latest()) ~= staged.name
+end
+
+---To be called several times a second.
+function methods:tick()
+  if has_stalled_trial(self) then
+    schedule(self)
+  end
+end
+
 ---Switches to the code that the next command needs.
 ---@return string? err
 function methods:follow()
@@ -219,6 +282,8 @@ function methods:follow()
     err = return_to_committed(self)
   elseif self.is_blocked and not self:has_right_code() then
     err = unblock(self)
+  elseif has_stalled_trial(self) then
+    err = member:undo_trial()
   end
   if self.is_blocked and self:has_right_code() then
     driver:go_on()

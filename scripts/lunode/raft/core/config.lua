@@ -22,15 +22,18 @@
 --
 --   "removed lunode.release.1" SP generation ":" name LF
 --   "removed lunode.boundary.1" SP generation LF             that deploy takes effect at the entry which first names it
+--   "removed lunode.predecessor.1" SP generation ":" name LF    its release accepts the commands of this one
 
 local M = {}
 
-local RELEASE, BOUNDARY = "lunode.release.1", "lunode.boundary.1"
+local RELEASE, BOUNDARY, PREDECESSOR = "lunode.release.1", "lunode.boundary.1", "lunode.predecessor.1"
+local PLAIN_FILES = { name = "files" } -- what runs until a configuration names a release
 
 ---@class lunode.raft.release
 ---@field generation integer  rises with each deploy
 ---@field name string
 ---@field has_boundary boolean?  the commands before its entry belong to the earlier release: see node/custom/boundary
+---@field predecessor string?  the release that it has replaced, if it accepts the commands of that one
 
 ---@class lunode.raft.member
 ---@field id string
@@ -83,7 +86,7 @@ end
 ---@return string? err
 function M.new(list)
   local members, removed, ids, voters = {}, {}, {}, {}
-  local release, boundary
+  local release, boundary, predecessor
   for _, member in ipairs(list) do
     if not M.is_id(member.id) then
       return nil, ("%q is not an id: use at most 64 letters, digits, _ . and -"):format(tostring(member.id))
@@ -99,6 +102,8 @@ function M.new(list)
       release = { generation = math.tointeger(generation), name = name }
     elseif member.removed and member.id == BOUNDARY then
       boundary = math.tointeger(member.address)
+    elseif member.removed and member.id == PREDECESSOR then
+      predecessor = { generation = math.tointeger(generation), name = name }
     elseif member.removed then
       removed[member.id] = { id = member.id, address = member.address, removed = true }
     else
@@ -110,6 +115,9 @@ function M.new(list)
   end
   if release and release.generation == boundary then -- a leader of 0.8.0 keeps the line of an earlier deploy
     release.has_boundary = true
+  end
+  if release and predecessor and release.generation == predecessor.generation then -- and so does one of 0.9.0
+    release.predecessor = predecessor.name
   end
   table.sort(ids)
   for _, id in ipairs(ids) do
@@ -128,6 +136,10 @@ local function all(self, release)
   if release then
     list[1] = { id = RELEASE, removed = true, address = ("%d:%s"):format(release.generation, release.name) }
     list[2] = release.has_boundary and { id = BOUNDARY, removed = true, address = tostring(release.generation) } or nil
+  end
+  if release and release.predecessor then
+    local address = ("%d:%s"):format(release.generation, release.predecessor)
+    list[#list + 1] = { id = PREDECESSOR, removed = true, address = address }
   end
   for _, id in ipairs(self.ids) do
     list[#list + 1] = self.members[id]
@@ -216,6 +228,16 @@ local changes = {
   end,
 }
 
+local function predecessor_of(self, change)
+  local current = self.release or PLAIN_FILES
+  if change.id == current.name then -- a repeated deploy
+    return current.predecessor
+  elseif change.id == current.predecessor and change.has_boundary then -- a rollback, by deploying the earlier files
+    return nil
+  end
+  return change.takes_earlier and current.name or nil
+end
+
 local function with_release(self, change)
   local generation, name = change.generation, change.id
   if math.type(generation) ~= "integer" or not (name and is_disk(name)) then
@@ -223,14 +245,17 @@ local function with_release(self, change)
   elseif generation <= (self.release and self.release.generation or 0) then
     return nil, "the log has this deploy already, or a later one"
   end
-  return M.new(all(self, { generation = generation, name = name, has_boundary = change.has_boundary }))
+  return M.new(all(self, {
+    generation = generation, name = name, has_boundary = change.has_boundary,
+    predecessor = predecessor_of(self, change),
+  }))
 end
 
 ---The configuration after a change of one server, so that any majority of the old and of the new one have a server in
 ---common (4.1).
 ---@param change { kind: string, id: string, address?: string, disk?: string, generation?: integer,
----  has_boundary?: boolean }  kind: "add", as a learner; "promote", "demote", "remove"; or "release", whose name is the
----  id
+---  has_boundary?: boolean, takes_earlier?: boolean }  kind: "add", as a learner; "promote", "demote", "remove"; or
+---  "release", whose name is the id
 ---@return lunode.raft.config?
 ---@return string? reason
 function methods:with(change)

@@ -15,6 +15,7 @@ local CHANGE_HANDS = 2 -- election timeouts in which a transfer must come to an 
 local BACK = 1000 -- milliseconds that a clock may be behind an earlier entry's without a word
 local MAX_WAITING, REQUEST = 16 << 20, 256 -- bytes of the proposals that a leader holds, and of the record of each
 local HEAD, MIN_SEED, MAX_SEED = core.HEAD, math.mininteger, math.maxinteger
+local OTHER_CODE = "the cluster does not run the release that made this proposal, so it was not applied; call again"
 local pack = string.pack
 
 M.ENTRY = 64 -- bytes that an entry takes in the log beside what is proposed, at most
@@ -26,6 +27,7 @@ M.MAX_PAYLOAD = 16 << 20
 ---@field bytes integer?  only a proposal has this and the following fields
 ---@field prefix string?
 ---@field context any
+---@field origin string?
 
 ---@class lunode.raft.requests
 ---@field control lunode.raft.control
@@ -115,7 +117,8 @@ M.refusal, M.later = no_leader, later
 ---@param fn fun(result: any, err: lunode.rpc.error?)
 ---@param context any
 ---@param prefix? string  of the payload
-function methods:propose(payload, fn, context, prefix)
+---@param origin? string  the release whose code has made it; nil: any code may apply it
+function methods:propose(payload, fn, context, prefix, origin)
   if type(payload) ~= "string" or type(fn) ~= "function" then
     error("propose needs a string and a function", 3)
   end
@@ -130,7 +133,7 @@ function methods:propose(payload, fn, context, prefix)
   local at, bytes = #self.payloads + 1, #prefix + #payload
   space.in_flight = space.in_flight + bytes
   self.payloads[at] = payload
-  self.proposals[at] = { fn = fn, term = nil, bytes = bytes, prefix = prefix, context = context }
+  self.proposals[at] = { fn = fn, term = nil, bytes = bytes, prefix = prefix, context = context, origin = origin }
   if at == 1 then
     control.wake()
   end
@@ -178,11 +181,34 @@ local function read_clock(self)
   return now
 end
 
+-- Fails the proposals that the release at the end of the log may not understand, and removes them from the lists.
+local function refuse_foreign(self, accepts, payloads, proposals)
+  local kept = 0
+  for i = 1, #proposals do
+    local payload, proposal = payloads[i], proposals[i]
+    payloads[i], proposals[i] = nil, nil
+    if not proposal.origin or accepts(proposal.origin) then
+      kept = kept + 1
+      payloads[kept], proposals[kept] = payload, proposal
+    else
+      self.space:release(proposal.bytes)
+      later(proposal.fn, errors.definite("ECANCELED", OTHER_CODE))
+    end
+  end
+end
+
 local function submit_proposals(self)
   local payloads, proposals, is_awaited, control = self.payloads, self.proposals, self.is_awaited, self.control
   self.payloads, self.proposals, self.is_awaited = { nil }, { nil }, nil -- with room for one
   if control.core.role ~= "leader" then
     return fail_all(self, proposals, no_leader("ENOTLEADER", "not the leader", control.core.leader))
+  end
+  local node = control.options.node
+  if node and node.accepts then
+    refuse_foreign(self, node.accepts, payloads, proposals)
+    if not payloads[1] then
+      return
+    end
   end
   local bytes, now, format = 0, read_clock(self), self.format()
   for i = 1, #payloads do -- an entry's clock and seed are the only time and randomness that applying it has

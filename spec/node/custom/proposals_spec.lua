@@ -1,0 +1,220 @@
+-- Which proposals reach which release, and how long a deploy holds them. spec/workloads/releases_model_spec.lua has
+-- the generated histories.
+local apps = require "spec.workloads.releases.apps"
+local histories = require "spec.workloads.releases.histories"
+local operators = require "spec.workloads.releases.operator"
+local sim = require "lunode.sim"
+
+local APPLIED, REFUSED = { true, true, true }, { "ECANCELED", "ECANCELED", "ECANCELED" }
+
+local world, run, members, first
+
+local function start(kind)
+  world = sim.new { seed = 1 }
+  run = operators.start(world, histories.kind(kind or "table machine"))
+  members, first = run.cluster.members, run:new_app()
+  run:deploy(first, { is_quiet = true })
+end
+
+local function begin_deploy(files, ...)
+  local words = { "deploy", ... }
+  words[#words + 1] = files and apps.SCRIPT
+  for _, member in ipairs(members) do
+    words[#words + 1] = "/" .. member.id
+  end
+  run.cluster.commands = run.cluster.commands // 3 * 3 + 3 -- so that it does not add --directory
+  return run.cluster:command(words, files)
+end
+
+local function finish(command)
+  assert(world:run_until(function() return command.exit_code end, 120))
+  return command.exit_code, command:output "stderr"
+end
+
+local function deploy(app, ...)
+  local code, output = finish(begin_deploy(app and apps.files(run.kind, app), ...))
+  assert.equal(0, code, output)
+  return output
+end
+
+-- Calls a handler on each member, which proposes after `fn` has run. Returns the outcomes.
+local function propose_across(fn)
+  local outcomes = {}
+  for _, member in ipairs(members) do
+    run.client:require("lunode.task").spawn(function()
+      local length, err = run.cluster:call(member, "append", "other", " ", 0.8)
+      table.insert(outcomes, length and true or err.definite and err.code)
+    end)
+  end
+  world:run(0.05)
+  fn()
+  assert.same({}, outcomes)
+  assert(world:run_until(function() return #outcomes == #members end))
+  return outcomes
+end
+
+describe("a proposal of replaced code", function()
+  local second
+
+  before_each(function()
+    start()
+    second = run:new_app()
+  end)
+
+  it("is applied after a forward deploy, also if that follows its rollback", function()
+    assert.same(APPLIED, propose_across(function() deploy(second) end))
+    deploy(nil, "--rollback")
+    assert.same(APPLIED, propose_across(function() deploy(second) end))
+  end)
+
+  it("is refused after each way back to older code", function()
+    for _, words in ipairs { { nil, "--rollback" }, { first }, { nil, "--plain-files" } } do
+      deploy(second)
+      assert.same(REFUSED, propose_across(function() deploy(words[1], words[2]) end))
+      assert.same(APPLIED, propose_across(function() end))
+    end
+  end)
+
+  it("is refused after a rollback to a release before the previous one", function()
+    local name = run.runtimes[members[1].node].releases.store.name
+    deploy(second)
+    deploy(run:new_app())
+    assert.same(REFUSED, propose_across(function() deploy(nil, "--rollback", "--to=" .. name) end))
+  end)
+
+  it("is refused after two deploys", function()
+    assert.same(REFUSED, propose_across(function()
+      deploy(second)
+      deploy(run:new_app())
+    end))
+  end)
+
+  it("is applied after a rollback with --no-hold", function()
+    deploy(run:new_app { weight = first.weight })
+    assert.same(APPLIED, propose_across(function() deploy(nil, "--rollback", "--no-hold") end))
+  end)
+end)
+
+describe("a proposal of code on trial", function()
+  local function with_proposal(app, statement)
+    local files = apps.files(run.kind, app)
+    local propose = 'local function propose() raft:propose(msgpack.encode { "put", "b", "new" }, function() end) end '
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("machine.forward =",
+      "local lead function machine.leader_task() if lead then lead() end end %0")
+      :gsub("self:serve", propose .. statement .. " %0")
+    return files
+  end
+
+  local function is_applied(statement, ...)
+    local app = run:new_app { weight = first.weight }
+    members[3].env.OBJECTS_TO = tostring(app.number)
+    world:fault { kind = "latency", nodes = { members[3].node }, latency = 0.2, duration = 10 }
+    assert.equal(1, (finish(begin_deploy(with_proposal(app, statement), ...))))
+    world:run(0.5)
+    return run:ask("get")[members[1]] == "new"
+  end
+
+  for name, statement in pairs { start = "propose()", leader_task = "lead = propose" } do
+    it("reaches the old code only with --no-hold: " .. name, function()
+      start()
+      assert.is_false(is_applied(statement))
+      assert.is_true(is_applied(statement, "--no-hold"))
+    end)
+  end
+end)
+
+describe("a deploy with a slow `start`", function()
+  -- Returns the times at which the members have begun their switches.
+  local function slow_down(seconds)
+    local times = {}
+    for _, member in ipairs(members) do
+      local deployer = run.runtimes[member.node].releases.deployer
+      local switch = deployer.switch
+      function deployer.switch(...)
+        times[#times + 1] = world.now
+        member.node.loop.lag = member.node.loop.lag + seconds
+        return switch(...)
+      end
+    end
+    return times
+  end
+
+  before_each(function() start() end)
+
+  for _, case in ipairs { { 1.1, false }, { 1.5, true }, { 7, false } } do
+    local seconds, is_together = case[1], case[2]
+    it(("of %g s switches the later members %s"):format(seconds, is_together and "together" or "in turn"), function()
+      local times = slow_down(seconds)
+      deploy(run:new_app())
+      assert.is_true(times[2] - times[1] >= seconds)
+      assert.equal(is_together, times[3] - times[2] < seconds)
+      assert.same({ 2, 2, 2 }, run:running())
+    end)
+  end
+
+  it("is refused by a member that switches together with another", function()
+    local app = run:new_app()
+    slow_down(2)
+    members[3].env.OBJECTS_TO = tostring(app.number)
+    assert.equal(1, (finish(begin_deploy(apps.files(run.kind, app)))))
+    assert.same({ 1, 1, 1 }, run:running())
+  end)
+end)
+
+describe("a deploy", function()
+  it("exits with 1 if a member dies before any switch", function()
+    start()
+    assert.equal(1, run:deploy(run:new_app(), { point = "prepare n1", act = function()
+      world:kill(members[3].node)
+    end }))
+  end)
+
+  it("names a member that does not check proposals", function()
+    start()
+    local steps = members[2].node:require "lunode.node.release.steps"
+    local status_of = steps.status_of
+    function steps.status_of(member)
+      local status = status_of(member)
+      status.checks_proposals = nil
+      return status
+    end
+    assert.matches("warning: n2 runs lunode 0.9.0, so a rollback", deploy(run:new_app()))
+  end)
+
+  for _, kind in ipairs { "table machine", "snapshot machine", "store machine" } do
+    it("of a correction heals the member that has not met the failing entry: " .. kind, function()
+      assert.is_true(histories.run(sim.new { seed = 1 }, histories.kind(kind), {
+        command = "a dry run", point = "prepare last", cut = "Ctrl-C", is_absent = false,
+        sequel = "a failing entry, and a correction through the survivor",
+      }))
+    end)
+  end
+end)
+
+describe("deploy --strict", function()
+  local function refusal(from, to, ...)
+    local files = apps.files(run.kind, run:new_app())
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub(from, to)
+    local code, output = finish(begin_deploy(files, "--strict", ...))
+    assert.same({ 1, { 1 } }, { code, run:running { members[1] } }, output)
+    return output:match "the old code stays: %-%-strict refuses this warning: (.*)"
+  end
+
+  for _, kind in ipairs { "kv", "service", "table machine" } do
+    it("refuses what the command or a member warns of, and nothing else: " .. kind, function()
+      start(kind)
+      assert.matches("module invoice", refusal("^", 'local function _() require "invoice" end '))
+      assert.matches("%-%-directory", refusal("^", "local function _(name) require(name) end "))
+      assert.equal("", deploy(run:new_app(), "--strict"))
+    end)
+  end
+
+  it("refuses what only the trial shows, and a cluster without a leader", function()
+    start()
+    assert.matches("removes these commands: put", refusal("self:serve", "methods.put = nil %0"))
+    world:kill(members[2].node)
+    world:kill(members[3].node)
+    world:run(3)
+    assert.matches("n1 has no leader", refusal("^", ""))
+  end)
+end)
