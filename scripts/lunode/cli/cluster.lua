@@ -4,6 +4,7 @@
 local arguments = require "lunode.cli.arguments"
 local codes = require "lunode.codes"
 local collections = require "lunode.collections"
+local consoles = require "lunode.cli.consoles"
 local dial_options = require "lunode.cli.dial_options"
 local files = require "lunode.command.files"
 local groups = require "lunode.cli.groups"
@@ -66,7 +67,8 @@ options:
   --node HOST:PORT[,…]  client addresses of nodes; the other members are discovered, and the newest answer is used
                         (default 127.0.0.1:6380; LUNODE_NODE)
   --data DIR            instead of --node: the data directory of a member on this machine, or the directory of
-                        `lunode up`, where status and wait cover all groups. A custom node needs it
+                        `lunode up`, where status and wait cover all groups. A custom node needs it. For status and
+                        wait, it can be USER@HOST:DIR, through your ssh
   --format text|json    output format of status, verify and groups (default text)
   --timeout SECONDS     time limit (default 10; 60 for wait; one day for verify, rebuild and migrations)
   --from ID             rebuild from this member's data, even if no majority agrees with it
@@ -139,14 +141,23 @@ end
 -- A custom node's client port belongs to its script and has no access control, so the requests use its console.
 -- The node logs each connection, so one that works is kept for the next poll.
 local function ask_console(node, timeout, method, ...)
-  node.peer = node.peer or require("lunode.rpc").peer("unix:" .. node.console, { timeout = timeout })
+  local path, fault = node.console, nil
+  if node.forward then
+    path, fault = node.forward()
+  end
+  if not path then
+    return nil, fault
+  end
+  node.peer = node.peer or require("lunode.rpc").peer("unix:" .. path, { timeout = timeout })
   local ok, failure = files.greet(node.peer, node.console)
   if not ok then
     disconnect(node)
     return nil, failure
   end
   local reply, err = node.peer:call(method, { ... }, { timeout = timeout })
-  if err and err.code == "ENOMETHOD" then
+  if err and err.code == "ENOMETHOD" and node.forward then
+    return nil, node.address .. " is not a cluster member, or runs lunode 0.9.0 or earlier; give --node HOST:PORT"
+  elseif err and err.code == "ENOMETHOD" then
     return nil, node.address .. " is not a custom node of this release; give --node HOST:PORT"
   end
   return reply, err and err.message:gsub("^" .. err.code .. " ", ""), err and err.code
@@ -167,16 +178,37 @@ local function identify(node)
   node.is_unidentified = err and err.code ~= "ENOMETHOD"
 end
 
--- The nodes of each group; only of its own group if `id` is a member.
-local function groups_in(dir, id)
-  local layout, list, chosen = layouts.find(dir), {}, nil
-  for _, node in ipairs(layout and layouts.nodes(layout) or { {} }) do
-    list[#list + 1] = not (list[1] and list[#list].group == node.group) and { group = node.group } or nil
+-- The client port of a member on another machine may be out of reach, so its console is asked, whatever its kind.
+local function remote_nodes(word)
+  local targets, err = consoles.find { word }
+  local nodes = {}
+  for i, target in ipairs(targets or { { id = word, path = word, forward = function() return nil, err end } }) do
+    nodes[i] = {
+      id = target.id, group = target.group, address = target.id, console = target.path, forward = target.forward,
+    }
+  end
+  return nodes
+end
+
+local function local_nodes(dir)
+  local layout, nodes = layouts.find(dir), {}
+  for i, node in ipairs(layout and layouts.nodes(layout) or { {} }) do
     local own = node.id and dir .. "/" .. node.id or dir
     local console = own:match "^unix:(.+)$" or own .. "/console.sock"
     local address = layout and not layout.custom and node.listen
-    table.insert(list[#list], address and OPTIONS.node.parse(address)[1]
-      or { id = node.id, address = own, console = console, is_unidentified = not layout })
+    nodes[i] = address and OPTIONS.node.parse(address)[1]
+      or { address = own, console = console, is_unidentified = not layout }
+    nodes[i].id, nodes[i].group = node.id, node.group
+  end
+  return nodes
+end
+
+-- The nodes of each group; only of its own group if `id` is a member.
+local function groups_in(dir, id)
+  local list, chosen = {}, nil
+  for _, node in ipairs(consoles.split_remote(dir) and remote_nodes(dir) or local_nodes(dir)) do
+    list[#list + 1] = not (list[1] and list[#list].group == node.group) and { group = node.group } or nil
+    table.insert(list[#list], node)
     chosen = id and node.id == id and { list[#list] } or chosen
   end
   return chosen or list
@@ -434,10 +466,13 @@ local TIMEOUTS = { wait = 60, verify = 86400, rebuild = 86400 } -- seconds
 
 local function fault_of(words, names, given)
   local verb = names[1]
+  local works_remotely = verb == "status" or verb == "wait" and names[2] ~= "groups"
   if (given.from or given.force) and verb ~= "rebuild" then
     return (given.from and "--from" or "--force") .. " is an option of rebuild"
   elseif given.data and given.node then
     return "give either --data or --node"
+  elseif given.data and consoles.split_remote(given.data) and not works_remotely then
+    return "only status, and wait for members or a leader, take --data USER@HOST:DIR; run this there through ssh"
   elseif IS_OF_GROUPS[verb] then
     return groups.fault(names, given)
   end

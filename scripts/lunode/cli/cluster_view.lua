@@ -84,7 +84,7 @@ local function commit_of(member, answers)
   return member.version == "0.1.0" and "a52a55f" or "" -- only one release of 0.1.0 answers status requests
 end
 
----@param nodes { address: string, host: string, port: integer }[]  at least one
+---@param nodes { address: string, host: string, port: integer, forward: function? }[]  at least one
 ---@param ask fun(node: table, seconds: number?): any, string?  sends RAFT STATUS
 ---@param parse fun(address: string): table?
 ---@return table? status  the newest one, with `disagreeing`, a list of lines
@@ -92,9 +92,11 @@ end
 function M.get(nodes, ask, parse)
   local answers, best, err = {}, nil, nil
   ask_all(nodes, ask, answers)
-  ask_all(others(answers, parse), function(node)
-    return ask(node, PATIENCE)
-  end, answers)
+  if not nodes[1].forward then -- behind ssh, the members' addresses may lead elsewhere from this machine
+    ask_all(others(answers, parse), function(node)
+      return ask(node, PATIENCE)
+    end, answers)
+  end
   for i, answer in ipairs(answers) do
     if answer.status and (not best or is_newer(answer.status, best.status)) then
       best = answer

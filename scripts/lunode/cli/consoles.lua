@@ -16,14 +16,23 @@ local function path_of(word)
   return (word:gsub("(.)/+$", "%1")) .. "/console.sock"
 end
 
--- Appends the consoles of one argument. Returns an error, if any.
-local function add_targets(list, word)
+---@param word string
+---@return string? host  nil unless the word has the form [USER@]HOST:DIR, and is no local path
+---@return string? dir
+function M.split_remote(word)
   local host, rest = word:match "^([^/]*%]):(.+)$"
   if not host then
     host, rest = word:match "^([^/:]+):(.+)$"
   end
-  local is_remote = host and host ~= "unix" and not files.exists(word)
-  local path = path_of(is_remote and rest or word)
+  if host and host ~= "unix" and not files.exists(word) then
+    return host, rest
+  end
+end
+
+-- Appends the consoles of one argument. Returns an error, if any.
+local function add_targets(list, word)
+  local host, rest = M.split_remote(word)
+  local path = path_of(rest or word)
   if #path > 107 then
     return ("%s: a socket path is limited to 107 bytes; change to a directory closer to it and use a relative path")
       :format(path)
@@ -31,7 +40,7 @@ local function add_targets(list, word)
   local dir, name = path:match "^(.-)([^/]*)$"
   local ssh, nodes
   local location = dir
-  if is_remote then
+  if host then
     ssh = require("lunode.cli.ssh").new(host, dir == "" and "." or dir)
     nodes = ssh:nodes()
     location = host .. ":" .. dir
@@ -42,7 +51,7 @@ local function add_targets(list, word)
   for _, node in ipairs(name == "console.sock" and nodes or { {} }) do
     local socket = (node.id and node.id .. "/" or "") .. name
     list[#list + 1] = {
-      id = node.id or word, is_unnamed = not node.id, path = location .. socket,
+      id = node.id or word, is_unnamed = not node.id, group = node.group, path = location .. socket,
       forward = ssh and function() return ssh:forward(socket) end,
     }
   end

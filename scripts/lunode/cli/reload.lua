@@ -1,6 +1,7 @@
 -- `lunode reload`: finds the members that are to read their own files again. cli/rollout switches them.
 
 local arguments = require "lunode.cli.arguments"
+local consoles = require "lunode.cli.consoles"
 local files = require "lunode.command.files"
 local layouts = require "lunode.command.up_layout"
 local rollouts = require "lunode.cli.rollout"
@@ -8,7 +9,7 @@ local rollouts = require "lunode.cli.rollout"
 local M = {}
 
 M.help = [[
-usage: lunode reload [--dry-run] [--spec FILE] DATA|unix:PATH
+usage: lunode reload [--dry-run] [--spec FILE] DATA|unix:PATH|USER@HOST:DIR
 
 Hot-reloads a service (`lunode run FILE`) through the console of a running member. All members reread their scripts and
 settings and rehearse `serve`, then switch at the same log position. Data, connections, timers and listening sockets are
@@ -20,7 +21,8 @@ A custom node switches one member at a time, and keeps its connections and `self
 --load files again.
 
 DATA is the directory of one member, or that of `lunode up` for all members and groups; if one of them refuses, all keep
-their code. The progress and what has changed are printed to standard error.
+their code. The progress and what has changed are printed to standard error. USER@HOST:DIR is such a directory on
+another machine, through your ssh; the members read the files that they have there.
 
 options:
   --dry-run    check the new code, and change nothing. For a service, also run its migrations on a snapshot of the
@@ -64,7 +66,32 @@ local function running_members(dir, layout)
   return targets
 end
 
+-- Only its console tells whether a member on another machine runs.
+local function reload_remote(rollout, word)
+  local targets, err = consoles.find { word }
+  local failures, is_reached = {}, {}
+  for _, target in ipairs(targets or rollouts.refuse("%s", err)) do
+    local group, failure = target.group or "", rollout:connect(target)
+    if failure then
+      failures[#failures + 1] = { group = group, text = failure }
+    else
+      is_reached[group] = true
+    end
+    rollout.has_all_groups = not target.is_unnamed
+  end
+  for _, failure in ipairs(failures) do
+    if not is_reached[failure.group] then
+      rollouts.refuse("%s", failure.text)
+    end
+    rollout:warn(failure.text)
+  end
+  return rollout:switch()
+end
+
 local function reload(rollout, word)
+  if consoles.split_remote(word) then
+    return reload_remote(rollout, word)
+  end
   local layout = layouts.find(word)
   local targets = layout and running_members(word, layout)
     or { { id = word, path = word:match "^unix:(.+)$" or word .. "/console.sock" } }

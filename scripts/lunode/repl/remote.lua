@@ -16,6 +16,8 @@ local FOREVER = 1e8 -- seconds: the node limits an evaluation, and heartbeats no
 ---@field path string  of the socket, as the user knows it
 ---@field forward? fun(): string?, string?  returns a local socket for one on another machine
 ---@field id? string
+---@field is_unnamed? boolean  `id` is the word of the command line, and not from the directory of `lunode up`
+---@field group? string
 ---@field is_stuck? boolean  it did not answer last time, so it gets less time
 
 ---@class lunode.repl.remote : lunode.repl.backend
