@@ -146,13 +146,13 @@ static void cached_rows_are_counted_by_page_across_writes_and_flushes(void **sta
 static void rows_that_were_scanned_are_read_without_the_engine(void **state) {
     (void)state;
     struct ln_store *s = open_filled(64 << 20);
-    struct ln_engine_ops without_get = *s->ops;
+    struct ln_engine_ops without_get = *s->disk.ops;
     char key[48];
     write_row(s, 7, 0);
     commit(s);
     check_count(s, 0, 20);
     without_get.get = NULL;
-    s->ops = &without_get;
+    s->disk.ops = &without_get;
     assert_value(s, key_of(6, key), "\4\4\4");
     assert_value(s, key_of(7, key), NULL);
     ln_store_close(s);

@@ -3,22 +3,12 @@
 #ifndef LUNODE_STORE_FILES_H
 #define LUNODE_STORE_FILES_H
 
+#include "disk_files.h"
 #include "store.h"
-
-struct ln_store_files {
-    const struct ln_engine_ops *ops;
-    struct ln_engine *engine; /* NULL: closed */
-    int lock_fd;              /* -1: closed */
-};
-
-#define LN_STORE_FILES_CLOSED ((struct ln_store_files){.lock_fd = -1})
 
 /* On any thread. Fails as ln_store_open, and then leaves *files closed. REQUIRES: dir. */
 int ln_store_files_open(const char *dir, const struct ln_store_options *options,
                         struct ln_detail *detail, struct ln_store_files *files);
-
-/* On any thread. Idempotent. */
-void ln_store_files_close(struct ln_store_files *files);
 
 /* As ln_store_open, for the files of dir. Leaves *files closed, whatever the result. */
 int ln_store_from_files(struct ln_loop *loop, const char *dir,

@@ -4,10 +4,6 @@
 
 #include "store.h"
 
-/* Describes and counts a failed read or write of rows, and returns status. */
-int ln_store_note_failure(struct ln_store *s, struct ln_detail *detail, const char *doing,
-                          int status, const char *cause);
-
 /* How many reads and writes of rows have failed for a reason that another replica need not have,
  * including reads of snapshots. A caller that sees the same number before and after an operation
  * knows that no layer in between has swallowed an I/O error. The last failure is borrowed. */

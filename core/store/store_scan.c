@@ -323,8 +323,9 @@ static int step(struct ln_scan *scan, uint64_t most, struct ln_detail *detail,
         swap_positions(scan);
         scan->rest.page = NULL;
     }
-    return rc == -ENOMEM ? ln_store_note_failure(scan->cursor.store, detail, "read from", rc, NULL)
-                         : rc;
+    return rc == -ENOMEM
+               ? ln_disk_note_failure(&scan->cursor.store->disk, detail, "read from", rc, NULL)
+               : rc;
 }
 
 int ln_scan_next(struct ln_scan *scan, struct ln_detail *detail, struct ln_overlay_row *row) {
