@@ -1,11 +1,11 @@
 /* A cursor merges the layers and the engine of a store or a snapshot, in either direction. Scans
- * (store_scan.c) use one for the ranges that are not cached.
+ * (scan.c) use one for the ranges that are not cached.
  *
- *   store_cursor_gaps.c    the next row that is not deleted; learns and uses the store's gaps
- *   store_cursor.c         the next row of any source, deleted or not
- *   store_cursor_engine.c  the engine as a source; learns and uses the engine's gaps */
-#ifndef LUNODE_STORE_CURSOR_H
-#define LUNODE_STORE_CURSOR_H
+ *   cursor_gaps.c    the next row that is not deleted; learns and uses the store's gaps
+ *   cursor.c         the next row of any source, deleted or not
+ *   cursor_engine.c  the engine as a source; learns and uses the engine's gaps */
+#ifndef LUNODE_CURSOR_H
+#define LUNODE_CURSOR_H
 
 #include "store_impl.h"
 

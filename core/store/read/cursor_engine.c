@@ -1,6 +1,6 @@
 /* The engine as a source of a cursor: its iterator without the store's own rows, and the ranges in
  * which it has only tombstones. */
-#include "store_cursor.h"
+#include "cursor.h"
 
 #include "clock.h"
 

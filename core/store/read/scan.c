@@ -1,5 +1,5 @@
 /* Scans. Rows come from the range cache; where that has no page, a cursor reads one ahead. */
-#include "store_cursor.h"
+#include "cursor.h"
 #include "store_heads.h"
 
 #include <errno.h>

@@ -1,5 +1,5 @@
 /* The merge of a cursor's sources. */
-#include "store_cursor.h"
+#include "cursor.h"
 
 #include <errno.h>
 #include <stdlib.h>

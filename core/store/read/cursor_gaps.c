@@ -1,6 +1,6 @@
 /* Deleted rows stay as tombstones until they are flushed and compacted. A cursor at the head of a
  * queue would step over all of them each time, so the ranges that they fill are remembered. */
-#include "store_cursor.h"
+#include "cursor.h"
 
 #include <errno.h>
 #include <string.h>
