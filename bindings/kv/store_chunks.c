@@ -1,4 +1,4 @@
-/* store:chunks: the elements of long lists (core/store/chunks.h). */
+/* store:chunks: the elements of long lists (core/types/chunks.h). */
 #include "buffer.h"
 #include "chunks.h"
 #include "kv_methods.h"

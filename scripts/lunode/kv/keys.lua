@@ -23,7 +23,7 @@
 --                                                  are zeros. count = how many rows there are; more = the length
 --     hash  : prefix hash:u32be field → value      hash = XXH32(field, 0), so that HSCAN's cursor is a number, too
 --     set   : prefix hash:u32be member → ""
---     list  : core/store/chunks.h has the rows     more = the first one's number, which begins near 2^61 or 2^60
+--     list  : core/types/chunks.h has the rows     more = the first one's number, which begins near 2^61 or 2^60
 --             prefix number:u64be → element        of one that began at 2^62: more = the first one's number
 --     zset  : prefix 'm' hash:u32be member → score more = how many rows 'n' there are
 --             prefix 's' score member → ""         in their order
