@@ -111,9 +111,9 @@ static void run_mix(size_t cache) {
     struct ln_store *s = open_filled(cache);
     for (int i = getenv("LUNODE_FULL") ? 30000 : 2000; i > 0; i--) {
         any_one(s);
-        assert_true(s->ranges.bytes <= cache / 2);
+        assert_true(s->reader.caches.ranges.bytes <= cache / 2);
     }
-    assert_true(s->ranges.bytes > 50000);
+    assert_true(s->reader.caches.ranges.bytes > 50000);
     check_rows(s, 0, ROWS, false);
     ln_store_close(s);
 }
@@ -136,9 +136,9 @@ static void cached_rows_are_counted_by_page_across_writes_and_flushes(void **sta
         for (int i = 0; i < ROWS / 10; i++)
             write_row(s, below(ROWS), below(2) ? 8 : 0);
         commit(s);
-        uint64_t before = s->visited;
+        uint64_t before = s->reader.visited;
         check_count(s, 0, ROWS);
-        assert_in_range(s->visited - before, 1, ROWS / 32);
+        assert_in_range(s->reader.visited - before, 1, ROWS / 32);
     }
     ln_store_close(s);
 }
@@ -162,11 +162,11 @@ static void pages_that_are_only_written_leave_the_cache(void **state) {
     (void)state;
     struct ln_store *s = open_filled(64 << 20);
     check_count(s, 0, ROWS);
-    assert_true(s->ranges.bytes > ROWS);
+    assert_true(s->reader.caches.ranges.bytes > ROWS);
     for (unsigned i = 0; i < 40 * ROWS; i++)
-        if (s->ranges.bytes > 0)
+        if (s->reader.caches.ranges.bytes > 0)
             write_row(s, i % ROWS, 4);
-    assert_int_equal(s->ranges.bytes, 0);
+    assert_int_equal(s->reader.caches.ranges.bytes, 0);
     ln_store_close(s);
 }
 
@@ -180,7 +180,7 @@ static void a_drained_queue_leaves_one_page(void **state) {
         ln_scan_close(sc);
         write_row(s, i, 0);
     }
-    assert_in_range(s->ranges.bytes, 1, 4096);
+    assert_in_range(s->reader.caches.ranges.bytes, 1, 4096);
     ln_store_close(s);
 }
 
@@ -197,9 +197,9 @@ static void fresh_rows_are_cached_only_after_several_scans(void **state) {
         assert_int_equal(ln_scan_next(sc, NULL, &row), LN_OK);
         assert_int_equal(ln_scan_next(sc, NULL, &row), LN_EOF);
         ln_scan_close(sc);
-        assert_true(i > 3 || s->ranges.bytes == 0);
+        assert_true(i > 3 || s->reader.caches.ranges.bytes == 0);
     }
-    assert_true(s->ranges.bytes > 0);
+    assert_true(s->reader.caches.ranges.bytes > 0);
     ln_store_close(s);
 }
 

@@ -43,7 +43,7 @@ static void scans_and_walks_step_over_each_tombstone_of_an_overlay_once(void **s
         assert_int_equal(ln_store_walk(s, &walk), LN_OK);
         scan_both_ways(s);
     }
-    assert_in_range(s->skipped, ROWS, ROWS + 1000 + REPEATS * 100);
+    assert_in_range(s->reader.skipped, ROWS, ROWS + 1000 + REPEATS * 100);
     ln_store_close(s);
 }
 
@@ -56,9 +56,9 @@ static void the_first_scan_after_many_deletions_steps_over_few_of_them(void **st
         commit(s);
         for (int i = 1; i <= ROWS; i++)
             drop(s, key_of(descending ? ROWS + 1 - i : i));
-        uint64_t before = s->skipped;
+        uint64_t before = s->reader.skipped;
         assert_rows(s, "", NULL, "");
-        assert_in_range(s->skipped - before, 0, 500);
+        assert_in_range(s->reader.skipped - before, 0, 500);
         ln_store_close(s);
     }
 }
@@ -72,7 +72,7 @@ static void a_gap_gives_way_to_writes_and_rollbacks(void **state) {
     ln_store_rollback(s);
     put(s, key_of(7), "new");
     assert_rows(s, "", NULL, "k000000=v k000007=new k020001=v");
-    assert_in_range(s->skipped, ROWS, ROWS + 1000);
+    assert_in_range(s->reader.skipped, ROWS, ROWS + 1000);
     ln_store_close(s);
 }
 

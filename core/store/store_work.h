@@ -9,4 +9,7 @@
  * REQUIRES: fn does not use the store. */
 void ln_store_on_work(struct ln_store *s, size_t rows, void (*fn)(void *arg), void *arg);
 
+/* Counts work that a client of the store has done on rows that it has already read. */
+void ln_store_count_work(struct ln_store *s, size_t rows, size_t bytes);
+
 #endif

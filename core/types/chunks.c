@@ -1,6 +1,6 @@
 #include "chunks.h"
 
-#include "store_impl.h"
+#include "store_work.h"
 
 #include <assert.h>
 #include <errno.h>

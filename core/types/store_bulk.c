@@ -1,7 +1,5 @@
 #include "store_bulk.h"
 
-#include "store_impl.h"
-
 #include <assert.h>
 #include <errno.h>
 #include <stdlib.h>

@@ -90,51 +90,51 @@ static bool needs_no_engine(const struct ln_cursor *c) {
     if (c->snapshot || !c->has_last || !c->has_end)
         return false;
     return c->reverse
-               ? ln_store_has_all(c->store, c->end.data, c->end_len, c->last.data, c->last_len)
-               : ln_store_has_all(c->store, c->last.data, c->last_len, c->end.data, c->end_len);
+               ? ln_reader_has_all(c->reader, c->end.data, c->end_len, c->last.data, c->last_len)
+               : ln_reader_has_all(c->reader, c->last.data, c->last_len, c->end.data, c->end_len);
 }
 
 static int open_engine(struct ln_cursor *c) {
-    struct ln_store *s = c->store;
+    struct ln_reader *r = c->reader;
     c->on_iter = false;
     c->iter_ended = needs_no_engine(c);
     if (c->iter_ended) {
-        for (size_t i = ln_layers_unflushed(&s->layers); i < ln_layers_count(&s->layers); i++)
-            c->layers[c->count++].layer = ln_layers_at(&s->layers, i);
-        if (s->warm)
-            c->layers[c->count++].layer = s->warm;
+        for (size_t i = ln_layers_unflushed(r->layers); i < ln_layers_count(r->layers); i++)
+            c->layers[c->count++].layer = ln_layers_at(r->layers, i);
+        if (r->warm.layer)
+            c->layers[c->count++].layer = r->warm.layer;
         return LN_OK;
     }
-    c->iter = s->disk.ops->iter_open(s->disk.engine, c->snapshot ? c->snapshot->engine : NULL);
+    c->iter = r->disk->ops->iter_open(r->disk->engine, c->snapshot ? c->snapshot->engine : NULL);
     return c->iter ? LN_OK : -ENOMEM;
 }
 
 static int open_sources(struct ln_cursor *c, struct ln_detail *detail) {
-    struct ln_store *s = c->store;
+    struct ln_reader *r = c->reader;
     struct ln_snapshot *snapshot = c->snapshot;
     ln_cursor_drop_iter(c);
     if (snapshot && !snapshot->engine)
         return ln_detail_set(
             detail, -ESTALE,
             "the engine was reopened after the disk was full, which invalidated its snapshots");
-    if (!s->disk.engine)
-        return s->disk.full;
+    if (!r->disk->engine)
+        return r->disk->full;
     c->count = 0;
     for (size_t i = 0; snapshot && i < snapshot->count; i++)
         c->layers[c->count++].layer = snapshot->layers[i];
-    for (size_t i = 0; !snapshot && i < ln_layers_unflushed(&s->layers); i++)
-        c->layers[c->count++].layer = ln_layers_at(&s->layers, i);
+    for (size_t i = 0; !snapshot && i < ln_layers_unflushed(r->layers); i++)
+        c->layers[c->count++].layer = ln_layers_at(r->layers, i);
     int rc = open_engine(c);
     if (rc == LN_OK)
         rc = ln_cursor_place_all(c, detail);
-    c->epoch = snapshot ? snapshot->epoch : ln_layers_epoch(&s->layers);
+    c->epoch = snapshot ? snapshot->epoch : ln_layers_epoch(r->layers);
     c->started = rc == LN_OK;
     return rc;
 }
 
 /* Brings all sources to the first row not yet passed. */
 static int advance(struct ln_cursor *c, struct ln_detail *detail) {
-    uint64_t epoch = c->snapshot ? c->snapshot->epoch : ln_layers_epoch(&c->store->layers);
+    uint64_t epoch = c->snapshot ? c->snapshot->epoch : ln_layers_epoch(c->reader->layers);
     if (!c->started || c->epoch != epoch)
         return open_sources(c, detail);
     for (size_t i = 0; i < c->count; i++) {

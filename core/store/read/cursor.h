@@ -7,7 +7,7 @@
 #ifndef LUNODE_CURSOR_H
 #define LUNODE_CURSOR_H
 
-#include "store_impl.h"
+#include "reader_impl.h"
 
 struct ln_cursor_source {
     const struct ln_layer *layer;
@@ -20,10 +20,10 @@ struct ln_cursor_source {
  * yet passed, or on the row returned last (on). If a source has changed since, its place is found
  * again from the position. Zeroed, with the first three fields set, it can be placed. */
 struct ln_cursor {
-    struct ln_store *store;
+    struct ln_reader *reader;
     struct ln_snapshot *snapshot; /* or NULL: the store as it is */
     bool reverse;
-    struct ln_cursor_source layers[LN_STORE_FROZEN + LN_STORE_KEPT + 2];
+    struct ln_cursor_source layers[LN_STORE_LAYERS + 1];
     size_t count;
     struct ln_engine_iter *iter;
     bool on_iter, iter_ended;
@@ -59,6 +59,10 @@ void ln_cursor_unread(struct ln_cursor *c);
 void ln_cursor_drop_iter(struct ln_cursor *c);
 
 void ln_cursor_free(struct ln_cursor *c);
+
+/* Looks for a gap among the deleted rows next to key. Deletions do that now and then, so that they
+ * pay for it piece by piece, and the next scan does not stall on all of them at once. */
+void ln_cursor_probe_gap(struct ln_reader *r, const char *key, size_t klen);
 
 /* NULL: from the end of all keys backwards. */
 static inline const char *ln_cursor_position(const struct ln_cursor *c) {

@@ -84,13 +84,10 @@ static int step_iter(struct ln_cursor *c, struct ln_detail *detail) {
 
 /* NULL: this cursor has none. A layer hides what its flush changes until the epoch ends. */
 static struct ln_gaps *engine_gaps(const struct ln_cursor *c) {
-    struct ln_store *s = c->store;
-    if (c->snapshot || s->host.sim || !s->disk.ops->durable)
+    struct ln_reader *r = c->reader;
+    if (c->snapshot || r->host.sim || !r->disk->ops->durable)
         return NULL;
-    if (s->engine_gaps_epoch != ln_layers_epoch(&s->layers))
-        ln_gaps_clear(&s->engine_gaps);
-    s->engine_gaps_epoch = ln_layers_epoch(&s->layers);
-    return &s->engine_gaps;
+    return ln_caches_engine_gaps(&r->caches, ln_layers_epoch(r->layers));
 }
 
 /* An engine does not report the tombstones that it passes; only the time shows them. A move that

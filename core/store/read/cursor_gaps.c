@@ -24,11 +24,11 @@ static int keep_origin(struct ln_cursor *c) {
 
 /* If the position lies in a known gap, moves it to the gap's end. LN_EOF: the cursor ends there. */
 static int jump(struct ln_cursor *c, struct ln_detail *detail) {
-    struct ln_store *s = c->store;
+    struct ln_reader *r = c->reader;
     const struct ln_range *gap =
-        c->snapshot || s->gaps.count == 0
+        c->snapshot || r->caches.gaps.count == 0
             ? NULL
-            : ln_gaps_find(&s->gaps, ln_cursor_position(c), c->last_len, c->reverse);
+            : ln_gaps_find(&r->caches.gaps, ln_cursor_position(c), c->last_len, c->reverse);
     if (!gap)
         return LN_OK;
     const char *key = c->reverse ? gap->from : gap->to;
@@ -46,11 +46,11 @@ static int find_row(struct ln_cursor *c, struct ln_detail *detail, struct ln_ove
     int rc = c->started ? LN_OK : jump(c, detail);
     while (rc == LN_OK) {
         rc = ln_cursor_merge(c, detail, row);
-        c->store->visited += rc == LN_OK;
+        c->reader->visited += rc == LN_OK;
         if (rc != LN_OK || !row->deleted)
             break;
         c->cost++;
-        c->store->skipped++;
+        c->reader->skipped++;
         if (keep_origin(c) != LN_OK || ln_cursor_move(c, row->key, row->klen, !c->reverse) != LN_OK)
             return -ENOMEM;
         rc = jump(c, detail);
@@ -63,8 +63,9 @@ static void learn(struct ln_cursor *c, const struct ln_overlay_row *row) {
     if (c->snapshot || c->cost < ln_scan_gap_rows || keep_origin(c) != LN_OK)
         return;
     const char *end = c->has_end ? c->end.data : NULL;
-    ln_cursor_add_gap(c, &c->store->gaps, c->has_origin ? c->origin.data : NULL, c->origin_len,
-                      row ? row->key : end, row ? row->klen : c->end_len, row != NULL, c->cost);
+    ln_cursor_add_gap(c, &c->reader->caches.gaps, c->has_origin ? c->origin.data : NULL,
+                      c->origin_len, row ? row->key : end, row ? row->klen : c->end_len,
+                      row != NULL, c->cost);
 }
 
 static int step(struct ln_cursor *c, struct ln_detail *detail, struct ln_overlay_row *row) {
@@ -93,7 +94,7 @@ int ln_cursor_next(struct ln_cursor *c, struct ln_detail *detail, struct ln_over
     if (rc == -ESTALE)
         ln_detail_set(detail, rc, "%s", cause.text);
     else if (rc != LN_EOF)
-        ln_disk_note_failure(&c->store->disk, detail, "read from", rc, cause.text);
+        ln_disk_note_failure(c->reader->disk, detail, "read from", rc, cause.text);
     return rc;
 }
 
@@ -111,10 +112,10 @@ static unsigned pass_tombstones(const struct ln_overlay *rows, struct ln_overlay
     return count;
 }
 
-void ln_store_probe_gap(struct ln_store *s, const char *key, size_t klen) {
-    const struct ln_overlay *rows = &ln_layers_active(&s->layers)->rows;
+void ln_cursor_probe_gap(struct ln_reader *r, const char *key, size_t klen) {
+    const struct ln_overlay *rows = &ln_layers_active(r->layers)->rows;
     struct ln_overlay_row first = {.key = key, .klen = klen}, last = first, row;
-    struct ln_cursor cursor = {.store = s};
+    struct ln_cursor cursor = {.reader = r};
     unsigned count =
         pass_tombstones(rows, ln_overlay_seek_before(rows, key, klen), ln_overlay_prev, &first);
     if (count < ln_scan_gap_rows) { /* they may be deleted from the last to the first */

@@ -3,8 +3,8 @@
  * the engine's order, which takes a tenth of that a row, and the loop takes a part in each turn.
  *
  * A part is dropped if layers have gone since it was asked for. So whatever is newer than its rows
- * still lies in a layer, and these rows stay out: see written() in store.c. */
-#include "store_impl.h"
+ * still lies in a layer, and these rows stay out: see ln_reader_after_write. */
+#include "reader_impl.h"
 
 #include <malloc.h>
 #include <stdlib.h>
@@ -76,55 +76,55 @@ static void run(void *arg) {
 
 /* ---- on the loop */
 
-static void take_rows(struct ln_store *s) {
+static void take_rows(struct ln_reader *r) {
     struct ln_overlay_row newer;
     struct head head;
-    for (const char *p = s->fill.rows, *end = p + s->fill.used; p < end;) {
+    for (const char *p = r->fill.rows, *end = p + r->fill.used; p < end;) {
         memcpy(&head, p, sizeof head);
         const char *key = p + sizeof head, *value = key + head.klen;
         p = value + head.vlen;
-        uint64_t hash = ln_store_hash(s, key, head.klen);
-        if (ln_layers_find(&s->layers, ln_layers_count(&s->layers), hash, key, head.klen, &newer))
+        uint64_t hash = ln_host_hash(&r->host, key, head.klen);
+        if (ln_layers_find(r->layers, ln_layers_count(r->layers), hash, key, head.klen, &newer))
             continue;
-        ln_row_cache_drop(s->cache, hash, key, head.klen); /* somebody has read it */
-        ln_row_cache_add(s->cache, key, head.klen, value, head.vlen);
+        ln_row_cache_drop(r->caches.rows, hash, key, head.klen); /* somebody has read it */
+        ln_row_cache_add(r->caches.rows, key, head.klen, value, head.vlen);
     }
 }
 
-static void ask(struct ln_store *s) {
-    s->fill.epoch = ln_layers_epoch(&s->layers);
-    s->fill.ops = s->disk.ops;
-    s->fill.engine = s->disk.engine;
-    s->fill.trims = !s->fill.from && !s->host.sim;
-    ln_flusher_post_task(s->flusher, run, &s->fill);
+static void ask(struct ln_reader *r) {
+    r->fill.epoch = ln_layers_epoch(r->layers);
+    r->fill.ops = r->disk->ops;
+    r->fill.engine = r->disk->engine;
+    r->fill.trims = !r->fill.from && !r->host.sim;
+    ln_flusher_post_task(r->flusher, run, &r->fill);
 }
 
-void ln_store_fill_collect(struct ln_store *s) {
-    if (!ln_flusher_task_is_done(s->flusher))
+void ln_reader_collect_fill(struct ln_reader *r) {
+    if (!ln_flusher_task_is_done(r->flusher))
         return;
-    if (s->fill.epoch == ln_layers_epoch(&s->layers))
-        take_rows(s);
-    if (s->fill.more && ln_row_cache_has_room(s->cache))
-        ask(s);
+    if (r->fill.epoch == ln_layers_epoch(r->layers))
+        take_rows(r);
+    if (r->fill.more && ln_row_cache_has_room(r->caches.rows))
+        ask(r);
     else
-        ln_store_fill_end(s);
+        ln_fill_end(r);
 }
 
-void ln_store_maybe_fill(struct ln_store *s) {
-    if (s->fill.begun || ++s->fill.reads < READS)
+void ln_fill_maybe_start(struct ln_reader *r) {
+    if (r->fill.begun || ++r->fill.reads < READS)
         return;
-    s->fill.begun = true;
-    if (s->disk.ops->disk_bytes(s->disk.engine) > s->options.cache ||
-        ln_flusher_start(s->flusher) != LN_OK)
+    r->fill.begun = true;
+    if (r->disk->ops->disk_bytes(r->disk->engine) > r->caches.size ||
+        ln_flusher_start(r->flusher) != LN_OK)
         return;
-    s->fill.rows = malloc(PART);
-    if (s->fill.rows)
-        ask(s);
+    r->fill.rows = malloc(PART);
+    if (r->fill.rows)
+        ask(r);
 }
 
-void ln_store_fill_end(struct ln_store *s) {
-    ln_flusher_cancel_task(s->flusher);
-    free(s->fill.rows);
-    free(s->fill.from);
-    s->fill.rows = s->fill.from = NULL;
+void ln_fill_end(struct ln_reader *r) {
+    ln_flusher_cancel_task(r->flusher);
+    free(r->fill.rows);
+    free(r->fill.from);
+    r->fill.rows = r->fill.from = NULL;
 }

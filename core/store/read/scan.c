@@ -1,6 +1,6 @@
 /* Scans. Rows come from the range cache; where that has no page, a cursor reads one ahead. */
 #include "cursor.h"
-#include "store_heads.h"
+#include "row_head.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -13,7 +13,7 @@ enum {
 };
 
 struct ln_scan {
-    struct ln_cursor cursor;      /* its store is NULL: that was closed before the scan */
+    struct ln_cursor cursor;      /* its reader is NULL if the store was closed first */
     struct ln_range_cache *cache; /* the store's ranges, or its heads */
     char head[LN_HEAD_SIZE + LN_HEAD_BYTES];
     struct ln_scan *next;
@@ -45,7 +45,7 @@ static int move_to(struct ln_scan *scan, const char *key, size_t klen, bool afte
     return LN_OK;
 }
 
-int ln_scan_open(struct ln_store *s, struct ln_snapshot *snapshot, const void *from,
+int ln_scan_open(struct ln_reader *r, struct ln_snapshot *snapshot, const void *from,
                  size_t from_len, const void *to, size_t to_len, bool reverse,
                  struct ln_scan **out) {
     from = from_len ? from : "";
@@ -55,9 +55,9 @@ int ln_scan_open(struct ln_store *s, struct ln_snapshot *snapshot, const void *f
     struct ln_scan *scan = malloc(sizeof *scan + end_len);
     if (!scan)
         return -ENOMEM;
-    struct ln_scan **list = snapshot ? &snapshot->scans : &s->scans;
-    *scan = (struct ln_scan){.cursor = {.store = s, .snapshot = snapshot, .reverse = reverse},
-                             .cache = &s->ranges,
+    struct ln_scan **list = snapshot ? &snapshot->scans : &r->scans;
+    *scan = (struct ln_scan){.cursor = {.reader = r, .snapshot = snapshot, .reverse = reverse},
+                             .cache = &r->caches.ranges,
                              .next = *list,
                              .link = list,
                              .end_len = end_len,
@@ -75,16 +75,16 @@ int ln_scan_open(struct ln_store *s, struct ln_snapshot *snapshot, const void *f
     return LN_OK;
 }
 
-int ln_store_scan(struct ln_store *s, const void *from, size_t from_len, const void *to,
-                  size_t to_len, bool reverse, struct ln_scan **out) {
-    return ln_scan_open(s, NULL, from, from_len, to, to_len, reverse, out);
+int ln_reader_scan(struct ln_reader *r, const void *from, size_t from_len, const void *to,
+                   size_t to_len, bool reverse, struct ln_scan **out) {
+    return ln_scan_open(r, NULL, from, from_len, to, to_len, reverse, out);
 }
 
-int ln_store_scan_heads(struct ln_store *s, const void *from, size_t from_len, const void *to,
-                        size_t to_len, struct ln_scan **out) {
-    int rc = ln_scan_open(s, NULL, from, from_len, to, to_len, false, out);
+int ln_reader_scan_heads(struct ln_reader *r, const void *from, size_t from_len, const void *to,
+                         size_t to_len, struct ln_scan **out) {
+    int rc = ln_scan_open(r, NULL, from, from_len, to, to_len, false, out);
     if (rc == LN_OK)
-        (*out)->cache = &s->heads;
+        (*out)->cache = &r->caches.heads;
     return rc;
 }
 
@@ -98,7 +98,7 @@ static void detach(struct ln_scan *scan) {
     *scan->link = scan->next;
     if (scan->next)
         scan->next->link = scan->link;
-    scan->cursor.store = NULL;
+    scan->cursor.reader = NULL;
 }
 
 void ln_scan_detach_all(struct ln_scan **scans) {
@@ -107,7 +107,7 @@ void ln_scan_detach_all(struct ln_scan **scans) {
 }
 
 void ln_scan_close(struct ln_scan *scan) {
-    if (scan->cursor.store)
+    if (scan->cursor.reader)
         detach(scan);
     ln_cursor_free(&scan->cursor);
     free(scan->at.key.data);
@@ -192,7 +192,7 @@ static int pass(struct ln_scan *scan, unsigned count, struct ln_overlay_row *row
         rest->end -= count;
     else
         rest->first += count;
-    scan->cursor.store->visited++;
+    scan->cursor.reader->visited++;
     return LN_OK;
 }
 
@@ -204,7 +204,7 @@ static int place(struct ln_scan *scan, struct bound limit) {
 }
 
 static void cut(struct ln_scan *scan, struct ln_overlay_row *row) {
-    if (scan->cache == &scan->cursor.store->heads)
+    if (scan->cache == &scan->cursor.reader->caches.heads)
         ln_cut_to_head(row, scan->head);
 }
 
@@ -265,8 +265,8 @@ static int find_page(struct ln_scan *scan, struct ln_detail *detail) {
         ln_range_cache_hit(page);
         return LN_OK;
     }
-    bool bypasses = scan->at.has_key &&
-                    ln_store_bypasses_cache(scan->cursor.store, scan->at.key.data, scan->at.len);
+    bool bypasses = scan->at.has_key && ln_fresh_bypasses_cache(&scan->cursor.reader->fresh,
+                                                                scan->at.key.data, scan->at.len);
     if (!bypasses && ln_range_cache_begin(scan->cache))
         rc = read_ahead(scan, limit, detail);
     if (rc == LN_OK && !enter(scan, &limit))
@@ -312,19 +312,19 @@ static int advance(struct ln_scan *scan, uint64_t most, struct ln_detail *detail
 
 static int step(struct ln_scan *scan, uint64_t most, struct ln_detail *detail,
                 struct ln_overlay_row *row, unsigned *count) {
-    if (!scan->cursor.store)
+    if (!scan->cursor.reader)
         return ln_detail_set(detail, -EBADF, "the store is closed");
     scan->has_left = false;
     int rc = scan->ended ? LN_EOF : advance(scan, most, detail, row, count);
     scan->ended = rc == LN_EOF;
     if (rc == LN_OK && !scan->cursor.snapshot)
-        ln_store_count_work(scan->cursor.store, 1, row->vlen);
+        ln_usage_count_work(scan->cursor.reader->usage, 1, row->vlen);
     if (rc != LN_OK && scan->has_left) { /* another try must see what is written there meanwhile */
         swap_positions(scan);
         scan->rest.page = NULL;
     }
     return rc == -ENOMEM
-               ? ln_disk_note_failure(&scan->cursor.store->disk, detail, "read from", rc, NULL)
+               ? ln_disk_note_failure(scan->cursor.reader->disk, detail, "read from", rc, NULL)
                : rc;
 }
 
@@ -339,11 +339,11 @@ static bool skip_cached(struct ln_scan *scan, uint64_t *skipped) {
     struct bound at = position(scan);
     const struct ln_range rest = {
         .from = at.key, .from_len = at.len, .to = scan->end, .to_len = scan->end_len};
-    if (!c->store || c->snapshot || c->reverse || scan->ended || !scan->has_end ||
+    if (!c->reader || c->snapshot || c->reverse || scan->ended || !scan->has_end ||
         !is_before_end(scan, at))
         return false;
     size_t pages = ln_range_cache_count(scan->cache, &rest, skipped);
-    c->store->visited += pages;
+    c->reader->visited += pages;
     scan->ended = pages > 0;
     return scan->ended;
 }

@@ -1,11 +1,11 @@
 /* Walks over what memory has of a range, within one call: nothing is kept between two rows. */
-#include "store_impl.h"
+#include "reader_impl.h"
 
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 
-enum { LAYERS = LN_STORE_FROZEN + LN_STORE_KEPT + 2, NEAR = 4, ZIP = 16 };
+enum { LAYERS = LN_STORE_LAYERS + 1, NEAR = 4, ZIP = 16 };
 
 /* A layer, and its rows that are not passed yet. */
 struct source {
@@ -16,7 +16,7 @@ struct source {
 };
 
 struct walk {
-    struct ln_store *store;
+    struct ln_reader *reader;
     const struct ln_walk *range;
     struct source sources[LAYERS]; /* the newest first */
     size_t count;
@@ -56,7 +56,7 @@ static void seek(const struct walk *w, struct source *s, const char *key, size_t
 
 /* By so many rows of its page. */
 static void pass(const struct walk *w, struct source *s, unsigned count) {
-    ln_store_count_work(w->store, count, 0);
+    ln_usage_count_work(w->reader->usage, count, 0);
     struct ln_overlay_run passed = s->rest;
     s->rest = ln_overlay_run_from(s->rest, count);
     if (ln_overlay_run_count(&s->rest) > 0) {
@@ -200,13 +200,15 @@ static void resume_at(struct walk *w, const struct ln_overlay_row *row) {
 
 /* Has a scan find the next row after a deleted one, because a scan knows the store's gaps. If the
  * scan fails, the walk goes on row by row. LN_EOF: there is none. */
-static int skip_deleted(struct ln_store *s, struct walk *w, const struct ln_overlay_row *deleted) {
+static int skip_deleted(struct ln_reader *reader, struct walk *w,
+                        const struct ln_overlay_row *deleted) {
     const struct ln_walk *r = w->range;
     struct ln_overlay_row row;
     struct ln_scan *scan;
-    int rc = r->reverse
-                 ? ln_store_scan(s, r->from, r->from_len, deleted->key, deleted->klen, true, &scan)
-                 : ln_store_scan(s, deleted->key, deleted->klen, r->to, r->to_len, false, &scan);
+    int rc =
+        r->reverse
+            ? ln_reader_scan(reader, r->from, r->from_len, deleted->key, deleted->klen, true, &scan)
+            : ln_reader_scan(reader, deleted->key, deleted->klen, r->to, r->to_len, false, &scan);
     if (rc != LN_OK)
         return LN_OK;
     rc = ln_scan_next(scan, NULL, &row);
@@ -216,29 +218,30 @@ static int skip_deleted(struct ln_store *s, struct walk *w, const struct ln_over
     return rc == LN_EOF ? LN_EOF : LN_OK;
 }
 
-int ln_store_walk(struct ln_store *s, const struct ln_walk *range) {
-    struct walk w = {.store = s, .range = range, .count = 0};
+int ln_reader_walk(struct ln_reader *reader, const struct ln_walk *range) {
+    struct walk w = {.reader = reader, .range = range, .count = 0};
     struct source *at;
     unsigned deleted = 0; /* rows in a row */
     int rc = LN_OK;
-    for (size_t i = 0; i < ln_layers_unflushed(&s->layers); i++)
-        add(&w, ln_layers_at(&s->layers, i));
+    for (size_t i = 0; i < ln_layers_unflushed(reader->layers); i++)
+        add(&w, ln_layers_at(reader->layers, i));
     /* What is warm has been brought since: it is all that is below. */
-    if (!ln_store_is_warm(s, range->from, range->from_len, range->to, range->to_len))
-        for (size_t i = ln_layers_unflushed(&s->layers); i < ln_layers_count(&s->layers); i++)
-            add(&w, ln_layers_at(&s->layers, i));
-    if (s->warm)
-        add(&w, s->warm);
+    if (!ln_warm_covers(&reader->warm, range->from, range->from_len, range->to, range->to_len))
+        for (size_t i = ln_layers_unflushed(reader->layers); i < ln_layers_count(reader->layers);
+             i++)
+            add(&w, ln_layers_at(reader->layers, i));
+    if (reader->warm.layer)
+        add(&w, reader->warm.layer);
     while (rc == LN_OK && (at = pick(&w))) {
         if (w.ranges && uncover(&w, at))
             continue;
         if (at->row.deleted) {
             const struct ln_overlay_row row = at->row;
-            s->skipped++;
+            reader->skipped++;
             pass(&w, at, 1);
             if (++deleted != ln_scan_gap_rows)
                 continue;
-            if (skip_deleted(s, &w, &row) == LN_EOF)
+            if (skip_deleted(reader, &w, &row) == LN_EOF)
                 break;
             deleted = 0;
             continue;
