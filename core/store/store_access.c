@@ -1,6 +1,7 @@
 /* The functions of the store that one part implements alone. */
 #include "store_heads.h"
 #include "store_impl.h"
+#include "store_partial.h"
 #include "store_work.h"
 
 /* ---- the disk */
@@ -63,4 +64,66 @@ bool ln_store_load(struct ln_store *s, const char *from, size_t from_len, const 
 
 void ln_store_fresh(struct ln_store *s, const void *prefix, size_t len) {
     ln_reader_fresh(&s->reader, prefix, len);
+}
+
+/* ---- the writer */
+
+int ln_store_put(struct ln_store *s, const void *key, size_t klen, const void *value, size_t vlen) {
+    return ln_writer_put(&s->writer, key, klen, value, vlen);
+}
+
+int ln_store_put_new(struct ln_store *s, const void *key, size_t klen, const void *value,
+                     size_t vlen) {
+    return ln_writer_put_new(&s->writer, key, klen, value, vlen);
+}
+
+bool ln_store_patch(struct ln_store *s, const void *key, size_t klen, size_t offset,
+                    const void *bytes, size_t len) {
+    return ln_writer_patch(&s->writer, key, klen, offset, bytes, len);
+}
+
+int ln_store_delete(struct ln_store *s, const void *key, size_t klen) {
+    return ln_writer_delete(&s->writer, key, klen);
+}
+
+int ln_store_delete_range(struct ln_store *s, const void *from, size_t from_len, const void *to,
+                          size_t to_len) {
+    return ln_writer_delete_range(&s->writer, from, from_len, to, to_len);
+}
+
+bool ln_store_wrote(const struct ln_store *s, const void *key, size_t klen) {
+    return ln_writer_wrote(&s->writer, key, klen);
+}
+
+bool ln_store_refuse_writes(struct ln_store *s, bool refuses) {
+    return ln_writer_refuse_writes(&s->writer, refuses);
+}
+
+uint64_t ln_store_digest(struct ln_store *s) {
+    return ln_writer_digest(&s->writer);
+}
+
+void ln_store_begin(struct ln_store *s) {
+    ln_writer_begin(&s->writer);
+}
+
+void ln_store_rollback(struct ln_store *s) {
+    ln_writer_rollback(&s->writer);
+}
+
+void ln_store_save(struct ln_store *s) {
+    ln_writer_save(&s->writer);
+}
+
+bool ln_store_restore(struct ln_store *s) {
+    return ln_writer_restore(&s->writer);
+}
+
+void ln_store_lend(struct ln_store *s, const void *prefix, size_t len) {
+    ln_writer_lend(&s->writer, prefix, len);
+}
+
+int ln_store_track(struct ln_store *s, const void *from, size_t from_len, const void *to,
+                   size_t to_len, size_t limit, struct ln_detail *detail, struct ln_tracker **out) {
+    return ln_writer_track(&s->writer, from, from_len, to, to_len, limit, detail, out);
 }
