@@ -127,3 +127,7 @@ int ln_store_track(struct ln_store *s, const void *from, size_t from_len, const 
                    size_t to_len, size_t limit, struct ln_detail *detail, struct ln_tracker **out) {
     return ln_writer_track(&s->writer, from, from_len, to, to_len, limit, detail, out);
 }
+
+uint64_t ln_store_applied(const struct ln_store *s) {
+    return s->writer.index;
+}
