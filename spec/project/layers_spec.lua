@@ -121,7 +121,53 @@ describe("the folders of kv", function()
   end)
 end)
 
--- The same for C. A folder may use itself, those that "+" joins it with, and the layers below.
+-- The C files below a folder, except tests, by their relative paths.
+local function c_sources(folder)
+  local _, paths = process.run { "find", folder, "-name", "*.[ch]", "!", "-name", "*_test.[ch]" }
+  local sources = {}
+  for path in paths:gmatch(folder .. "/([^\n]+)") do
+    sources[path] = assert(tmp.read(folder .. "/" .. path))
+  end
+  return sources
+end
+
+-- A file uses the headers that it includes, and the files that define the functions and variables that it names.
+local function c_uses(sources)
+  local home, code, uses = {}, {}, {}
+  for path, source in pairs(sources) do
+    code[path] = source:gsub("/%*.-%*/", "")
+    home[path:match "[^/]+%.h$" or path] = path
+    for line in code[path]:gsub(",\n%s+", ", "):gmatch "%f[^\n\0][%a_][^\n]*" do
+      local name = line:match "^[^(=]-([%w_]+)%(.*{$" or line:match "^[^(=]-([%w_]+)[][]* ="
+        or line:match "^[^(]-([%w_]+);$"
+      if name and path:find "%.c$" and not line:find "^static" and (name:find "^ln_" or name:find "^luaopen_") then
+        home[name] = path
+      end
+    end
+  end
+  for path in pairs(sources) do
+    for name in code[path]:gsub("struct [%w_]+", ""):gmatch "[%w_]+%.?h?%f[^%w_]" do
+      local other = home[name] or home[name:match "[%w_]+"]
+      if other and other ~= path then
+        uses[#uses + 1] = { path = path, name = name, other = other }
+      end
+    end
+  end
+  return uses
+end
+
+local function forbidden_uses(sources, may_use)
+  local found = {}
+  for _, use in ipairs(c_uses(sources)) do
+    if not may_use(use.path, use.other) then
+      found[#found + 1] = ("%s uses %s of %s"):format(use.path, use.name, use.other)
+    end
+  end
+  table.sort(found)
+  return found
+end
+
+-- The layers of bindings/. A folder may use itself, those that "+" joins it with, and the layers below.
 local C_LAYERS = {
   "lunode modules reclaim fuzz terminal", "kv service script sim", "store protocol", "io", "codec", "process+limits",
   "common heap",
@@ -143,28 +189,8 @@ describe("the folders of bindings/", function()
     return group_of[own] == group_of[used] or c_depth[used] > c_depth[own]
   end
 
-  -- A file uses the headers that it includes, and the files that define the functions and variables that it names.
   local function upward(sources)
-    local home, code, found = {}, {}, {}
-    for path, source in pairs(sources) do
-      code[path] = source:gsub("/%*.-%*/", "")
-      home[path:match "[^/]+%.h$" or path] = path
-      for line in code[path]:gsub(",\n%s+", ", "):gmatch "%f[^\n\0][%a_][^\n]*" do
-        local name = line:match "^[^(=]-([%w_]+)%(.*{$" or line:match "^[^(=]-([%w_]+)[][]* ="
-          or line:match "^[^(]-([%w_]+);$"
-        if name and path:find "%.c$" and not line:find "^static" and (name:find "^ln_" or name:find "^luaopen_") then
-          home[name] = path
-        end
-      end
-    end
-    for path in pairs(sources) do
-      for name in code[path]:gmatch "[%w_]+%.?h?%f[^%w_]" do
-        local other = home[name] or home[name:match "[%w_]+"]
-        found[#found + 1] = other and not may_use(path, other) and ("%s uses %s of %s"):format(path, name, other) or nil
-      end
-    end
-    table.sort(found)
-    return found
+    return forbidden_uses(sources, may_use)
   end
 
   it("are violated by an include, a call or a declaration that goes up or sideways", function()
@@ -181,13 +207,111 @@ describe("the folders of bindings/", function()
   end)
 
   it("are respected by every file", function()
-    local _, paths = process.run { "find", "bindings", "-name", "*.[ch]" }
-    local sources = {}
-    for path in paths:gmatch "bindings/([^\n]+)" do
-      sources[path] = assert(tmp.read("bindings/" .. path))
-    end
+    local sources = c_sources "bindings"
     assert.truthy(sources["io/conn.c"])
     assert.equal("", table.concat(upward(sources), "\n"))
+  end)
+end)
+
+-- From the bottom up; the files at the top of core/store come last. See docs/internals/store.md.
+local STORE_PARTS = { "overlay", "host", "engine", "cache", "layers", "flusher", "disk", "read", "write", "" }
+-- Any part may use the types of these headers. A call counts for the file that defines the function.
+local STORE_TYPES = { ["store.h"] = true, ["store_sim.h"] = true }
+
+describe("the parts of core/store", function()
+  local sources, height = nil, {}
+  for i, part in ipairs(STORE_PARTS) do
+    height[part] = i
+  end
+
+  local function height_of(path)
+    return assert(height[path:match "^(.*)/" or ""], "core/store has no part for " .. path)
+  end
+
+  local function may_use(path, other)
+    return STORE_TYPES[other] or height_of(other) <= height_of(path)
+  end
+
+  -- The calls of a header's inline function count for its callers.
+  local function with_inlined(files)
+    local bodies, expanded = {}, {}
+    for path, source in pairs(files) do
+      for name, body in source:gmatch "static inline [^(]-([%w_]+)%b() (%b{})" do
+        bodies[name] = path:find "%.h$" and body or nil
+      end
+    end
+    for path, source in pairs(files) do
+      expanded[path] = source:gsub("/%*.-%*/", ""):gsub("ln_[%w_]+", bodies)
+    end
+    return expanded
+  end
+
+  local function files_in_cycles(files)
+    local calls, found = {}, {}
+    for _, use in ipairs(c_uses(with_inlined(files))) do
+      if use.other:find "%.c$" then
+        calls[use.path] = calls[use.path] or {}
+        calls[use.path][use.other] = true
+      end
+    end
+    local function reachable(path, seen)
+      for other in pairs(calls[path] or {}) do
+        if not seen[other] then
+          seen[other] = true
+          reachable(other, seen)
+        end
+      end
+      return seen
+    end
+    for path in pairs(calls) do
+      if reachable(path, {})[path] then
+        found[#found + 1] = path
+      end
+    end
+    table.sort(found)
+    return found
+  end
+
+  setup(function()
+    sources = c_sources "core/store"
+  end)
+
+  it("are violated by a call that goes up, even through a shared header", function()
+    local files = {
+      ["store.h"] = "int ln_top(void);",
+      ["store.c"] = "int ln_top(void) {\n    return ln_low();\n}",
+      ["read/low.c"] = '#include "store.h"\nint ln_low(void) {\n    return ln_top();\n}',
+    }
+    assert.same({ "read/low.c uses ln_top of store.c" }, forbidden_uses(files, may_use))
+    assert.same({ "read/low.c", "store.c" }, files_in_cycles(files))
+  end)
+
+  it("use only themselves and the parts below", function()
+    assert.equal("", table.concat(forbidden_uses(sources, may_use), "\n"))
+  end)
+
+  it("have no cycle of files, except the overlay's", function()
+    assert.same({
+      "overlay/overlay.c", "overlay/overlay_index.c", "overlay/overlay_pack.c", "overlay/overlay_range.c",
+    }, files_in_cycles(sources))
+  end)
+
+  it("do not see the store, whose fields no other folder sees either", function()
+    for path, source in pairs(sources) do
+      assert(not (path:find "/" and source:find "struct ln_store%f[^%w_]"), path .. " names struct ln_store")
+    end
+    local _, paths = process.run { "grep", "-rl", "store_impl.h", "core", "bindings", "bench" }
+    assert.equal("", (paths:gsub("core/store/[%w_.]+\n", "")))
+  end)
+
+  it("keep their state to themselves", function()
+    for path, source in pairs(sources) do
+      local code = source:gsub("/%*.-%*/", "")
+      assert(path:find "^read/" or not code:find "%->reader[.-]", path .. " uses a field of the reader")
+      for _, part in ipairs { "disk", "writer", "layers", "usage" } do
+        assert(not code:find("%f[%w_][srw]%->" .. part .. "[.>-]+[%w_.]+ [|&+-]?= "), path .. " changes the " .. part)
+      end
+    end
   end)
 end)
 
