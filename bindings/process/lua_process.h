@@ -31,7 +31,13 @@ struct ln_process {
     struct ln_job job;
     lua_Integer deferred;               /* functions in the list LN_DEFERRED */
     lua_Integer running, running_count; /* of the list LN_RUNNING: called, and all */
+    /* Both hold until commit_job ends the iteration. */
+    bool has_failed_commit, drops_output;
+    struct ln_job commit_job;
 };
+
+/* A commit has failed: if a before_sleep hook of this iteration raises, its output is dropped. */
+void ln_process_fail_commit(struct ln_process *p);
 
 /* For a luaopen function: pushes its argument if that is a simulated process, else the real one. */
 struct ln_process *ln_process_open(lua_State *L);

@@ -144,6 +144,7 @@ static int process_gc(lua_State *L) {
     if (!loop)
         return 0;
     ln_job_cancel(&s->base.job);
+    ln_job_cancel(&s->base.commit_job);
     ln_async_stop(&s->completions);
     for (int i = 0; i < 4 && ln_loop_close(loop) != LN_OK; i++)
         (void)ln_loop_step(loop, 0);

@@ -204,6 +204,12 @@ void ln_simulator_await(lua_State *L, struct ln_store_sim *sim, int fn, int anch
     lua_call(L, 3, 1);
 }
 
+struct ln_process *ln_simulator_process(lua_State *L, struct ln_store_sim *sim) {
+    push_method(L, sim, "process");
+    lua_call(L, 1, 1);
+    return lua_touserdata(L, -1);
+}
+
 void ln_simulator_free(struct ln_store_sim *sim) {
     LN_OWNER(struct simulator, sim, sim)->thread = NULL;
     ln_store_sim_free(sim);

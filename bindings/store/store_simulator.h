@@ -18,6 +18,9 @@ bool ln_simulator_attach(lua_State *L, struct ln_store_sim *sim, int handle, con
  * pushes is called. That function calls the one at `fn`, if there is one, as the node's code. */
 void ln_simulator_await(lua_State *L, struct ln_store_sim *sim, int fn, int anchor);
 
+/* Pushes the process of the store's node. */
+struct ln_process *ln_simulator_process(lua_State *L, struct ln_store_sim *sim);
+
 /* Frees the store without calling Lua: for a finalizer. */
 void ln_simulator_free(struct ln_store_sim *sim);
 

@@ -65,6 +65,15 @@ function M.warn(subject, format, ...)
   end
 end
 
+---Warns of a call of the calling function, unless lunode itself has made it.
+---@param name string
+---@param text string
+function M.call(name, text)
+  if is_called_by_script(2) then
+    log(name, text)
+  end
+end
+
 ---@param name string  of the function that was given an argument too many
 ---@param remedy string
 ---@param value any  the extra argument

@@ -121,6 +121,11 @@ function methods:nanoseconds()
   return math.floor(self.node.world.now * 1e9)
 end
 
+---@return userdata
+function methods:process()
+  return self.loop.process
+end
+
 function methods:on_jobs()
   self.loop:complete(core.jobs, self.handle)
 end

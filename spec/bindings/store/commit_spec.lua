@@ -1,0 +1,120 @@
+-- What a script and its clients see of writes that were not committed.
+
+local lunode = require "spec.support.lunode"
+local sim = require "lunode.sim"
+local task = require "lunode.task"
+local tmp = require "lunode.test.tmp"
+local process = require "lunode.test.process"
+local wait = require "lunode.test.wait"
+
+describe("a before_sleep hook that raises", function()
+  local SERVER = [[
+    local loop = require "lunode.loop"
+    local db, hook, late = assert(require("lunode.store").open "data"), nil, nil
+    loop.on_error(function() end)
+    loop.before_sleep(function()
+      local fn = hook
+      hook = nil
+      if fn then fn() end
+    end)
+    loop.before_sleep(function()
+      if late then late:write "OK\n" end
+      late = nil
+    end)
+    local function commit() assert(db:commit(true)) end
+    local requests = {
+      reply = function() hook = commit return "OK" end,
+      close = function(conn) hook = commit conn:close() end,
+      later_hook = function(conn) hook, late = commit, conn end,
+      earlier_commit = function() db:commit(true) hook = error return "OK" end,
+      handled = function() hook = function() db:commit(true) end return "OK" end,
+      unrelated = function() hook = error return "OK" end,
+    }
+    local server = assert(require("lunode.tcp_server").listen(arg[1], arg[2], { decoder = "line",
+      on_message = function(conn, name)
+        db:put("key", ("x"):rep(300000))
+        return requests[name](conn)
+      end,
+    }))
+    print((select(2, server:sock())))]]
+  local EXPECTED = {
+    reply = "ECONNRESET", close = "ECONNRESET", later_hook = "ECONNRESET", earlier_commit = "ECONNRESET",
+    handled = "OK", unrelated = "OK",
+  }
+
+  -- All connections are open from the start, so the idle ones must survive the failures of the others.
+  local function ask(connect, host, port, names, outcomes)
+    local streams = {}
+    for i in ipairs(names) do
+      streams[i] = assert(connect(host, port))
+    end
+    for i, name in ipairs(names) do
+      local stream <close> = streams[i]
+      stream:write(name .. "\n")
+      local line, _, code = stream:read_line()
+      outcomes[name] = line or code
+    end
+  end
+
+  it("drops the output of only the iteration in which a commit has failed, in the simulator", function()
+    local world, outcomes = sim.new(), {}
+    world:node("server", tmp.write(tmp.dir() .. "/server.lua", SERVER), { "0.0.0.0", 7000 })
+    world:run(1)
+    world:fault { kind = "disk_enospc", nodes = { "server" } }
+    local client = world:node("client"):require "lunode.task"
+    client.spawn(ask, client.connect, "server", 7000,
+      { "reply", "close", "later_hook", "earlier_commit", "handled", "unrelated" }, outcomes)
+    world:run(5)
+    assert.same(EXPECTED, outcomes)
+  end)
+
+  for name, expected in pairs(EXPECTED) do
+    it(("gives a real client %s in the case '%s'"):format(expected, name), function()
+      local dir, outcomes = tmp.dir(), {}
+      tmp.write(dir .. "/server.lua", SERVER)
+      local server = process.start {
+        "sh", "-c", 'trap "" XFSZ; ulimit -f 200; exec "$0" run server.lua 127.0.0.1 0', lunode.bin, cwd = dir,
+      }
+      ask(task.connect, "127.0.0.1", wait.till(function() return tonumber(server:stdout()) end), { name }, outcomes)
+      assert.equal(expected, outcomes[name])
+    end)
+  end
+end)
+
+describe("uncommitted writes", function()
+  local function script(ending, options)
+    local text = 'local db = assert(require("lunode.store").open("data", %s)) db:put("a", "1")\n%s'
+    return tmp.write(tmp.dir() .. "/put.lua", text:format(options, ending))
+  end
+
+  local function log_of(...)
+    local code, _, err = lunode.run { "run", script(...), cwd = tmp.dir() }
+    assert.equal(0, code, err)
+    return err
+  end
+
+  for _, ending in ipairs { "db:close() db:close()", "local _ <close> = db" } do
+    it("get one warning with the script's line at " .. ending, function()
+      assert.matches("^[^\n]*put.lua:2: store:close: [^\n]*call commit first\n$", log_of(ending))
+    end)
+  end
+
+  for _, ending in ipairs { "return", "os.exit(0)", "os.exit(0, true)", "db = nil collectgarbage()" } do
+    it("get one warning at " .. ending, function()
+      assert.matches("^[^\n]*call commit first\n$", log_of(ending))
+    end)
+  end
+
+  it("get none after a commit, under a log, or in memory", function()
+    assert.equal("", log_of "db:commit()")
+    assert.equal("", log_of "db:advance(1) db:close()")
+    assert.equal("", log_of("db:close()", '{ engine = "memory" }'))
+  end)
+
+  it("get the warning of close in the simulator too", function()
+    local world = sim.new()
+    local node = world:node("n", script 'require("lunode.logger").sink = print db:close()')
+    world:run(1)
+    assert.matches("put.lua:2: store:close: ", node:output())
+  end)
+end)
