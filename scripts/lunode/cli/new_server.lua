@@ -1,0 +1,145 @@
+-- The files of `lunode new server`: the one-node form of examples/line_store.lua.
+
+local M = {}
+
+M["NAME.lua"] = [[
+-- A key-value server. A request is a line, and so is its reply:
+--   SET key value → OK      GET key → VALUE value, or NONE      DEL key → OK
+local loop = require "lunode.loop"
+local store = require "lunode.store"
+local tcp_server = require "lunode.tcp_server"
+
+local MAX_LINE = 4096 -- bytes
+local dir, address = arg[1] or "data", arg[2] or "127.0.0.1:7000"
+
+-- After a disk error, only a restart shows what the disk holds. Exiting also drops the unsent replies.
+local function check(result, err)
+  if err then
+    io.stderr:write(err, "\n")
+    os.exit(1)
+  end
+  return result
+end
+
+local db = check(store.open(dir))
+
+-- Group commit: one sync for all writes of an iteration, before any of its output is sent.
+loop.before_sleep(function()
+  if db:pending() > 0 then check(db:commit(true)) end
+end)
+
+local handlers = {}
+
+function handlers.GET(key)
+  local value = check(db:get(key))
+  return value and "VALUE " .. value or "NONE"
+end
+
+function handlers.SET(key, value)
+  db:put(key, value)
+  return "OK"
+end
+
+function handlers.DEL(key)
+  db:delete(key)
+  return "OK"
+end
+
+local function execute(line)
+  local command, key, value = line:match "^([^ ]+) ([^ \r]+) ?(.-)\r?$"
+  if not handlers[command] then return "ERR expected a command and a key" end
+  return handlers[command](key, value)
+end
+
+-- A read can hold several lines, and can end within one.
+local function each_line(conn, data, fn)
+  local input, position = conn.data.rest .. data, 1
+  while conn:is_open() do
+    local newline = input:find("\n", position, true)
+    if (newline or #input + 1) - position > MAX_LINE then return conn:close() end
+    if not newline then break end
+    fn(input:sub(position, newline - 1))
+    position = newline + 1
+  end
+  conn.data.rest = input:sub(position)
+end
+
+local host, port = address:match "^(.+):(%d+)$"
+assert(host, "usage: lunode run NAME.lua DIR HOST:PORT")
+assert(tcp_server.listen(host, tonumber(port), {
+  on_connect = function(conn)
+    conn.data = { rest = "" }
+  end,
+  on_read = function(conn, data)
+    each_line(conn, data, function(line)
+      if conn:write(execute(line) .. "\n") == false then conn:pause() end -- the send queue is full
+    end)
+  end,
+  on_writable = function(conn)
+    conn:resume()
+  end,
+}))
+print("listening on " .. address)
+]]
+
+M["NAME_spec.lua"] = [[
+sim_it("NAME answers each request", { strict = true, streams = true }, function(world)
+  local replies = {}
+  world:node("server", "NAME.lua", { "data", "0.0.0.0:7000" })
+  world:node("client", function()
+    local task = require "lunode.task"
+    task.spawn(function()
+      local stream
+      repeat -- until the server has started
+        task.sleep(0.1)
+        stream = task.connect("server", 7000)
+      until stream
+      stream:write "SET fruit red apple\nGET fruit\n"
+      replies[1] = stream:read_line()
+      replies[2] = stream:read_line()
+      stream:write "DEL fruit\nGET fruit\n"
+      replies[3] = stream:read_line()
+      replies[4] = stream:read_line()
+      stream:close()
+    end)
+  end)
+  world:eventually("all replies arrive", function() return replies[4] ~= nil end)
+  assert.same({ "OK", "VALUE red apple", "OK", "NONE" }, replies)
+end)
+
+-- One call of the workload. It returns the value that it has read, or nil and an error.
+local function call(address, operation, key, value)
+  local host, port = address:match "^(.+):(%d+)$"
+  local stream <close>, err = require("lunode.task").connect(host, port, { connect_timeout = 1, read_timeout = 1 })
+  if not stream then return nil, { message = err, definite = true } end
+  stream:write(operation == "write" and ("SET %s %s\n"):format(key, value) or ("GET %s\n"):format(key))
+  local reply, why = stream:read_line()
+  if not reply then return nil, why or "closed" end
+  assert.not_matches("^ERR", reply)
+  return reply:match "^VALUE (.*)"
+end
+
+sim_it("NAME is linearizable, whatever fails", { strict = true, streams = true }, function(world)
+  world:node("server", "NAME.lua", { "data", "0.0.0.0:7000" })
+  local workload = world:workload({ "server:7000" }, "register", { protocol = call })
+  world:explore { duration = 5 }
+  workload:check()
+end)
+]]
+
+M["README.md"] = [[
+# NAME
+
+```sh
+lunode test            # simulate the server with injected faults, and with split, merged and cut streams
+lunode test --for 60s  # search more seeds for a minute
+lunode test --real     # run the spec on real processes
+busted                 # run the spec with busted's own command
+lunode run NAME.lua    # listen on 127.0.0.1:7000, with the data in ./data
+lunode repl            # then: tcp("7000"):talk(), and type SET a 1
+```
+
+See docs/guide/tutorial-server.md in lunode's documentation for more.
+]]
+
+return M
