@@ -29,7 +29,7 @@ describe("examples/beanstalkd.lua", function()
       "KICKED 1|KICKED|KICKED 0|RESERVED 3 1|c|RELEASED|FOUND 2 1|b")
   end)
 
-  sim_it("gives the job of a worker that has left to one that waits", { seeds = 1 }, function(world)
+  sim_it("gives the job of a worker that has left to one that waits", { seeds = 1, streams = true }, function(world)
     local ann, bob = clients(world)
     expect(ann, "put 0 0 1000 1\r\na\r\nreserve", "INSERTED 1|RESERVED 1 1|a")
     bob:send "reserve"
@@ -42,7 +42,7 @@ describe("examples/beanstalkd.lua", function()
       "INSERTED 1|KICKED 1|RESERVED 1 1|a")
   end)
 
-  sim_it("refuses wrong commands", { seeds = 1 }, function(world)
+  sim_it("refuses wrong commands", { seeds = 1, streams = true }, function(world)
     local ann, bob = clients(world)
     expect(ann, "what\r\n\r\npeek\r\npeek 1 2\r\npeek 4294967296\r\nuse -a\r\nput 0 0 1 1\r\nabcput 0 0 1 70000",
       "UNKNOWN_COMMAND|UNKNOWN_COMMAND|BAD_FORMAT|BAD_FORMAT|BAD_FORMAT|BAD_FORMAT|EXPECTED_CRLF|JOB_TOO_BIG")

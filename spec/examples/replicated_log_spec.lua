@@ -35,12 +35,14 @@ local function assert_replicated(world, cluster, log)
   end
 end
 
+local RUNS = { seeds = 2, full = 100, streams = true }
+
 describe(EXAMPLE, function()
   it("has at most 150 lines", function()
     assert.is_true(select(2, tmp.read(EXAMPLE):gsub("\n", "")) <= 150)
   end)
 
-  sim_it("has every acknowledged entry on every member, whatever fails", { seeds = 2, full = 100 }, function(world)
+  sim_it("has every acknowledged entry on every member, whatever fails", RUNS, function(world)
     local cluster = world:cluster(EXAMPLE, 3)
     local log = append(world, 300, 0)
     world:explore { duration = 5, nodes = cluster.ids }

@@ -1,4 +1,4 @@
-sim_it("is totally available at read committed", { seeds = 2, strict = true }, function(world)
+sim_it("is totally available at read committed", { seeds = 2, strict = true, streams = true }, function(world)
   local cluster = world:cluster("examples/glomers/transactions.lua", 3)
   local workload = cluster:workload("read_committed", { available = true })
   world:partition { { "n1" }, { "n2", "n3" }, duration = 4 }

@@ -9,6 +9,7 @@ local poll = require "lunode.sim.net.poll"
 ---@field needs "sockets"|"splits_input"|"on_writable"  what a script must have; see lunode.sim.endpoints
 ---@field permitted_by string[]?  an `explore` with all these kinds of fault already permits such a peer
 ---@field disrupts boolean?  it makes the calls of correct programs fail
+---@field outlasts_faults boolean?  it continues while the test expects calls to succeed, so a lost request shows
 ---@field usual lunode.sim.stream_form
 ---@field mild lunode.sim.stream_form?  is tried after a failure, because the usual delays may be too long for the test
 ---@field accept? fun(run: lunode.sim.stream_run, socket: table)
@@ -40,6 +41,8 @@ local function at_end_of_period(run, socket, time)
   state.sent_at = now
   if follows and not socket.link.bandwidth then -- a relay must not pass its pieces on to the spec
     return socket.last_arrival
+  elseif now >= run:ends_at() then
+    return time + LEAST_DELAY
   end
   return math.ceil((time + LEAST_DELAY) / run.form.delay) * run.form.delay
 end
@@ -84,7 +87,7 @@ local function read_piece(run, socket, size)
 end
 
 table.insert(kinds, {
-  name = "pieces", needs = "splits_input", permitted_by = UNRELIABLE,
+  name = "pieces", needs = "splits_input", permitted_by = UNRELIABLE, outlasts_faults = true,
   -- The delay makes the pieces of several connections alternate.
   usual = { text = "reads return pieces of the writes of 50 ms", delay = 0.05 },
   mild = { text = "reads return pieces", delay = 0.001 },
@@ -125,10 +128,10 @@ table.insert(kinds, {
   name = "stall", needs = "sockets", permitted_by = UNRELIABLE, disrupts = true,
   usual = { text = "connections stall for up to 3 s" },
   split = function(run, socket, size)
-    local state = run:state(socket)
-    if state.stalls_in or not run:is_due(socket.host) then
+    local state, is_first = run:state(socket), not run:state(socket.host).stall
+    if state.stalls_in or socket.world.now < (state.resumes_at or 0) or not run:is_due(socket.host) then
       return size
-    elseif size > 1 and run.endpoints:of(socket.peer) and run.rng:chance(0.5) then -- within a message
+    elseif size > 1 and run.endpoints:of(socket.peer) and (is_first or run.rng:chance(0.5)) then -- within a message
       state.stalls_in = 2
       return run.rng:integer(1, size - 1)
     end
@@ -144,7 +147,8 @@ table.insert(kinds, {
     state.stalls_in = nil
     local host = run:state(socket.host)
     host.stall = (host.stall or 0) % #STALLS + 1
-    return math.max(time, math.min(socket.world.now + STALLS[host.stall], run:ends_at()))
+    state.resumes_at = math.min(socket.world.now + STALLS[host.stall], run:ends_at())
+    return math.max(time, state.resumes_at)
   end,
 })
 

@@ -76,7 +76,7 @@ local function affects(self, socket)
     return false
   end
   self.world.traffic.slow_until = self:ends_at() -- a workload must not demand availability
-  return self.world.now < self:ends_at()
+  return self.kind.outlasts_faults or self.world.now < self:ends_at()
 end
 
 ---Passes a value through a hook of the condition, if that affects the socket now.

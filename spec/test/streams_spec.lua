@@ -1,0 +1,224 @@
+-- Stream runs as the author of a spec meets them: which bugs they find, and which findings fail a test.
+
+local kit = require "spec.test.kit"
+local tmp = require "lunode.test.tmp"
+
+kit.prepare()
+
+local EXPLORE = 'world:explore { duration = 4, nodes = { "n1" }, max_down = 0, %s }'
+
+-- The client sends 30 lines, and connects again if it must.
+local SPEC = [[sim_it("a", { seeds = 3, $options }, function(world)
+  $start
+  local replies = {}
+  world:node("client", function()
+    local conn, count = nil, 0
+    require("lunode.loop").timer(0.5, function(timer)
+      conn = conn or require("lunode.tcp_client").connect("n1", $port, { decoder = "line",
+        on_message = function(_, line) table.insert(replies, line) end, on_close = function() conn = nil end })
+      count = count + 1
+      conn:write("line " .. count .. "\n")
+      if count == 30 then timer:close() end
+    end, 0.06)
+  end)
+  $faults
+  world:run(6)
+  $check
+end)]]
+
+local function spec(script, parts)
+  local defaults = { start = 'world:node("n1", "server.lua")', port = 7000 }
+  tmp.write(kit.dir .. "/server.lua", script)
+  return (SPEC:gsub("%$(%a+)", function(name) return (parts or {})[name] or defaults[name] or "" end))
+end
+
+local function listen(callbacks)
+  return ('require("lunode.tcp_server").listen("0.0.0.0", 7000, { %s })'):format(callbacks)
+end
+
+local function member(body)
+  return ('return require("lunode.node").define { name = "m", start = function(self) %s end }'):format(body)
+end
+
+local ECHO = "on_read = function(conn, data) conn:write(data) end,"
+local WHOLE = [[on_read = function(_, data) assert(data:find "\n$", "half a line") end,]]
+local RAISES = 'on_writable = function() error "planted" end'
+local REQUIRED, CLUSTER = "streams = true", 'world:cluster("server.lua", 2)'
+-- In a seed, the script's errors do not count, so that only a stream run can fail.
+local ONLY_STREAMS = ' world.errors = world.net.stream_run and "raise" or "record"'
+
+local function fails(text, condition, words)
+  local code, out = kit.run(text, words)
+  assert.equal(1, code, out)
+  kit.has(('stream run "%s"'):format(condition), out)
+  return out
+end
+
+local function warns(text, warning)
+  local out = kit.passes(text, "1 passed", { "--strict" })
+  kit.has("the test fails if " .. warning, out)
+  return out
+end
+
+local function is_silent(text, runs)
+  local out = kit.passes(text, "1 passed")
+  assert.not_matches("the test fails if", out)
+  assert.equal(runs, tonumber(out:match "(%d+) stream run" or 0), out)
+end
+
+describe("a finding of a stream run", function()
+  it("is a warning that passes --strict, with the reads and a command that replays it", function()
+    local text = spec(listen(WHOLE))
+    local out = warns(text, "reads return pieces: node n1")
+    local reads = assert(out:match 'n1 read from client, until [%d.]+ s: "l[ine 1]*"\n', out)
+    kit.has(reads, fails(text, "pieces", { out:match "to see it: lunode test (%S+) (%S+) (%S+) (%S+)" }))
+  end)
+
+  it("fails with streams = true, also in a search and with --seeds", function()
+    for _, words in ipairs { {}, { "--for", "60s", "--jobs", "1" }, { "--seeds", "1" } } do
+      fails(spec(listen(WHOLE), { options = REQUIRED }), "pieces", words)
+    end
+  end)
+
+  it("is not looked for with streams = false, or in a replay", function()
+    is_silent(spec(listen(WHOLE), { options = "streams = false" }), 0)
+    kit.passes(spec(listen(WHOLE), { options = REQUIRED }), "1 passed", { "--seed", "1" })
+    kit.fails(spec("", { options = "streams = 1" }), "streams must be true or false, got 1", "0 passed")
+  end)
+
+  it("fails if explore permits such a peer at that time", function()
+    fails(spec(listen(WHOLE), { faults = EXPLORE:format "" .. ONLY_STREAMS }), "pieces")
+    for _, faults in ipairs { EXPLORE:format 'kinds = { "pause" }', "world:run(4) " .. EXPLORE:format "" } do
+      warns(spec(listen(WHOLE), { options = 'allow = { "" }', faults = faults .. ONLY_STREAMS }), "reads return pieces")
+    end
+  end)
+
+  it("may come after the faults, when only reads in pieces continue", function()
+    local faults = "world:explore { duration = 0.1, max_down = 0 }" .. ONLY_STREAMS
+    fails(spec(listen(WHOLE), { faults = faults }), "pieces")
+    is_silent(spec(listen [[on_read = function(_, data) assert(not data:find "\n.") end]], { faults = faults }), 4)
+  end)
+
+  it("fails if on_writable raises, but not if it or another callback asserts a short write", function()
+    fails(spec(listen(ECHO .. RAISES)), "full")
+    warns(spec(listen(ECHO .. 'on_writable = function(conn) assert(conn:write "more") end')),
+      "write returns false, and")
+    warns(spec(listen [[on_writable = function() end,
+      on_read = function(conn, data) assert(conn:write(data) or not data:find "^line 9") end]]),
+      "write returns false, as")
+  end)
+
+  it("is none if the delays alone fail the test, or if it expects connections to last", function()
+    local check = "assert.equal(30, #replies)"
+    is_silent(spec(listen(ECHO .. "read_timeout = 0.1"), { options = REQUIRED, check = check }), 4)
+    is_silent(spec(listen(ECHO .. "on_close = function(_, err) assert(not err) end"), { options = REQUIRED }), 4)
+  end)
+
+  it("is not hidden by a test that needs its seeds' faults", function()
+    local check = "assert(not world.options.keep)"
+    fails(spec(listen(ECHO .. RAISES), { check = check }), "full")
+    warns(spec(listen [[on_read = function(_, data) return #data:match "\n" end]], { check = check }), "reads return")
+  end)
+end)
+
+describe("stream runs find", function()
+  local ALL = 'for i = 1, 30 do assert.equal("line " .. i, replies[i]) end'
+
+  it("a server that handles one line of each read", function()
+    local script = listen [[on_read = function(conn, data) conn:write(data:match "^[^\n]*\n?") end]]
+    assert.matches('client, until [^\n]*"line %d+\\nline ',
+      fails(spec(script, { options = REQUIRED, check = ALL }), "merged"))
+  end)
+
+  it("a reset that overtakes the last reply", function()
+    fails(spec(listen [[decoder = "line", on_message = function(conn, line)
+      if line == "line 30" then require("lunode.loop").timer(0.001, function() conn:reset() end) end
+      return line
+    end]], { options = REQUIRED .. ", world = { latency = 0.0001 }", check = ALL }), "merged")
+  end)
+
+  it("a backlog that is sent in the wrong order", function()
+    local script = "local backlog, has_room = {}, true\n" .. listen [[decoder = "line",
+      on_message = function(conn, line)
+        if has_room then has_room = conn:write(line .. "\n") else table.insert(backlog, line .. "\n") end
+      end,
+      on_writable = function(conn)
+        has_room = true
+        while has_room and backlog[1] do has_room = conn:write(table.remove(backlog)) end
+      end]]
+    fails(spec(script, { options = REQUIRED, check = "world:run(5) " .. ALL }), "full")
+    script = script:gsub("remove%(backlog", "%0, 1")
+    is_silent(spec(script, { options = REQUIRED, check = "world:run(5) " .. ALL }), 4)
+  end)
+
+  it("a timeout within a message that the script does not expect", function()
+    fails(spec(listen [[read_timeout = 0.5, on_read = function(conn, data) conn.data = data end,
+      on_close = function(conn, _, code) assert(code ~= "ETIMEDOUT" or not conn.data or conn.data:find "\n$") end]],
+      { faults = EXPLORE:format "" .. ONLY_STREAMS }), "stall")
+  end)
+
+  it("a partial message that outlives its connection", function()
+    local script = 'local rest = ""\n' .. listen [[on_read = function(_, data)
+      rest = (rest .. data):gsub("(.-)\n", function(line) return line:match("^line %d+$"):sub(1, 0) end)
+    end]]
+    fails(spec(script, { faults = EXPLORE:format 'kinds = { "reset" }' .. ONLY_STREAMS }), "cut")
+    warns(spec(script), "connections are reset at any byte")
+  end)
+end)
+
+describe("stream runs cover", function()
+  it("tcp_client, and the streams of tasks", function()
+    local connect = 'require("lunode.tcp_client").connect("n1", 7000, { %s }):write "hi"'
+    fails(spec(listen "" .. connect:format(RAISES)), "full")
+    warns(spec [[require("lunode.task").listen("0.0.0.0", 7000, nil, function(stream)
+      assert(stream:read():find "\n$")
+    end)]], "reads return pieces")
+  end)
+
+  it("self:listen, a member's own listener, and peers:write", function()
+    fails(spec(member(("self:listen { %s }"):format(ECHO .. RAISES)), { start = CLUSTER }), "full")
+    fails(spec(member(listen(ECHO .. RAISES)), { start = CLUSTER }), "full")
+    local peers = "self.peers:listen { on_connect = function(id) self.peers:write(id, 1) end, %s }"
+    fails(spec(member(peers:format(RAISES)), { start = CLUSTER }), "full")
+    is_silent(spec(member(peers:format "on_read = function() end"), { start = CLUSTER }), 3)
+  end)
+
+  it("a service's protocol", function()
+    fails(spec([[return require("lunode.service").define { name = "s", read = { get = function() end },
+      settings = { text = { type = "port", default = 7100 } },
+      protocol = { port = "text", request = function() return "OK\n" end,
+        decoder = function(bytes, at) return bytes:match("^([^\n]*\n?)()", at) end },
+    }]], {
+      start = 'require("lunode.service").simulate(world, "server.lua") world:run(3)', port = 7100, options = REQUIRED,
+      check = "assert.equal(30, #replies)",
+    }), "pieces")
+  end)
+
+  it("a function of the spec only if explore targets it, or with streams = true if there is no script", function()
+    local start = ('world:node("n1", function() %s end)'):format(listen(WHOLE))
+    is_silent(spec("", { start = start }), 0)
+    fails(spec("", { start = start, faults = EXPLORE:format "" .. ONLY_STREAMS }), "pieces")
+    fails(spec("", { start = start, options = REQUIRED }), "pieces")
+    is_silent(spec(listen(ECHO), { start = start .. 'world:node("n2", "server.lua")', options = REQUIRED }), 4)
+  end)
+
+  it("none of lunode's own protocols", function()
+    is_silent(spec(member [[self:serve {} self.peers:serve {}
+      require("lunode.http").listen("0.0.0.0:8080", {})]], { start = CLUSTER }), 0)
+  end)
+end)
+
+describe("observing the sockets", function()
+  it("changes neither a seed's trace nor the place of an error", function()
+    local script = member(("self:listen { %s } self.peers:listen { on_read = print }"):format(ECHO))
+    local hashes = {}
+    for i, options in ipairs { "", "streams = false" } do
+      local parts = { start = CLUSTER, options = options, faults = EXPLORE:format "",
+        check = "print(world:trace_hash())" }
+      hashes[i] = assert(kit.passes(spec(script, parts), "1 passed", { "--seed", "1" }):match(("%x"):rep(16)))
+    end
+    assert.equal(hashes[1], hashes[2])
+    kit.fails(spec 'require("lunode.tcp_client").connect("a", {}, {})',
+      "server.lua:1: bad argument #2 to 'connect'", "0 passed")
+  end)
+end)
