@@ -43,6 +43,7 @@ M.SECTIONS = {
     { "ENETUNREACH", "There is no route to the network" },
     { "EHOSTDOWN", "The peer is not connected, so nothing was sent" },
     { "ECONNRESET", "The connection was lost" },
+    { "ECONNABORTED", "The connection's output was dropped, because a group commit failed" },
     { "EPIPE", "The connection no longer accepts output" },
     { "ENOTCONN", "The connection or the client is closed" },
     { "EALREADY", "The connection already uses TLS" },

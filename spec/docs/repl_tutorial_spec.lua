@@ -109,6 +109,27 @@ describe("the guide to incidents", function()
   end)
 end)
 
+describe("docs/guide/tutorial-server.md", function()
+  local page = assert(tmp.read "docs/guide/tutorial-server.md")
+
+  it("quotes the template and the example", function()
+    local sources = require("lunode.cli.new_server")["NAME.lua"] .. tmp.read "examples/line_store.lua"
+    for block in page:gmatch "```lua\n(.-)```" do
+      assert.matches(block, sources, 1, true)
+    end
+  end)
+
+  it("queries a server, and finds its bug", function()
+    follow(page:match("^(.*)\n## Adding backups"):gsub("```lua\n.-```", ""), tmp.dir())
+  end)
+
+  it("restarts a primary", function()
+    local dir = tmp.dir()
+    assert(os.execute("cp -r examples " .. tmp.quote(dir)))
+    shell_page.follow(tmp.write(dir .. "/page.md", page:match "\n```sh\n.*"), dir)
+  end)
+end)
+
 describe("the README and the tutorials", function()
   it("work in order in one directory", function()
     local dir = tmp.dir()
