@@ -68,9 +68,16 @@ struct stream {
     struct ln_detail detail;
 };
 
+/* The size of zlib's state, from zconf.h. */
+static int state_kib(const struct stream *s) {
+    return s->inflates ? 40 : 256;
+}
+
 static void close_stream(struct stream *s) {
-    if (s->is_open)
-        (void)(s->inflates ? inflateEnd(&s->z) : deflateEnd(&s->z));
+    if (!s->is_open)
+        return;
+    (void)(s->inflates ? inflateEnd(&s->z) : deflateEnd(&s->z));
+    ln_native_remove(state_kib(s));
     s->is_open = false;
 }
 
@@ -92,6 +99,7 @@ static struct stream *new_stream(lua_State *L, bool inflates, int options) {
     if (rc != Z_OK)
         luaL_error(L, "%s", ln_status_text(-ENOMEM));
     s->is_open = true;
+    ln_native_add(L, state_kib(s));
     return s;
 }
 

@@ -10,6 +10,7 @@
 #define DECODER_TYPE "lunode.gzip.decoder"
 
 enum { PIECE = 64 << 10, GZIP_WINDOW_BITS = MAX_WBITS + 16 /* zlib's way to ask for gzip */ };
+enum { STATE_KIB = 40 }; /* of zlib, from zconf.h */
 
 /* User value 1 is the string that z.next_in points into. */
 struct decoder {
@@ -77,8 +78,10 @@ static int decoder_is_complete(lua_State *L) {
 
 static int decoder_close(lua_State *L) {
     struct decoder *d = luaL_checkudata(L, 1, DECODER_TYPE);
-    if (d->open)
+    if (d->open) {
         (void)inflateEnd(&d->z);
+        ln_native_remove(STATE_KIB);
+    }
     d->open = false;
     return 0;
 }
@@ -90,6 +93,7 @@ static int decoder_new(lua_State *L) {
     if (inflateInit2(&d->z, GZIP_WINDOW_BITS) != Z_OK)
         return luaL_error(L, "%s", ln_status_text(-ENOMEM));
     d->open = true;
+    ln_native_add(L, STATE_KIB);
     return 1;
 }
 

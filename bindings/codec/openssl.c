@@ -94,8 +94,12 @@ struct hasher {
     EVP_MAC_CTX *mac;
 };
 
+enum { HASHER_KIB = 1 }; /* about the size of OpenSSL's state */
+
 static int hasher_close(lua_State *L) {
     struct hasher *h = luaL_checkudata(L, 1, HASHER_TYPE);
+    if (h->digest || h->mac)
+        ln_native_remove(HASHER_KIB);
     lib.EVP_MD_CTX_free(h->digest);
     lib.EVP_MAC_CTX_free(h->mac);
     *h = (struct hasher){0};
@@ -166,6 +170,8 @@ static int openssl_hasher(lua_State *L) {
     *h = (struct hasher){0};
     luaL_setmetatable(L, HASHER_TYPE);
     bool ok = key ? start_hmac(h, name, key, len) : start_digest(h, name);
+    if (h->digest || h->mac)
+        ln_native_add(L, HASHER_KIB);
     return ok ? 1 : fail(L, "start the digest");
 }
 
