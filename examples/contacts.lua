@@ -28,7 +28,7 @@ local function serve(node)
     return result
   end
   local function session(request)
-    return crypto.hex(crypto.sha256((request.headers.authorization or ""):match "^Bearer (.*)" or ""))
+    return crypto.hex(crypto.sha256(http.authorization(request) or ""))
   end
   -- Passwords are hashed here, on a thread: an operation cannot wait, and its arguments may enter the log.
   local function enter(is_new, request)

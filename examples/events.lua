@@ -21,7 +21,7 @@ local function log(request, proceed)
 end
 
 local function authenticate(request, proceed)
-  local token = (request.headers.authorization or ""):match "^Bearer (.*)"
+  local token = http.authorization(request)
   local claims, err = jwt.verify(token, service.settings.key, { audience = "events" })
   if not claims or type(claims.sub) ~= "string" then
     return { error = err or "the token has no sub" }, 401, { ["WWW-Authenticate"] = "Bearer" }

@@ -197,7 +197,8 @@ function M.keypair(private_key)
 end
 
 ---Reads an RSA, ECDSA or Ed25519 key, for `sign`, `verify` and lunode.jwt.
----@param source string|table  PEM with a private key, a public key or a certificate; or a JWK, as a table or as JSON
+---@param source string|table  a private key, a public key or a certificate, as PEM or DER; or a JWK, as a table or as
+---  JSON. The string may be quoted, escaped, indented, on one line, or in base64
 ---@return lunode.crypto.key? key
 ---@return string? err, lunode.code? code  "EINVAL"
 function M.key(source)

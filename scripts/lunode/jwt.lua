@@ -1,13 +1,15 @@
 -- Signs and verifies JSON Web Tokens (RFC 7519). The key decides the algorithm: a secret means HS256, an RSA key RS256,
--- a P-256 key ES256, and an Ed25519 key EdDSA. It does not fetch keys or decrypt tokens. Guide: docs/guide/crypto.md.
+-- a P-256 key ES256, and an Ed25519 key EdDSA. It does not decrypt tokens. Guide: docs/guide/crypto.md.
 
 local collections = require "lunode.collections"
 local crypto = require "lunode.crypto"
 local determinism = require "lunode.determinism"
 local json = require "lunode.json"
+local key_text = require "lunode.crypto.key_text"
 local keys = require "lunode.crypto.keys"
 local loop = require "lunode.loop"
 local openssl = require "lunode.openssl"
+local scheduler = require "lunode.task.scheduler"
 local suggest = require "lunode.options.suggest"
 
 local M = {}
@@ -16,8 +18,8 @@ local MIN_SECRET_BYTES, MIN_RSA_BITS = 32, 2048 -- RFC 7518, sections 3.2 and 3.
 local MAX_HEADER = 64 << 10 -- bytes; it is decoded before the signature is checked
 
 ---A secret of at least 32 bytes, a key from `crypto.key` or a decoded JWK; or, to verify, a key set `{ keys = { … } }`
----of any of these. A string is always a secret, so PEM and JSON text are refused.
----@alias lunode.jwt.key lunode.crypto.key|string|table
+---of any of these, or a result of `key_set`. A string is always a secret, so a public key, JSON and a URL are refused.
+---@alias lunode.jwt.key lunode.crypto.key|lunode.jwt.key_set|string|table
 
 ---@class lunode.jwt.signer
 ---@field algorithm string
@@ -26,20 +28,24 @@ local MAX_HEADER = 64 << 10 -- bytes; it is decoded before the signature is chec
 
 -- ---------------------------------------------------------------- keys
 
--- If such text were read as a key, callers would pass what they have fetched, and an error page would become a secret.
-local function is_unread(text)
-  return keys.is_pem(text) or keys.decode(text) or text:find '"kty"'
-end
+local fetched_sets = setmetatable({}, { __mode = "k" }) -- the results of `key_set`
+local last_secret -- it has been checked, which takes about as long as verifying a token
 
 local function is_set(source)
   return type(source) == "table" and type(source.keys) == "table"
 end
 
+-- If text were read as a key, callers would pass what they have fetched, and an error page would become a secret.
 ---@return lunode.jwt.signer? signer, string? err
 local function from_secret(secret)
-  if #secret < MIN_SECRET_BYTES then
+  local found = secret ~= last_secret and key_text.find(secret)
+  if found and not found.may_be_secret then
+    return nil, "a key, its file name, JSON or a URL is not a secret; read a key with crypto.key, and a key set with "
+      .. "jwt.key_set or json.decode"
+  elseif #secret < MIN_SECRET_BYTES then
     return nil, ("a secret must have at least %d bytes, got %d"):format(MIN_SECRET_BYTES, #secret)
   end
+  last_secret = secret
   return { algorithm = "HS256", secret = secret }
 end
 
@@ -62,8 +68,6 @@ end
 local function from_source(source)
   if openssl.describe(source) then
     return from_key(source)
-  elseif type(source) == "string" and is_unread(source) then
-    return nil, "PEM or JSON text is not a secret; read a key with crypto.key, and a key set with json.decode"
   elseif type(source) == "string" then
     return from_secret(source)
   elseif type(source) == "table" and source.kty == "oct" then
@@ -72,6 +76,8 @@ local function from_source(source)
       return nil, err
     end
     return from_secret(secret)
+  elseif fetched_sets[source] then
+    return nil, "a result of jwt.key_set can only verify, and cannot be a part of another set"
   elseif is_set(source) then
     return nil, "expected one key, got a key set; to combine sets, put their keys into one list"
   elseif type(source) ~= "table" then
@@ -82,6 +88,11 @@ local function from_source(source)
     return nil, err
   end
   return from_key(key)
+end
+
+-- WebCrypto names EdDSA after its curve.
+local function uses(signer, algorithm)
+  return signer.algorithm == (algorithm == "Ed25519" and "EdDSA" or algorithm)
 end
 
 ---@param source any  one key
@@ -95,10 +106,33 @@ local function signer_of(source, operation)
     return nil, ("the JWK may not %s (key_ops)"):format(operation)
   end
   local signer, err = from_source(source)
-  if signer and jwk.alg and jwk.alg ~= signer.algorithm then
+  if signer and jwk.alg and not uses(signer, jwk.alg) then
     return nil, ("the JWK is for %s, but such a key is supported only with %s"):format(jwk.alg, signer.algorithm)
   end
   return signer, err
+end
+
+local function import(jwk)
+  local signer, err = signer_of(jwk, "verify")
+  return signer and (signer.key or jwk), err
+end
+
+---@class lunode.jwt.key_set_options
+---@field timeout? number  seconds that a caller waits for keys, and that a fetch may take (default 10)
+---@field max_age? number  seconds after which the next token starts a refresh (default 300)
+---@field min_interval? number  seconds between the starts of two fetches (default 2)
+---@field tls? lunode.tls_options  as for `http.client`
+---@field proxy? string|false  as for `http.client`
+
+---Creates a key set that fetches itself: at its first use, for a token with an unknown `kid`, and after `max_age`. It
+---keeps its keys while the provider fails, also through a deploy. With such a set, `verify` must be called in a task.
+---@param url string  the provider's `jwks_uri`
+---@param options? lunode.jwt.key_set_options
+---@return lunode.jwt.key_set
+function M.key_set(url, options)
+  local set = require("lunode.crypto.key_set").new(url, options, import)
+  fetched_sets[set] = true
+  return set
 end
 
 -- ---------------------------------------------------------------- signing
@@ -196,7 +230,7 @@ end
 ---@return string? fault
 local function fault_of_signature(signer, parts)
   local is_valid
-  if parts.header.alg ~= signer.algorithm then
+  if not uses(signer, parts.header.alg) then
     return ("the token's algorithm is not %s, which the key requires"):format(signer.algorithm)
   elseif signer.secret then
     is_valid = crypto.equal(parts.signature, crypto.hmac(signer.secret, parts.text))
@@ -213,7 +247,7 @@ end
 ---@return string? fault
 local function fault_of_set(list)
   for _, source in ipairs(list) do
-    if type(source) == "string" or is_set(source) then
+    if type(source) == "string" or is_set(source) or fetched_sets[source] then
       local signer, err = from_source(source)
       if not signer then
         return err
@@ -232,15 +266,14 @@ end
 local function fault_of_keys(list, parts, kid)
   local rejection, unusable
   for _, source in ipairs(list) do
-    local own_kid = keys.members(source).kid
-    if kid == nil or own_kid == nil or own_kid == kid then
+    if keys.matches(source, kid) then
       local signer, err = signer_of(source, "verify")
       local fault = signer and fault_of_signature(signer, parts)
       if not signer then
         unusable = unusable or err
       elseif not fault then
         return nil
-      elseif not rejection or signer.algorithm == parts.header.alg then
+      elseif not rejection or uses(signer, parts.header.alg) then
         rejection = fault
       end
     end
@@ -289,8 +322,8 @@ end
 ---@param key lunode.jwt.key
 ---@param options? lunode.jwt.verify_options
 ---@return table? claims
----@return string? err, lunode.code? code  "EAUTH": the token is rejected; "EINVAL": the key is unusable. The message
----  quotes nothing from the token
+---@return string? err, lunode.code? code  "EAUTH": the token is rejected; "EINVAL": the key is unusable; "EAGAIN":
+---  the key set could not be fetched. The message quotes nothing from the token
 function M.verify(token, key, options)
   options = options or {}
   suggest.check("jwt.verify", options, { "audience", "issuer", "leeway", "now" }, 2)
@@ -303,6 +336,8 @@ function M.verify(token, key, options)
   end
   if key == nil then
     return nil, "there is no key", "EINVAL"
+  elseif fetched_sets[key] then -- also if it has keys, so that the mistake does not wait for a rotation
+    scheduler.runner "jwt.verify with a key set that fetches itself"
   end
   local mistake = is_set(key) and fault_of_set(key.keys)
   if mistake then
@@ -313,7 +348,13 @@ function M.verify(token, key, options)
     return nil, err, "EAUTH"
   end
   local fault, code
-  if is_set(key) then
+  if fetched_sets[key] then
+    local list
+    list, fault, code = require("lunode.crypto.key_set").keys_for(key --[[@as table]], parts.header.kid)
+    if list then
+      fault, code = fault_of_keys(list, parts, parts.header.kid)
+    end
+  elseif is_set(key) then
     fault, code = fault_of_keys(key.keys, parts, parts.header.kid)
   else
     fault, code = fault_of_keys({ key }, parts, nil)

@@ -3,6 +3,7 @@
 
 local base64 = require "lunode.base64"
 local json = require "lunode.json"
+local key_text = require "lunode.crypto.key_text"
 local openssl = require "lunode.openssl"
 
 local M = {}
@@ -37,18 +38,19 @@ function M.members(source)
   return members
 end
 
----@param text string
+---Whether a key may be the one with an id. A missing id matches every other.
+---@param source any
+---@param kid any
 ---@return boolean
-function M.is_pem(text)
-  return text:find("-----BEGIN ", 1, true) ~= nil
+function M.matches(source, kid)
+  local own = M.members(source).kid
+  return kid == nil or own == nil or own == kid
 end
 
 ---@return lunode.crypto.key? key, string? err
 local function from_pem(text)
   local kind = "certificate"
-  if text:find("BEGIN ENCRYPTED", 1, true) or text:find("Proc-Type: 4,ENCRYPTED", 1, true) then
-    return nil, "the PEM key is encrypted; decrypt it with `openssl pkey`"
-  elseif text:find("PRIVATE KEY-----", 1, true) then
+  if text:find("PRIVATE KEY-----", 1, true) then
     kind = "private"
   elseif text:find("PUBLIC KEY-----", 1, true) then
     kind = "public"
@@ -111,6 +113,9 @@ end
 
 ---@return lunode.crypto.key? key, string? err
 local function from_jwk(jwk)
+  if jwk.keys and not jwk.kty then
+    return nil, "expected one key, got a key set; pass one of its keys, or give the decoded set to jwt.verify"
+  end
   local ok, result, params = pcall(params_of, jwk)
   if not ok then
     return nil, type(result) == "table" and result.message or error(result, 0)
@@ -132,20 +137,30 @@ function M.decode(text)
   return text:find "^%s*{" and json.decode(text) or nil
 end
 
----@param source any  PEM, or a JWK as a table or as JSON
+---@return lunode.crypto.key? key, string? err
+local function from_string(text)
+  local found = key_text.find(text)
+  if not found then
+    return nil, "a key must be PEM text or a JWK, got other text"
+  elseif found.pem then
+    return from_pem(found.pem)
+  elseif found.object then
+    return from_jwk(M.members(found.object))
+  end
+  return nil, found.fault
+end
+
+---@param source any  a JWK as a table, or a string in a form that lunode.crypto.key_text recognizes
 ---@return lunode.crypto.key? key
 ---@return string? err
 function M.read(source)
-  if type(source) == "string" then
-    source = M.decode(source) or source
-  end
   local key, err
   if type(source) == "table" then
     key, err = from_jwk(M.members(source))
-  elseif type(source) == "string" and M.is_pem(source) then
-    key, err = from_pem(source)
+  elseif type(source) == "string" then
+    key, err = from_string(source)
   else
-    err = ("a key must be PEM text or a JWK, got %s"):format(type(source) == "string" and "other text" or type(source))
+    err = ("a key must be PEM text or a JWK, got %s"):format(type(source))
   end
   if not key then
     return nil, err

@@ -1,0 +1,200 @@
+-- A key set (JWKS) that fetches itself from a URL, for lunode.jwt. It has no timer: its callers start the fetches.
+--
+-- The keys and the fetch in progress belong to the process, not to a version of the script. The sets of one URL share
+-- them, so a deploy loses neither.
+
+local client = require "lunode.http.client"
+local http = require "lunode.http"
+local json = require "lunode.json"
+local keys = require "lunode.crypto.keys"
+local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+local options = require "lunode.rpc.options"
+local scheduler = require "lunode.task.scheduler"
+local sorted = require "lunode.sorted"
+local task = require "lunode.task"
+local urls = require "lunode.http.url"
+
+local M = {}
+
+local MAX_BODY = 1 << 20 -- bytes
+local MAX_URLS = 1000 -- with more, the keys of a URL last only while the script has a set for it
+
+local OPTIONS = {
+  timeout = { "seconds", 10 }, max_age = { "seconds", 300 }, min_interval = { "seconds", 2 },
+  tls = { "tls", nil }, proxy = { "anything", nil },
+}
+
+---@class lunode.jwt.provider
+---@field keys any[]  the usable keys of the last successful fetch
+---@field imported table<string, any>  all keys of that fetch, by their JSON; false if one is unusable
+---@field fetched_at number  when that fetch began
+---@field tried_at number  when the latest fetch began
+---@field attempts integer  fetches that have begun
+---@field succeeded integer  the number of the last successful one
+---@field failure string?  of the last fetch that has ended
+---@field fetch lunode.task?  in progress, or waiting for `min_interval`
+
+local providers = {} ---@type table<string, lunode.jwt.provider>
+local url_count = 0
+
+---The keys of an identity provider, for `jwt.verify`.
+---@class lunode.jwt.key_set
+---@field private url string
+---@field private options table
+---@field private import fun(jwk: table): any, string?
+---@field private provider lunode.jwt.provider
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.jwt.key_set" }
+
+---@param url string
+---@param given table?
+---@param import fun(jwk: table): any, string?  returns a key that can verify tokens, or nil and the reason
+---@return lunode.jwt.key_set
+function M.new(url, given, import)
+  local origin = client.parse_url(url, "jwt.key_set").origin
+  local checked = options.check(given, OPTIONS, "jwt.key_set")
+  http.client(origin, { tls = checked.tls, proxy = checked.proxy }):close() -- checks these options
+  local provider = providers[url]
+  if not provider then
+    provider = { keys = {}, imported = {}, fetched_at = -math.huge, tried_at = -math.huge, attempts = 0, succeeded = 0 }
+    providers[url] = provider
+    url_count = url_count + 1
+  end
+  if url_count > MAX_URLS then
+    setmetatable(providers, { __mode = "v" })
+  end
+  return setmetatable({ url = url, options = checked, import = import, provider = provider }, metatable)
+end
+
+-- ---------------------------------------------------------------- fetching
+
+---@return string? failure
+local function replace_keys(self, list)
+  local usable, imported, reason = {}, {}, nil
+  for _, jwk in ipairs(list) do
+    local text = json.encode(jwk)
+    local key = self.provider.imported[text]
+    if key == nil and type(jwk) == "table" then -- a string would become a secret
+      key, reason = self.import(jwk)
+    end
+    imported[text] = key or false
+    usable[#usable + 1] = key or nil
+  end
+  if not usable[1] then
+    return "it has no usable key" .. (reason and ": " .. reason or "")
+  end
+  self.provider.keys, self.provider.imported = usable, imported
+end
+
+---@return string? failure
+local function download(self)
+  local given = self.options
+  local response, err = http.get(self.url, {
+    timeout = given.timeout, max_body = MAX_BODY, tls = given.tls, proxy = given.proxy,
+  })
+  if not response then
+    return err
+  elseif response.status ~= 200 then
+    return ("the provider has responded with the status %d"):format(response.status)
+  end
+  local set = keys.decode(response.body or "")
+  if not set or type(set.keys) ~= "table" then
+    return 'the response is not a JSON object with "keys"; use the provider\'s jwks_uri'
+  end
+  return replace_keys(self, set.keys)
+end
+
+local function fetch(self)
+  local provider = self.provider
+  local _ <close> = setmetatable({}, { __close = function() provider.fetch = nil end })
+  task.sleep(math.max(provider.tried_at + self.options.min_interval - loop.now(), 0))
+  provider.tried_at = loop.now()
+  provider.attempts = provider.attempts + 1
+  local failure = download(self)
+  if not failure then
+    provider.fetched_at, provider.succeeded = provider.tried_at, provider.attempts
+  elseif failure ~= provider.failure then
+    logger.warn("cannot fetch the key set %s: %s", urls.redact(self.url), failure)
+  end
+  provider.failure = failure
+end
+
+-- The fetch has its own task, so that it continues when an impatient client leaves.
+---@return lunode.task
+local function start_fetch(self)
+  self.provider.fetch = self.provider.fetch or task.spawn(fetch, self)
+  return self.provider.fetch
+end
+
+---Ends the fetches in progress, which would delay the exit of a node that has closed.
+function M.cancel_fetches()
+  for _, url in ipairs(sorted.keys(providers)) do
+    local provider = providers[url]
+    if provider and provider.fetch then
+      provider.fetch:cancel()
+      provider.fetch = nil -- a task that has not started does not clean up
+    end
+  end
+end
+
+-- ---------------------------------------------------------------- using the keys
+
+local function has_key(provider, kid)
+  for _, key in ipairs(provider.keys) do
+    if keys.matches(key, kid) then
+      return true
+    end
+  end
+  return false
+end
+
+-- Only a fetch that begins after the token has arrived can show that the provider does not have its key.
+local function await_key(self, kid)
+  local provider = self.provider
+  local earlier = provider.attempts
+  repeat
+    start_fetch(self):join()
+  until provider.succeeded > earlier or has_key(provider, kid)
+  return true
+end
+
+local function refresh(self)
+  local provider, max_age = self.provider, self.options.max_age
+  local age = loop.now() - provider.fetched_at
+  if age >= 2 * max_age and not provider.failure then -- after an idle time, a key may have been withdrawn long ago
+    start_fetch(self):join(self.options.timeout)
+  elseif age >= max_age then
+    start_fetch(self)
+  end
+end
+
+---The keys for a token, after any fetch that it needs. REQUIRES: the caller is a task.
+---@param self table  a lunode.jwt.key_set
+---@param kid any  from the token's header
+---@return any[]? keys
+---@return string? err, lunode.code? code
+function M.keys_for(self, kid)
+  local provider, timeout = self.provider, self.options.timeout
+  if has_key(provider, kid) then
+    refresh(self)
+  elseif not task.with_timeout(timeout, await_key, self, kid) then
+    local cause = provider.failure and ": " .. provider.failure or ""
+    return nil, ("the key set could not be fetched within %g s (timeout)%s"):format(timeout, cause), "EAGAIN"
+  end
+  return provider.keys
+end
+
+---Waits until the set has keys, for at most its `timeout`. Call it in a task.
+---@return boolean? has_keys
+---@return string? err, lunode.code? code  "EAGAIN"
+function methods:wait()
+  scheduler.runner "key_set:wait"
+  if self.provider.keys[1] then
+    return true
+  end
+  local list, err, code = M.keys_for(self, nil)
+  return list and true, err, code
+end
+
+return M
