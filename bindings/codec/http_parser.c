@@ -434,7 +434,7 @@ static bool is_ordinary(const struct parser *p) {
 
 enum { REQUEST_FIELDS = 8 }; /* with those that the server adds */
 
-static void push_request(lua_State *L, struct parser *p) {
+static void push_request(lua_State *L, struct parser *p, const char *body_key) {
     const char *target = ln_buffer_data(&p->texts);
     const char *mark = memchr(target, '?', p->line);
     size_t path_len = mark ? (size_t)(mark - target) : p->line;
@@ -444,13 +444,13 @@ static void push_request(lua_State *L, struct parser *p) {
     lua_setfield(L, -2, "path");
     if (mark) {
         lua_pushlstring(L, mark + 1, p->line - path_len - 1);
-        lua_setfield(L, -2, "query_text");
+        lua_setfield(L, -2, body_key ? "raw_query" : "query_text");
     }
     push_fields(L, p);
     lua_setfield(L, -2, "headers");
     if (p->piece) {
         lua_pushlstring(L, p->piece, p->piece_len);
-        lua_setfield(L, -2, "unread");
+        lua_setfield(L, -2, body_key ? body_key : "unread");
     }
 }
 
@@ -459,6 +459,7 @@ static int parser_take_request(lua_State *L) {
     size_t len = 0;
     const char *data = luaL_checklstring(L, 2, &len);
     uint64_t max_body = (uint64_t)luaL_checkinteger(L, 3);
+    const char *body_key = lua_tostring(L, 4);
     lua_getiuservalue(L, 1, 1);
     if (p->at < lua_rawlen(L, -1) || p->in_message || p->head_due || p->end_due || p->failure != 0)
         return parser_feed(L);
@@ -471,7 +472,7 @@ static int parser_take_request(lua_State *L) {
     execute(p, data, len);
     if (!p->end_due)
         return 0;
-    push_request(L, p);
+    push_request(L, p, body_key);
     p->head_due = p->end_due = false;
     p->piece = NULL;
     release(&p->texts);

@@ -1,6 +1,11 @@
 -- Compresses the responses of a server that has the option `compress` (RFC 9110, sections 8.4 and 12.5.3).
+--
+-- A strong ETag promises the same bytes, so a compressed response gets a weak one. Handlers do not see that: the ETags
+-- in a request's conditions get their strong form back.
 
 local compress = require "lunode.compress"
+local exchanges = require "lunode.http.exchange"
+local loop = require "lunode.loop"
 local requests = require "lunode.http.request"
 local wire = require "lunode.http.wire"
 
@@ -9,7 +14,19 @@ local M = {}
 local MIN_BYTES = 1024 -- a shorter body fits into one packet anyway
 local NOT_WHOLE = { [204] = true, [205] = true, [206] = true } -- no body, or a part of one
 local READS = { GET = true, HEAD = true }
+local CONDITIONS = { "if-match", "if-none-match", "if-range" }
+local ABOUT_BYTES = { "content-digest", "content-encoding", "content-md5", "content-range", "digest", "repr-digest" }
 local FASTEST = { level = 1 } -- compression blocks the event loop
+
+---@class lunode.http.compression
+---@field private has_weak_etags table<string, boolean>  by the path of a route: whether its own latest ETag was weak
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.http.compression" }
+
+---@return lunode.http.compression
+function M.new()
+  return setmetatable({ has_weak_etags = {} }, metatable)
+end
 
 -- An event stream is left out: each of its idle clients would hold a compressor of 256 KiB.
 local function is_text(content_type)
@@ -26,43 +43,90 @@ local function accepts_gzip(header)
   return (weights.gzip or weights["x-gzip"] or weights["*"] or 0) > 0
 end
 
--- Each write is flushed, so the client can decode it as soon as it would have received it uncompressed.
-local function compressing(produce)
+-- A flush after each write would spoil the compression of short rows. A deferred call runs only once the handler waits.
+---@param exchange lunode.http.exchange
+---@param produce function
+local function compressing(exchange, produce)
   return function(write)
     local stream <close> = compress.gzip_stream(FASTEST)
-    local is_open = true
+    local is_open, is_writing, is_flush_due = true, false, false
+    local _ <close> = setmetatable({}, { __close = function() is_open = false end })
+    local function flush()
+      is_flush_due = false
+      if is_open and not is_writing then -- a write that waits has earlier output, and defers another flush
+        exchange:push(stream:flush())
+      end
+    end
     produce(function(piece, ...)
       if type(piece) ~= "string" or piece == "" or not is_open then -- `write` reports the mistakes
         return write(piece, ...)
       end
-      return write(stream:update(piece) .. stream:flush(), ...)
+      is_writing = true
+      write(stream:update(piece), ...)
+      is_writing = false
+      if not is_flush_due then
+        is_flush_due = true
+        loop.defer(flush)
+        exchange:drain() -- the flushes cannot wait for a slow client
+      end
+      return true
     end)
     is_open = false
     write(stream:finish())
   end
 end
 
+-- A client that is offered ranges may resume a download, and would append plain bytes to compressed ones.
 ---@param given table<string, string>  the response's headers, by lower-case name
 local function may_transform(status, given)
-  return not NOT_WHOLE[status] and not given["content-range"] and not given["content-encoding"]
+  for _, name in ipairs(ABOUT_BYTES) do
+    if given[name] then
+      return false
+    end
+  end
+  return not NOT_WHOLE[status] and not wire.has_token(given["accept-ranges"], "bytes")
     and not wire.has_token(given["cache-control"], "no-transform")
 end
 
--- Whether the client has stored the response with exactly this ETag.
-local function is_cached(request, etag)
-  local list = (request.headers["if-none-match"] or ""):gsub("%s", "")
+local function has_etag(header, etag)
+  local list = (header or ""):gsub("%s", "")
   return etag ~= nil and ("," .. list .. ","):find("," .. etag .. ",", 1, true) ~= nil
+end
+
+local function path_of(route)
+  return route and route:match "/.*" or ""
+end
+
+---Gives the ETags in a request's conditions the form that its handler has returned.
+---@param request lunode.http.request
+---@param route string?
+---@return string? cached  If-None-Match as the client has sent it
+function methods:restore_etags(request, route)
+  local headers = request.headers
+  local cached = headers["if-none-match"]
+  for _, name in ipairs(CONDITIONS) do
+    if headers[name] and not self.has_weak_etags[path_of(route)] then
+      headers[name] = headers[name]:gsub("%f[^\0%s,]W/", "")
+    end
+  end
+  return cached
 end
 
 ---Takes and returns a response as a handler returns it.
 ---@param request lunode.http.request
+---@param route string?
+---@param cached string?  the result of `restore_etags`
 ---@param body any
 ---@param status integer?
 ---@param headers table?
 ---@return any body, integer? status, table? headers
-function M.apply(request, body, status, headers)
-  requests.check_status(status)
+function methods:apply(request, route, cached, body, status, headers)
+  exchanges.check_status(status)
   local given, streams = wire.add_headers({}, headers or {}), type(body) == "function"
+  local is_weak = given.etag and given.etag:find "^W/" ~= nil
+  if given.etag then
+    self.has_weak_etags[path_of(route)] = is_weak
+  end
   local bytes, kind
   if not streams then
     bytes, kind = wire.encode_body(body, "http")
@@ -82,22 +146,21 @@ function M.apply(request, body, status, headers)
     return bytes or body, status, own
   end
   own.Vary = given.vary and given.vary .. ", Accept-Encoding" or "Accept-Encoding"
-  if not accepts_gzip(request.headers["accept-encoding"]) or status == 304 and is_cached(request, given.etag) then
+  if not accepts_gzip(request.headers["accept-encoding"]) or status == 304 and has_etag(cached, given.etag) then
     return bytes or body, status, own
   end
-  if given.etag and not given.etag:find "^W/" then -- a strong one promises the same bytes
+  if given.etag and not is_weak then
     own.ETag = "W/" .. given.etag
-    -- The handler does not know this ETag, so its own comparison may have missed it.
-    if (status or 200) == 200 and READS[request.method] and is_cached(request, own.ETag) then
-      status = 304
-    end
+  elseif is_weak and (status or 200) == 200 and READS[request.method] and has_etag(cached, given.etag)
+    and cached ~= request.headers["if-none-match"] then
+    status = 304 -- this is the route's first weak ETag, so `restore_etags` has hidden the match from the handler
   end
   if status == 304 then
     own["Content-Length"] = nil -- that of the uncompressed body
     return nil, status, own
   end
   own["Content-Encoding"] = "gzip"
-  return bytes and compress.gzip(bytes, FASTEST) or compressing(body), status, own
+  return bytes and compress.gzip(bytes, FASTEST) or compressing(requests.exchange(request), body), status, own
 end
 
 return M

@@ -1,7 +1,7 @@
 -- Runs a server's middleware around a handler. Each function sees a complete response, also after an inner failure.
 
+local exchanges = require "lunode.http.exchange"
 local handshake = require "lunode.http.handshake"
-local requests = require "lunode.http.request"
 local scheduler = require "lunode.task.scheduler"
 local suggest = require "lunode.options.suggest"
 local wire = require "lunode.http.wire"
@@ -28,7 +28,7 @@ local function complete(body, status, headers)
   if handshake.is_upgrade(body) then
     status = 101
   else
-    requests.check_status(status)
+    exchanges.check_status(status)
   end
   return body, status or (body == nil and 204 or 200), wire.copy_headers(headers)
 end
@@ -66,7 +66,7 @@ local function wrap(list, handler, rescue, server)
 end
 
 ---@param given table  the server's option
----@param rescue fun(server: table, request: lunode.http.request, err: any): string, integer  may raise the error again
+---@param rescue fun(server: table, request: lunode.http.request, err: any): string, integer, table?  may raise it again
 ---@return fun(handler: function, server: table): function
 function M.new(given, rescue)
   local list = check(given)

@@ -65,7 +65,7 @@ function reader_methods:is_idle()
 end
 
 ---The next piece of the body of the message that is read. After an error, every call returns it.
----@param message lunode.http.request|lunode.http.response
+---@param message lunode.http.exchange|lunode.http.response
 ---@return string? piece  nil alone at its end
 ---@return string? err, lunode.code? code  "EMSGSIZE": longer than max_body
 function reader_methods:piece(message)
@@ -229,10 +229,17 @@ local SLICE = 1 << 20 -- bytes of one write; a connection closes if more than 64
 
 ---@alias lunode.http.send fun(data: string|string[]): boolean?, string?, lunode.code?
 
+---Frames a part of a chunked body.
+---@param bytes string
+---@return string[]
+function M.chunk(bytes)
+  return { ("%x\r\n"):format(#bytes), bytes, "\r\n" }
+end
+
 local function send_slices(send, bytes, chunked)
   for from = 1, #bytes, SLICE do
     local slice = #bytes > SLICE and bytes:sub(from, from + SLICE - 1) or bytes
-    local ok, err, code = send(chunked and { ("%x\r\n"):format(#slice), slice, "\r\n" } or slice)
+    local ok, err, code = send(chunked and M.chunk(slice) or slice)
     if not ok then
       return nil, err, code
     end

@@ -63,11 +63,11 @@ local function printable(value)
   return is_list and copy or map
 end
 
-local function refuse(err, status)
+local function refuse(err, status, headers)
   local body = pcall(json.encode, err.data) and errors.to_wire(err, true)
   body = body ~= err and body or { definite = err.definite }
   body.code, body.message = valid_text(err.code), valid_text(err.message)
-  return body, status, REQUIRED_HEADERS[status]
+  return body, status, headers or REQUIRED_HEADERS[status]
 end
 
 local function caller_of(request)
@@ -178,9 +178,9 @@ local function routes_of(member, allowed)
       if refusal then
         return refuse(refusal, codes.of[refusal.code].http or 503)
       end
-      local body, status, text = requests.decoded_body(request)
+      local body, status, text, headers = requests.decoded_body(request)
       if not body then
-        return refuse(errors.definite(status == 413 and "EMSGSIZE" or "EINVAL", text), status)
+        return refuse(errors.definite(status == 413 and "EMSGSIZE" or "EINVAL", text), status, headers)
       end
       local args, err, code = json.decode(body == "" and "[]" or body, requests.json_limits(request, body))
       if code == "EMSGSIZE" then

@@ -13,6 +13,7 @@ local QUIET = 10 -- seconds after which a watch looks whether its client is stil
 function M.main(etcd, number, paths)
   local http, loop, task = require "lunode.http", require "lunode.loop", require "lunode.task"
   local json = require "lunode.json"
+  local requests = require "lunode.http.request"
   local base64 = require "lunode.base64"
   local changed, led = task.event(), true
 
@@ -57,7 +58,7 @@ function M.main(etcd, number, paths)
     }
     return function(write)
       write(json.encode { result = { header = etcd:header(number), created = true } } .. "\n")
-      while not request.reader.stream.ended do
+      while not requests.exchange(request).reader.stream.ended do
         local from = state.next
         local message = etcd:next_message(number, state)
         if message then
