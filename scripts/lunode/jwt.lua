@@ -117,6 +117,11 @@ local function import(jwk)
   return signer and (signer.key or jwk), err
 end
 
+local KEY_SET_OPTIONS = {
+  timeout = { "seconds", 10 }, max_age = { "seconds", 300 }, min_interval = { "seconds", 2 },
+  tls = { "tls", nil }, proxy = { "anything", nil },
+}
+
 ---@class lunode.jwt.key_set_options
 ---@field timeout? number  seconds that a caller waits for keys, and that a fetch may take (default 10)
 ---@field max_age? number  seconds after which the next token starts a refresh (default 300)
@@ -130,7 +135,9 @@ end
 ---@param options? lunode.jwt.key_set_options
 ---@return lunode.jwt.key_set
 function M.key_set(url, options)
-  local set = require("lunode.crypto.key_set").new(url, options, import)
+  require("lunode.http.client").parse_url(url, "jwt.key_set")
+  local checked = require("lunode.rpc.options").check(options, KEY_SET_OPTIONS, "jwt.key_set")
+  local set = require("lunode.crypto.key_set").new(url, checked, import)
   fetched_sets[set] = true
   return set
 end

@@ -9,6 +9,7 @@ local http = require "lunode.http"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local scheduler = require "lunode.task.scheduler"
+local readiness = require "lunode.readiness"
 local secrets = require "lunode.secrets"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
@@ -445,7 +446,14 @@ end
 ---@return string? err, lunode.code? code
 function M.listen(address, options)
   suggest.check("metrics.listen", options or {}, { "ready", "routes", "tls", "view" }, 2)
-  local ready = options and options.ready
+  local own_check = options and options.ready
+  local function ready()
+    local reason = readiness.problem()
+    if reason or not own_check then
+      return reason == nil, reason
+    end
+    return own_check()
+  end
   local routes, history = require("lunode.page").routes(options and options.view or {}, ready)
   local own = {
     ["GET /metrics"] = function()
@@ -455,10 +463,7 @@ function M.listen(address, options)
       return "ok\n"
     end,
     ["GET /readyz"] = function()
-      local is_ready, why = true, nil
-      if ready then
-        is_ready, why = ready()
-      end
+      local is_ready, why = ready()
       return is_ready and "ok\n" or secrets.redact(why or "not ready") .. "\n", is_ready and 200 or 503
     end,
   }
@@ -475,6 +480,7 @@ function M.listen(address, options)
     end
     return nil, err, code
   end
+  server.preamble = require("lunode.http.proxy_header").skip
   server.on_close = function()
     history:close()
   end

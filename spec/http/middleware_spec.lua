@@ -179,6 +179,37 @@ describe_both("an HTTP server", function(world)
     end)
   end)
 
+  it("keeps its state apart from a request's own fields", function()
+    local function note(request, proceed)
+      for name in ([[begun body_timeout code complete content cors err exchange expects guard keep left max_body old
+        max_fields pass_over query_text reader respond size unframed unread]]):gmatch "%S+" do
+        assert.is_nil(request[name], name)
+        request[name] = 0
+      end
+      request.read, request.chunks = true, 0
+      return proceed()
+    end
+    local reported = with_server({
+      ["POST /"] = function(request) return request.query.a .. request:form().b, 201 end,
+      ["GET /"] = function() error "a bug" end,
+    }, { middleware = { note } }, function(client)
+      for _, text in ipairs { "short", TEXT:rep(100) } do
+        assert.equal("1" .. text, client:request("POST", "/?a=1", { form = { b = text } }).body)
+        assert.equal(500, client:get("/").status)
+      end
+    end)
+    assert.equal(2, #reported)
+  end)
+
+  it("names the encoding that it accepts in a 415", function()
+    for _, options in ipairs { {}, { middleware = { function(_, proceed) return proceed() end } } } do
+      with_server({ ["POST /"] = function(request) return request:json() end }, options, function(client)
+        local response = client:post("/", "\xff", { headers = { ["Content-Encoding"] = "br" } })
+        assert.same({ 415, "gzip" }, { response.status, response.headers["accept-encoding"] })
+      end)
+    end
+  end)
+
   it("takes a form that is not compressed, whatever its Content-Encoding says", function()
     with_server({ ["POST /"] = function(request) return request:form().name end }, nil, function(client)
       for _, coding in ipairs { "ISO-8859-1", "binary", "gzip" } do
@@ -209,6 +240,7 @@ describe_both("an HTTP server", function(world)
           { response.headers["content-encoding"], response.headers.vary })
       end
       for _, query in ipairs {
+        { name = "Content-Digest", value = "x" },
         { body = "short" }, { status = 206 }, { name = "Content-Type", value = "image/png" },
         { name = "cache-control", value = "no-transform" }, { name = "content-encoding", value = "br" },
       } do

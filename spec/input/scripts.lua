@@ -66,6 +66,8 @@ task.spawn(function()
   objects["sim.node"] = world:get "k"
   local open = { -- on demand, because few cases need them
     ["task"] = function() return task.spawn(task.sleep, 3600) end,
+    ["jwt.key_set"] = function() return require("lunode.jwt").key_set(url, { timeout = 0.01 }) end,
+    ["readiness.hold"] = function() return require("lunode.readiness").hold "k" end,
     ["task.event"] = task.event,
     ["sim.random"] = function() return world:stream "k" end,
     ["metrics.metric"] = function() return require("lunode.metrics").counter "k" end,

@@ -3,13 +3,11 @@
 -- The keys and the fetch in progress belong to the process, not to a version of the script. The sets of one URL share
 -- them, so a deploy loses neither.
 
-local client = require "lunode.http.client"
 local http = require "lunode.http"
 local json = require "lunode.json"
 local keys = require "lunode.crypto.keys"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local options = require "lunode.rpc.options"
 local scheduler = require "lunode.task.scheduler"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
@@ -19,11 +17,6 @@ local M = {}
 
 local MAX_BODY = 1 << 20 -- bytes
 local MAX_URLS = 1000 -- with more, the keys of a URL last only while the script has a set for it
-
-local OPTIONS = {
-  timeout = { "seconds", 10 }, max_age = { "seconds", 300 }, min_interval = { "seconds", 2 },
-  tls = { "tls", nil }, proxy = { "anything", nil },
-}
 
 ---@class lunode.jwt.provider
 ---@field keys any[]  the usable keys of the last successful fetch
@@ -48,13 +41,11 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.jwt.key_set" }
 
 ---@param url string
----@param given table?
+---@param options table  checked, with their defaults
 ---@param import fun(jwk: table): any, string?  returns a key that can verify tokens, or nil and the reason
 ---@return lunode.jwt.key_set
-function M.new(url, given, import)
-  local origin = client.parse_url(url, "jwt.key_set").origin
-  local checked = options.check(given, OPTIONS, "jwt.key_set")
-  http.client(origin, { tls = checked.tls, proxy = checked.proxy }):close() -- checks these options
+function M.new(url, options, import)
+  http.client(url, { tls = options.tls, proxy = options.proxy }):close() -- reports mistakes in these options now
   local provider = providers[url]
   if not provider then
     provider = { keys = {}, imported = {}, fetched_at = -math.huge, tried_at = -math.huge, attempts = 0, succeeded = 0 }
@@ -64,7 +55,7 @@ function M.new(url, given, import)
   if url_count > MAX_URLS then
     setmetatable(providers, { __mode = "v" })
   end
-  return setmetatable({ url = url, options = checked, import = import, provider = provider }, metatable)
+  return setmetatable({ url = url, options = options, import = import, provider = provider }, metatable)
 end
 
 -- ---------------------------------------------------------------- fetching

@@ -96,7 +96,7 @@ end
 
 ---@return lunode.crypto.key_text?
 local function from_text(text, plain)
-  local object = text:find "^{" and (json.decode(text) or json.decode(plain))
+  local object = plain:find "^{" and (json.decode(text) or json.decode(plain))
   if object then
     return { object = object }
   end
@@ -132,7 +132,8 @@ local function find(bytes, layer)
     found.may_be_secret = layer > 0 and is_private(plain, found.object)
     return found
   elseif layer < MAX_LAYERS and plain:find "^[%w%s+/=:_-]+$" then
-    return find(mac.from_hex((plain:gsub("[%s:]", ""))) or base64.decode(plain), layer + 1)
+    local digits = plain:gsub("[%s:]", "")
+    return find(mac.from_hex(digits:sub(1, #digits // 2 * 2)) or base64.decode(digits), layer + 1)
   end
 end
 

@@ -49,11 +49,11 @@ end
 local function compressing(exchange, produce)
   return function(write)
     local stream <close> = compress.gzip_stream(FASTEST)
-    local is_open, is_writing, is_flush_due = true, false, false
+    local is_open, is_flush_due, writers = true, false, 0
     local _ <close> = setmetatable({}, { __close = function() is_open = false end })
     local function flush()
       is_flush_due = false
-      if is_open and not is_writing then -- a write that waits has earlier output, and defers another flush
+      if is_open and writers == 0 then -- a write that waits has earlier output, and defers another flush
         exchange:push(stream:flush())
       end
     end
@@ -61,9 +61,9 @@ local function compressing(exchange, produce)
       if type(piece) ~= "string" or piece == "" or not is_open then -- `write` reports the mistakes
         return write(piece, ...)
       end
-      is_writing = true
+      writers = writers + 1
       write(stream:update(piece), ...)
-      is_writing = false
+      writers = writers - 1
       if not is_flush_due then
         is_flush_due = true
         loop.defer(flush)

@@ -342,9 +342,11 @@ function methods:respond_ok(request, body, own)
 end
 
 ---Queues a part of a streamed body without a declared length. It does not wait, so a callback can call it.
----@param bytes string  not empty
+---@param bytes string
 function methods:push(bytes)
-  self.reader.stream.conn:write(self.unframed and bytes or wire.chunk(bytes))
+  if bytes ~= "" then -- an empty chunk would end the body
+    self.reader.stream.conn:write(self.unframed and bytes or wire.chunk(bytes))
+  end
 end
 
 ---Waits while the client is behind. Raises a refusal if it has left.

@@ -21,6 +21,7 @@ local M = {}
 
 M.GRACE = 2 -- seconds that requests in progress get when their set is closed
 M.reload_grace = nil ---@type number?  --reload-grace, which replaces the default of each kind of node
+M.shutdown_grace = nil ---@type number?  --shutdown-grace, which replaces GRACE at a shutdown
 M.MAX_FILE = 16 << 20 -- bytes, as in lunode.file
 local WEAK_KEYS, WEAK_VALUES = { __mode = "k" }, { __mode = "v" }
 local ENDED = { done = true, failed = true, cancelled = true }
@@ -59,6 +60,8 @@ local MAX_NAMED = 10 -- requests in a line of the log
 ---@field is_rehearsal boolean  it is closed before the loop runs again, so it must not take or connect to anything
 ---@field has_run boolean?  its code has been in service, and not only tried
 ---@field globals lunode.node.global_changes  that its code has made while it loaded
+---@field cut_off { timer: lunode.timer, requests: table[] }?  logs the requests that outlast the deadline
+---@field is_shutting_down boolean?
 ---@field is_retired boolean
 ---@field is_closed boolean
 ---@field is_displaced boolean  other code has taken one of its top-level listeners
@@ -273,6 +276,19 @@ function methods:is_replaced()
   return true
 end
 
+---Whether its holds of lunode.readiness count. Code that is only tried must not take the member out of service, and
+---neither must new code while the listeners of the old code serve.
+---@return boolean
+function methods:affects_readiness()
+  if self.is_retired then
+    return false
+  elseif self.has_run then
+    return true
+  end
+  local old = self.predecessors[1]
+  return not (self.name or self.is_loading or old and next(old.listeners))
+end
+
 -- Returns a function that tells whether a handler of the set is running, and the RPC requests. Those that start later
 -- do not count, because they may belong to a successor.
 local function watch_handlers(self)
@@ -296,7 +312,7 @@ local function watch_handlers(self)
   end, requests
 end
 
-local function log_cut_off(self, requests, seconds)
+local function log_cut_off(self, requests, seconds, event)
   local names = {}
   for _, one in ipairs(self:running()) do
     names[#names + 1] = is_running(one) and self.routes[one] or nil
@@ -306,9 +322,16 @@ local function log_cut_off(self, requests, seconds)
   end
   table.sort(names)
   if names[1] then
-    logger.warn("the reload cuts off %d request%s after %g s (--reload-grace): %s", #names, names[2] and "s" or "",
-      seconds, table.concat(names, ", ", 1, math.min(#names, MAX_NAMED)))
+    logger.warn("the %s cuts off %d request%s after %g s (--%s-grace): %s", event, #names, names[2] and "s" or "",
+      seconds, event, table.concat(names, ", ", 1, math.min(#names, MAX_NAMED)))
   end
+end
+
+local function expect_cut_off(self, requests, seconds, event)
+  local timer = loop.timer(seconds, function()
+    log_cut_off(self, requests, seconds, event)
+  end)
+  self.cut_off = { timer = timer, requests = requests }
 end
 
 -- Spares the handlers, and the tasks that a running task or request has started.
@@ -333,7 +356,7 @@ local function has_waiting_client(self)
   return false
 end
 
-local function finish(self, has_handlers, last, timer)
+local function finish(self, has_handlers, last)
   local grace = loop.now() + M.GRACE
   while self.borrowers > 0 or has_handlers() and (loop.now() < self.deadline or has_waiting_client(self)) do
     task.sleep((self.borrowers > 0 or loop.now() < self.deadline) and POLL or SLOW_POLL)
@@ -342,8 +365,9 @@ local function finish(self, has_handlers, last, timer)
       grace = loop.now() + M.GRACE
     end
   end
-  if timer and not has_handlers() then
-    timer:close()
+  if self.cut_off and not has_handlers() then
+    self.cut_off.timer:close()
+    self.cut_off = nil
   end
   task.with_deadline(math.min(grace, self.deadline), wait_for_tasks, self)
   if last then
@@ -377,15 +401,37 @@ end
 function methods:close(seconds, last, is_replaced)
   seconds = is_replaced and M.reload_grace or seconds or M.GRACE
   local has_handlers, requests = watch_handlers(self)
-  local timer = is_replaced and has_handlers() and loop.timer(seconds, function() -- before the servers' own timers
-    log_cut_off(self, requests, seconds)
-  end)
+  local event = is_replaced and "reload" or self.is_shutting_down and "shutdown"
+  if event and has_handlers() then
+    expect_cut_off(self, requests, seconds, event) -- before the servers' own timers
+  end
   self.predecessors, self.deadline = {}, loop.now() + seconds
   listeners.give_back(self, function()
     stop_all(self, {}, seconds)
   end)
   self.is_closed = self.is_closed or self.is_rehearsal
-  return task.spawn(finish, self, has_handlers, last, timer)
+  return task.spawn(finish, self, has_handlers, last)
+end
+
+---Limits the handlers of replaced code, which is draining, to the time of --shutdown-grace.
+function methods:cut_short()
+  local seconds = M.shutdown_grace or M.GRACE
+  if loop.now() + seconds >= self.deadline then
+    return
+  end
+  self.deadline = loop.now() + seconds
+  if self.cut_off then
+    self.cut_off.timer:close()
+    expect_cut_off(self, self.cut_off.requests, seconds, "shutdown")
+  end
+end
+
+---As `close`, with the time of --shutdown-grace.
+---@param last? fun()
+---@return lunode.task
+function methods:shut_down(last)
+  self.is_shutting_down = true
+  return self:close(M.shutdown_grace, last)
 end
 
 ---The set's code has started: it keeps the listeners that it has taken, and its predecessor closes.

@@ -62,4 +62,17 @@ describe("lunode.compress", function()
     assert.equal("EMSGSIZE", select(3, stream:update(member)))
     assert.equal("EMSGSIZE", select(3, stream:finish()))
   end)
+
+  it("is collected at the pace of zlib's memory if it is abandoned", function()
+    local abandoned, left = setmetatable({}, { __mode = "k" }), 0
+    collectgarbage()
+    local count = 100 + collectgarbage "count" // 16 -- 16 times the heap
+    for _ = 1, count do
+      abandoned[compress.gzip_stream()] = true
+    end
+    for _ in pairs(abandoned) do
+      left = left + 1
+    end
+    assert.is_true(left < count / 2, left)
+  end)
 end)

@@ -30,15 +30,15 @@ end
 ---In a task. REQUIRES: the member no longer accepts clients.
 ---@param self table  the member
 function M.run(self)
-  local deadline, code = loop.now() + resources.GRACE, self.code
+  local deadline, code = loop.now() + (resources.shutdown_grace or resources.GRACE), self.code
   for set in pairs(self.draining) do -- the order does not show
-    set.deadline = math.min(set.deadline, deadline)
+    set:cut_short()
   end
   wait_while(self, deadline, function(port) return port.server and port.server:is_busy() end)
   for _, port in pairs(self.ports) do -- `stop` can still use them; the order does not show
     code.resources:forget(port)
   end
-  code.resources:close(nil, function()
+  code.resources:shut_down(function()
     while next(self.draining) do
       task.sleep(POLL)
     end

@@ -53,7 +53,7 @@ end
 local function watch_start()
   local notify = supervisor.notify
   rawset(supervisor, "notify", function(text)
-    if text == "READY=1" then
+    if text == "READY=1" or text:find "^STATUS=" then -- as in the simulator, a test does not wait for `serve`
       M.emit { kind = "ready" }
     end
     return notify(text)

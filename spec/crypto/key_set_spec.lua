@@ -1,0 +1,138 @@
+-- jwt.key_set against a provider that is slow, fails and rotates its keys, on simulated time.
+
+local crypto = require "lunode.crypto"
+local misuse = require "spec.support.misuse"
+local sim = require "lunode.sim"
+
+local URL = "http://127.0.0.1:80/keys"
+
+local function jwk(kid, is_private)
+  local public, private = crypto.keypair(crypto.sha256(kid))
+  return {
+    kty = "OKP", crv = "Ed25519", kid = kid, x = crypto.base64url(public),
+    d = is_private and crypto.base64url(private) or nil,
+  }
+end
+
+describe("a key set from a URL", function()
+  local provider, node, jwt, task, loop, set
+
+  -- Returns the outcome, and the whole seconds that it has taken.
+  local function verify(kid)
+    local began = loop.now()
+    local claims, _, code = jwt.verify(jwt.sign({}, jwk(kid, true)), set)
+    return ("%s %.0f"):format(claims and "ok" or code, loop.now() - began)
+  end
+
+  local function test(name, fn)
+    it(name, function()
+      local world, is_done = sim.new(), false
+      provider = { body = { keys = { jwk "a" } }, status = 200, fetches = 0 }
+      local function main()
+        jwt, task, loop = node:require "lunode.jwt", node:require "lunode.task", node:require "lunode.loop"
+        assert(node:require("lunode.http").listen("127.0.0.1:80", { ["GET /keys"] = function()
+          local body = provider.body
+          provider.fetches = provider.fetches + 1
+          task.sleep(1)
+          return body, provider.status
+        end }))
+        set = jwt.key_set(URL)
+        task.spawn(function()
+          fn()
+          is_done = true
+        end)
+      end
+      node = world:node("n", function(run) require("lunode.loop").timer(0, run) end, { main })
+      assert(world:run_until(function() return is_done end, 5000))
+    end)
+  end
+
+  test("makes its first callers wait for one fetch, which outlives an impatient one", function()
+    assert.is_nil((task.with_timeout(0.1, verify, "a")))
+    local other = task.spawn(verify, "a")
+    assert.same({ "ok 1", "ok 1", "ok 0", 1 }, { verify "a", other:join(), verify "a", provider.fetches })
+  end)
+
+  test("accepts a key that is published during a fetch, and drops a withdrawn one", function()
+    task.spawn(verify, "a")
+    task.sleep(0.1)
+    provider.body = { keys = { jwk "b" } }
+    assert.same({ "ok 3", "EAUTH 2" }, { verify "b", verify "a" })
+  end)
+
+  test("fetches at a bounded rate for unknown ids, which delay no known one", function()
+    assert.is_true(set:wait())
+    for i = 1, 100 do
+      task.spawn(function() assert.matches("^EAUTH [1-3]$", verify("x" .. i)) end)
+      assert.equal("ok 0", verify "a")
+      task.sleep(0.1)
+    end
+    task.sleep(100)
+    assert.equal(7, provider.fetches)
+  end)
+
+  test("keeps its keys through each kind of failure, also for new code", function()
+    assert.is_true(set:wait())
+    for _, case in ipairs {
+      { { keys = { jwk "b" } }, 502, "status 502" }, { "<html>", 200, "jwks_uri" }, { { keys = 1 }, 200, "jwks_uri" },
+      { { keys = { ("s"):rep(32) } }, 200, "no usable key$" }, { { keys = { { use = "enc" } } }, 200, "key: .*use" },
+      { ("x"):rep(2 << 20), 200, "longer than" },
+    } do
+      provider.body, provider.status = case[1], case[2]
+      local _, err, code = jwt.verify(jwt.sign({}, jwk("b", true)), set)
+      assert.matches("^EAGAIN .*within 10 s.*" .. case[3], code .. " " .. err)
+      task.sleep(700)
+      set = nil
+      collectgarbage()
+      set = jwt.key_set(URL)
+      assert.equal("ok 0", verify "a")
+    end
+    local log = node:require("lunode.logger").recent()
+    assert.matches("cannot fetch the key set .*502", log[1].text)
+    assert.not_matches("502", log[2].text)
+  end)
+
+  test("retries its first fetch until the timeout", function()
+    provider.status = 503
+    assert.equal("EAGAIN", select(3, set:wait()))
+    loop.timer(4, function() provider.status = 200 end)
+    assert.equal("ok 5", verify "a")
+  end)
+
+  test("refreshes in the background after max_age, and first after an idle time", function()
+    assert.is_true(set:wait())
+    provider.body = { keys = { jwk "b" } }
+    task.sleep(298)
+    assert.equal("ok 0", verify "a")
+    task.sleep(2)
+    assert.same({ 1, "ok 0" }, { provider.fetches, verify "a" })
+    task.sleep(2)
+    assert.equal("ok 0", verify "b")
+    provider.body = { keys = { jwk "c" } }
+    task.sleep(600)
+    assert.is_true(set:wait())
+    assert.equal("EAUTH 1", verify "b")
+  end)
+
+  test("imports each key once", function()
+    local keys, imports = node:require "lunode.crypto.keys", 0
+    local read = keys.read
+    function keys.read(source)
+      imports = imports + (source.d and 0 or 1)
+      return read(source)
+    end
+    provider.body = { keys = { { kty = "other" }, jwk "a" } }
+    assert.same({ "ok 1", "EAUTH 2", "ok 0" }, { verify "a", verify "x", verify "a" })
+    assert.equal(2, imports)
+  end)
+end)
+
+it("jwt.key_set reports mistakes at once", function()
+  local jwt = require "lunode.jwt"
+  misuse("a URL must be", function() jwt.key_set "example.com/keys" end)
+  misuse("did you mean max_age?", function() jwt.key_set(URL, { maxage = 1 }) end)
+  misuse("option 'timeout' must be", function() jwt.key_set(URL, { timeout = 0 }) end)
+  assert.error_matches(function() jwt.key_set(URL, { proxy = 1 }) end, "proxy")
+  assert.error_matches(coroutine.wrap(function() jwt.verify("", jwt.key_set(URL)) end), "task")
+  assert.matches("part of another set", (select(2, jwt.verify("", { keys = { jwt.key_set(URL) } }))))
+end)
