@@ -137,7 +137,7 @@ local KEY_SET_OPTIONS = {
 function M.key_set(url, options)
   require("lunode.http.client").parse_url(url, "jwt.key_set")
   local checked = require("lunode.rpc.options").check(options, KEY_SET_OPTIONS, "jwt.key_set")
-  local set = require("lunode.crypto.key_set").new(url, checked, import)
+  local set = require("lunode.jwt.key_set").new(url, checked, import)
   fetched_sets[set] = true
   return set
 end
@@ -357,7 +357,7 @@ function M.verify(token, key, options)
   local fault, code
   if fetched_sets[key] then
     local list
-    list, fault, code = require("lunode.crypto.key_set").keys_for(key --[[@as table]], parts.header.kid)
+    list, fault, code = require("lunode.jwt.key_set").keys_for(key --[[@as table]], parts.header.kid)
     if list then
       fault, code = fault_of_keys(list, parts, parts.header.kid)
     end

@@ -131,8 +131,8 @@ local function find(bytes, layer)
   if found then
     found.may_be_secret = layer > 0 and is_private(plain, found.object)
     return found
-  elseif layer < MAX_LAYERS and plain:find "^[%w%s+/=:_-]+$" then
-    local digits = plain:gsub("[%s:]", "")
+  elseif layer < MAX_LAYERS then
+    local digits = plain:gsub("[^%w+/_-]", "")
     return find(mac.from_hex(digits:sub(1, #digits // 2 * 2)) or base64.decode(digits), layer + 1)
   end
 end

@@ -81,15 +81,14 @@ describe("a key set from a URL", function()
       provider.body, provider.status = case[1], case[2]
       local _, err, code = jwt.verify(jwt.sign({}, jwk("b", true)), set)
       assert.matches("^EAGAIN .*within 10 s.*" .. case[3], code .. " " .. err)
+      local log = node:require("lunode.logger").recent()
+      assert.matches("cannot fetch the key set http://127.0.0.1:80/keys: ", log[#log].text)
       task.sleep(700)
       set = nil
       collectgarbage()
       set = jwt.key_set(URL)
       assert.equal("ok 0", verify "a")
     end
-    local log = node:require("lunode.logger").recent()
-    assert.matches("cannot fetch the key set .*502", log[1].text)
-    assert.not_matches("502", log[2].text)
   end)
 
   test("retries its first fetch until the timeout", function()
