@@ -122,6 +122,7 @@ local KEY_SET_OPTIONS = {
   tls = { "tls", nil }, proxy = { "anything", nil },
 }
 
+---The options of `key_set`.
 ---@class lunode.jwt.key_set_options
 ---@field timeout? number  seconds that a caller waits for keys, and that a fetch may take (default 10)
 ---@field max_age? number  seconds after which the next token starts a refresh (default 300)

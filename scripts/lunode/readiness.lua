@@ -1,18 +1,8 @@
 -- Lets a script say that it is not ready for clients yet. Guide: docs/guide/load-balancer.md.
 
-local collections = require "lunode.collections"
+local holds = require "lunode.readiness.holds"
 
 local M = {}
-
-local holds = {} ---@type table[]  those that are open, oldest first
-local on_ready = nil ---@type function?
-
----Keeps the process not ready.
----@class lunode.readiness.hold
----@field private reason string
----@field private owner { affects_readiness: fun(self): boolean }?  a version of a node's script, set by node/wrappers
-local methods = {}
-local metatable = { __index = methods, __name = "lunode.readiness.hold" }
 
 ---Marks the process as not ready until the result is closed: `/readyz` returns 503 with the reason, and systemd's
 ---READY waits. In a service or a custom node, a hold also ends when its code fails to start or is replaced.
@@ -22,61 +12,7 @@ function M.hold(reason)
   if type(reason) ~= "string" then
     error(("readiness.hold: the reason must be a string, got %s"):format(type(reason)), 2)
   end
-  local hold = setmetatable({ reason = reason, owner = nil }, metatable)
-  holds[#holds + 1] = hold
-  return hold
-end
-
----Ends the hold. The process is ready once it has no other.
-function methods:close()
-  if getmetatable(self) ~= metatable then
-    error("call it with a colon: hold:close()", 2)
-  end
-  local at = collections.index_of(holds, self)
-  if at then
-    table.remove(holds, at)
-  end
-  if on_ready then
-    M.when_ready(on_ready)
-  end
-end
-
-metatable.__close = methods.close
-
----@return string? reason  of the oldest hold that counts
-function M.problem()
-  for _, hold in ipairs(holds) do
-    if not hold.owner or hold.owner:affects_readiness() then
-      return hold.reason
-    end
-  end
-end
-
----@param owner table
----@return boolean
-function M.is_held_by(owner)
-  for _, hold in ipairs(holds) do
-    if hold.owner == owner then
-      return true
-    end
-  end
-  return false
-end
-
----Calls a function once: now, or when the last hold is closed. It replaces an earlier function.
----@param fn function
-function M.when_ready(fn)
-  if holds[1] then
-    on_ready = fn
-  else
-    on_ready = nil
-    fn()
-  end
-end
-
----Drops all holds, because the script that has them is about to be loaded again as a node.
-function M.reset()
-  holds = {}
+  return holds.add(reason)
 end
 
 return M

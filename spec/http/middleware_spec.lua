@@ -276,7 +276,8 @@ describe_both("an HTTP server", function(world)
             { again.status, again.headers.etag, again.headers.vary, again.headers["content-encoding"] }, path)
         end
       end
-      assert.equal(304, ask("HEAD", "/contains", "gzip", '"0", W/"1"').status)
+      assert.equal(304, ask("HEAD", "/equal", "gzip", '"0", W/"1"').status)
+      assert.equal(200, ask("POST", "/equal", "gzip", '"0", W/"1"').status)
       assert.equal(200, ask("GET", "/equal", "gzip", 'W/"11"').status)
     end)
   end)

@@ -82,13 +82,14 @@ describe("a key set from a URL", function()
       local _, err, code = jwt.verify(jwt.sign({}, jwk("b", true)), set)
       assert.matches("^EAGAIN .*within 10 s.*" .. case[3], code .. " " .. err)
       local log = node:require("lunode.logger").recent()
-      assert.matches("cannot fetch the key set http://127.0.0.1:80/keys: ", log[#log].text)
+      assert.matches("cannot fetch the key set http://127.0.0.1:80/keys: ", log[1].text)
       task.sleep(700)
       set = nil
       collectgarbage()
       set = jwt.key_set(URL)
       assert.equal("ok 0", verify "a")
     end
+    assert.is_true(#node:require("lunode.logger").recent() <= 6) -- a line for each cause, not for each fetch
   end)
 
   test("retries its first fetch until the timeout", function()

@@ -149,11 +149,15 @@ function methods:apply(request, route, cached, body, status, headers)
   if not accepts_gzip(request.headers["accept-encoding"]) or status == 304 and has_etag(cached, given.etag) then
     return bytes or body, status, own
   end
-  if given.etag and not is_weak then
-    own.ETag = "W/" .. given.etag
-  elseif is_weak and (status or 200) == 200 and READS[request.method] and has_etag(cached, given.etag)
-    and cached ~= request.headers["if-none-match"] then
-    status = 304 -- this is the route's first weak ETag, so `restore_etags` has hidden the match from the handler
+  local etag = given.etag
+  if etag and not is_weak then
+    etag = "W/" .. etag
+    own.ETag = etag
+  end
+  -- The handler has not seen the client's ETag as it was sent, so its own comparison may have missed it.
+  if (status or 200) == 200 and READS[request.method] and cached ~= request.headers["if-none-match"]
+    and has_etag(cached, etag) then
+    status = 304
   end
   if status == 304 then
     own["Content-Length"] = nil -- that of the uncompressed body

@@ -45,7 +45,8 @@ local metatable = { __index = methods, __name = "lunode.jwt.key_set" }
 ---@param import fun(jwk: table): any, string?  returns a key that can verify tokens, or nil and the reason
 ---@return lunode.jwt.key_set
 function M.new(url, options, import)
-  http.client(url, { tls = options.tls, proxy = options.proxy }):close() -- reports mistakes in these options now
+  local origin = assert(urls.parse(url)).origin
+  http.client(origin, { tls = options.tls, proxy = options.proxy }):close() -- checks these options now
   local provider = providers[url]
   if not provider then
     provider = { keys = {}, imported = {}, fetched_at = -math.huge, tried_at = -math.huge, attempts = 0, succeeded = 0 }
