@@ -75,7 +75,7 @@ describe_both("compression", function(world)
         etags[path] = response.headers.etag or etag
         seen[is_packed and "gzip" or response.status] = true
         list[i] = { method, path, response.status, is_packed and compress.gunzip(response.body) or response.body }
-        if response.status == 200 and is_listed(headers["If-None-Match"] or "", etags[path]) then
+        if response.status == 200 and (headers["If-None-Match"] or ""):find(etags[path]:match '".*', 1, true) then
           list[i] = { method, path, 304, "" } -- the client has this body already, and the server may notice that
         end
       end

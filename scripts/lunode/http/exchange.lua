@@ -77,13 +77,13 @@ local methods = {}
 
 ---The metatable for the exchanges of one server. Its defaults describe a request that has arrived whole.
 ---@param options table  the server's
----@param cors lunode.http.cors?
+---@param cors lunode.http.cors|false
 ---@return table
 function M.class(options, cors)
   local defaults = {
     max_body = options.max_body, max_fields = options.max_fields, body_timeout = options.body_timeout,
     is_trusted = options.trusted_proxies and networks.new(options.trusted_proxies, "trusted_proxies"),
-    cors = cors or false, old = false, left = 0, size = 0, complete = true, expects = false, keep = true,
+    cors = cors, old = false, left = 0, size = 0, complete = true, expects = false, keep = true,
     begun = false, unframed = false,
   }
   return { __index = collections.merge(defaults, methods), __name = "lunode.http.exchange" }
