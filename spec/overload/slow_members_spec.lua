@@ -8,8 +8,10 @@
 -- SLOW_FIRST and SLOW_CASES select the cases. 98 % must pass, and all controls.
 
 local clusters = require "spec.overload.clusters"
+local tier = require "spec.support.tier"
 
 local FIRST, CASES = tonumber(os.getenv "SLOW_FIRST") or 1, tonumber(os.getenv "SLOW_CASES")
+local SAMPLE, STRIDE = 9, 5 -- cases in CI; the stride gives them disks, links and controls
 local GRACE, WINDOW, MIN_RUN, MARGIN = 25, 6, 12, 0.1 -- seconds
 local TRAFFIC = clusters.RATE * clusters.SIZE -- bytes a second that two clients write
 local KINDS, SERVICES = { "service", "machine", "kv", "shards" }, { "service", "shards" }
@@ -177,8 +179,9 @@ local function run_fault(case)
 end
 
 it("a slow member costs no more than a dead one", function()
-  local count, failures, has_flapped = CASES or #FAULTS, {}, false
-  for number = FIRST, FIRST + count - 1 do
+  local count, failures, has_flapped = CASES or tier.is_full and 2 * #FAULTS or SAMPLE, {}, false
+  for i = 0, count - 1 do
+    local number = FIRST + i * (CASES and 1 or STRIDE)
     local case = draw(number)
     local ok, text = (case.fault.is_control and run_control or run_fault)(case)
     local line = ("case %d: %s of %d%s, %s, %s %.2f: %s"):format(number, case.kind, case.size,

@@ -83,12 +83,38 @@ it("a transfer to a slow member holds until that has recovered", function()
   assert.is_true(is_replaced(25))
 end)
 
+it("a transfer to a member that has only just become slow holds too", function()
+  start()
+  local chosen = c:others(first)[1]
+  slow_link(chosen)
+  world:run(1)
+  c:transfer(chosen)
+  assert.is_false(is_replaced(25))
+end)
+
+it("a transfer does not protect a member that becomes slow right after it", function()
+  start()
+  local chosen, other = table.unpack(c:others(first))
+  slow_link(other, 1) -- so that the members are probing
+  world:run(3)
+  c:transfer(chosen)
+  slow_link(chosen)
+  assert.is_true(is_replaced(25))
+end)
+
 it("a leader that stops prefers a successor that is not slow", function()
   start()
   local slow, fast = table.unpack(c:others(first))
   world:fault { kind = "latency", nodes = slow, latency = 0.05 }
   world:run(12)
   assert.equal(fast, c.drivers[first].core:successor(0))
+end)
+
+it("a successor that is slow at once stays", function()
+  start()
+  c:every(1, function() slow_link(c:leader() or first, 1) end)
+  assert.is_true(is_replaced(25))
+  assert.is_false(is_replaced(70))
 end)
 
 it("slowness that follows the leadership causes ever fewer elections", function()
@@ -98,7 +124,7 @@ it("slowness that follows the leadership causes ever fewer elections", function(
     if c:leader() and c:leader() ~= last then
       times[#times + 1], last = world.now, c:leader()
     end
-    if world.now > (times[#times] or 0) + 6 then -- a member that is slow from its transfer on would stay
+    if world.now > (times[#times] or 0) + 6 then
       slow_link(last, 1)
     end
   end)

@@ -35,6 +35,7 @@ local MIN_REST, MAX_REST, REST_FACTOR = 60, 3600, 4 -- seconds between the repla
 ---@field opinion lunode.raft.opinion?
 ---@field heard number?  when that arrived
 ---@field beat { term: integer, transit: number, at: number }?  of its heartbeats, or its responses to them
+---@field irregular_at number?  when one of those last caused a doubt
 
 ---A test of whether another link could carry the leader's traffic.
 ---@class lunode.raft.trial
@@ -113,7 +114,7 @@ function methods:note_heartbeat(message)
     return
   elseif transit > beat.transit + FLOOR or transit < beat.transit - FLOOR
     or now > beat.at + 2 * self.control.options.heartbeat + FLOOR then
-    beat.transit = transit
+    beat.transit, peer.irregular_at = transit, now
     doubt(self)
   end
   beat.at = now
@@ -126,10 +127,14 @@ local function measure_work(self)
   self.busy, self.cpu = math.max(self.busy, cpu - (self.cpu or cpu)), cpu
 end
 
----A member stands for election because of a transfer.
+---A member stands for election because of a transfer. If it is slow already, somebody wants it to lead anyway. If it
+---replaces a slow leader and is slow at once, the load is the cause.
+---@param id string
 ---@param term integer
-function methods:note_transfer(term)
-  self.chosen = self.is_active and { term = term, at = loop.now() } or nil
+function methods:note_transfer(id, term)
+  local peer, now = peer_of(self, id), loop.now()
+  local may_be_slow = peer.points > 0 or peer.irregular_at and now < peer.irregular_at + ALERT
+  self.chosen = (may_be_slow or self.is_active and now < self.rests_until) and { term = term, at = now } or nil
 end
 
 ---The probes on an earlier connection will get no answer.
