@@ -122,11 +122,12 @@ function M.text(bytes)
   end
 end
 
----Removes the notifications and handshakes of lunode's own connections, which share segments with the script's.
+---Removes the pings, notifications and handshakes of lunode's own connections, which share segments with the script's.
 ---@param text string  with a result of `text` in it
 ---@return string
 function M.without_upkeep(text)
-  return (text:gsub("%$/%a+ [^;]*;? ?", ""):gsub("= {lunode=[^}]*};? ?", ""))
+  text = text:gsub("%$/%a+ [^;]*;? ?", ""):gsub("= {lunode=[^}]*};? ?", "")
+  return (text:gsub("= {working=%a+};? ?", ""):gsub("= {slow=true, working=%a+};? ?", ""))
 end
 
 ---The requests and replies of MessagePack-RPC in the bytes.
