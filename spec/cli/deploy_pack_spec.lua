@@ -1,7 +1,7 @@
 -- What a release takes from a project and from its libraries. deploy_spec.lua has the limits and the command.
 
 local fs = require "lunode.fs"
-local packs = require "lunode.cli.deploy_pack"
+local packs = require "lunode.cli.deploy.pack"
 local process = require "lunode.test.process"
 local release_files = require "lunode.node.release.files"
 local releases = require "lunode.node.release"

@@ -3,7 +3,7 @@
 
 local data = require "spec.support.data"
 local lunode = require "spec.support.lunode"
-local packs = require "lunode.cli.deploy_pack"
+local packs = require "lunode.cli.deploy.pack"
 local ports = require "lunode.test.ports"
 local shell_page = require "spec.support.shell_page"
 local sorted = require "lunode.sorted"

@@ -1,10 +1,10 @@
--- `lunode reload`: finds the members that are to read their own files again. cli/rollout switches them.
+-- `lunode reload`: finds the members that are to read their own files again. cli/deploy/rollout switches them.
 
 local arguments = require "lunode.cli.arguments"
 local consoles = require "lunode.cli.consoles"
 local files = require "lunode.command.files"
 local layouts = require "lunode.command.up_layout"
-local rollouts = require "lunode.cli.rollout"
+local rollouts = require "lunode.cli.deploy.rollout"
 
 local M = {}
 

@@ -25,7 +25,7 @@ M.OPTIONS = addresses.client.declare {
 ---@field private server lunode.redis.link|lunode.redis.cluster
 ---@field private handlers table<string, function>  "message news" → what is called
 ---@field private closed boolean
----@field private own function|false  binds callbacks to the version of a script that passes them (node/wrappers)
+---@field private own function|false  binds callbacks to the version of a script that passes them (node/code/wrappers)
 local methods = {}
 
 -- The hooks of the prompt's clients. They get the pushes that have no handler.

@@ -7,7 +7,9 @@ local M = {}
 
 local LIBRARY = debug.getinfo(1, "S").source:match "^(.*/)sim/endpoints%.lua$" or "\0"
 -- The modules that open a socket on behalf of their caller.
-local RELAYS = { "^sim/", "^task[/.]", "^socket[/.]", "^node/wrappers", "^node/listeners", "^node/resources" }
+local RELAYS = {
+  "^sim/", "^task[/.]", "^socket[/.]", "^node/code/wrappers", "^node/code/listeners", "^node/code/resources",
+}
 
 ---A listener, the connections to a port, or a member's link.
 ---@class lunode.sim.endpoint

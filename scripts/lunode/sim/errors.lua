@@ -88,7 +88,7 @@ end
 ---@param name string
 ---@param module any
 function M.watch_shutdown(node, name, module)
-  if name == "lunode.node.resources" then
+  if name == "lunode.node.code.resources" then
     local log = module.log_failure
     function module.log_failure(text)
       log(text)

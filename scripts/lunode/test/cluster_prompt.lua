@@ -63,7 +63,7 @@ local function start_of(file)
   if not text then
     error(err, 0)
   end
-  local kind = require("lunode.node.script").kind(text)
+  local kind = require("lunode.node.code.script").kind(text)
   return kind == "service" and start_service or kind == "node" and start_custom
     or error(("%s does not return node.define or service.define; a plain script runs in a sim_it test, which "
       .. "`lunode test --repl` opens"):format(file), 0)

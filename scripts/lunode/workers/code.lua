@@ -2,7 +2,7 @@
 -- same code even if the files have changed.
 
 local collections = require "lunode.collections"
-local modules = require "lunode.node.modules"
+local modules = require "lunode.node.code.modules"
 local worker_io = require "lunode.worker_io"
 
 local M = {}

@@ -38,7 +38,7 @@ return {
     from = "self:read_ahead() -- a machine need not support two at a time",
     to = "",
     violation = "an outdated snapshot is read",
-    directed = { "spec/node/host_spec.lua", "reads the driver's snapshot to its end", "an outdated snapshot" },
+    directed = { "spec/node/code/host_spec.lua", "reads the driver's snapshot to its end", "an outdated snapshot" },
   },
   {
     name = "a restart that applies old entries with new code",
@@ -53,7 +53,7 @@ return {
   },
   {
     name = "a timer that a running handler sets again after a reload",
-    module = "lunode.node.wrappers",
+    module = "lunode.node.code.wrappers",
     from = "local function timer(set, fn, delay, on_time, ...)\n",
     to = "local function timer(set, fn, delay, on_time, ...) "
       .. "if set.is_retired then return fn(delay, ownership.bind(set, on_time), ...) end\n",

@@ -2,7 +2,7 @@
 -- its own set of resources, so the timers and tasks that it starts end with it.
 
 local loop = require "lunode.loop"
-local resources = require "lunode.node.resources"
+local resources = require "lunode.node.code.resources"
 
 local M = {}
 

@@ -1,9 +1,9 @@
 -- The ports of `self:listen`, `self:serve` and `self:bind`, and of a service's `protocol`. The versions of a script
--- share them (node/listeners), so a reload keeps their connections and replaces only the callbacks.
+-- share them (node/code/listeners), so a reload keeps their connections and replaces only the callbacks.
 
 local client_memory = require "lunode.node.client_memory"
 local collections = require "lunode.collections"
-local listeners = require "lunode.node.listeners"
+local listeners = require "lunode.node.code.listeners"
 local logger = require "lunode.logger"
 local node_tls = require "lunode.node.tls"
 local rpc_options = require "lunode.rpc.options"

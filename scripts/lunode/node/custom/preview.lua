@@ -9,9 +9,9 @@
 local collections = require "lunode.collections"
 local file = require "lunode.file"
 local file_io = require "lunode.file_io"
-local modules = require "lunode.node.modules"
+local modules = require "lunode.node.code.modules"
 local release_files = require "lunode.node.release.files"
-local resources = require "lunode.node.resources"
+local resources = require "lunode.node.code.resources"
 
 local M = {}
 

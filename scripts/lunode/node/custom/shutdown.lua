@@ -1,7 +1,7 @@
 -- The steps of a custom node's graceful shutdown, each with a time limit.
 
 local loop = require "lunode.loop"
-local resources = require "lunode.node.resources"
+local resources = require "lunode.node.code.resources"
 local task = require "lunode.task"
 
 local M = {}

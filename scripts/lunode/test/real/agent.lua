@@ -93,7 +93,7 @@ function M.main(dir)
   if options.has_world then -- describe_both leaves a script the search paths of `lunode run`, and waits for no node
     package.path, package.cpath = options.path, options.cpath
     watch_start()
-    rawset(require "lunode.node.resources", "log_failure", report) -- errors of a script's `stop`
+    rawset(require "lunode.node.code.resources", "log_failure", report) -- errors of a script's `stop`
   end
   options.words[0] = options.executable
   local code = require("lunode.cli.run").main(options.words)

@@ -4,7 +4,7 @@
 local files = require "lunode.command.files"
 local fs = require "lunode.fs"
 local messages = require "lunode.node.release.messages"
-local rollouts = require "lunode.cli.rollout"
+local rollouts = require "lunode.cli.deploy.rollout"
 local stores = require "lunode.node.release.store"
 
 local M = {}
@@ -87,7 +87,7 @@ end
 ---@return integer code
 function M.deploy(rollout, members, release)
   local is_service, is_dry_run = members[1].kind == "service", rollout.is_dry_run
-  require("lunode.cli.deploy_check").run(rollout, members, release)
+  require("lunode.cli.deploy.check").run(rollout, members, release)
   rollout:begin_commit()
   local generation, previous = place_of(members, stores.name_of(release))
   local outcome = is_service and "keep that for the next deploy" or "start with that"

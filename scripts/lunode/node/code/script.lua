@@ -1,11 +1,11 @@
--- Loads the script of a service or a custom node. Each load has its own globals, its own modules (node/loader)
--- and its own resources (node/resources), so that a new version can fail beside the one that runs.
+-- Loads the script of a service or a custom node. Each load has its own globals, its own modules (node/code/loader)
+-- and its own resources (node/code/resources), so that a new version can fail beside the one that runs.
 
 local blame = require "lunode.blame"
 local collections = require "lunode.collections"
-local loaders = require "lunode.node.loader"
-local modules = require "lunode.node.modules"
-local outer_source = require "lunode.node.outer_source"
+local loaders = require "lunode.node.code.loader"
+local modules = require "lunode.node.code.modules"
+local outer_source = require "lunode.node.code.outer_source"
 
 local M = {}
 

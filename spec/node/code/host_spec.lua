@@ -1,5 +1,5 @@
 -- The script host: what a reload and a shutdown do to the code of a custom node and of a service.
-local scripts = require "lunode.node.script"
+local scripts = require "lunode.node.code.script"
 local service = require "lunode.service"
 local sim = require "lunode.sim"
 local tmp = require "lunode.test.tmp"

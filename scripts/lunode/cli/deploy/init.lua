@@ -1,15 +1,15 @@
--- `lunode deploy`: chooses the release, and checks that all members are named. cli/rollout switches them.
+-- `lunode deploy`: chooses the release, and checks that all members are named. cli/deploy/rollout switches them.
 
 local arguments = require "lunode.cli.arguments"
 local collections = require "lunode.collections"
 local consoles = require "lunode.cli.consoles"
-local contents = require "lunode.cli.deploy_contents"
+local contents = require "lunode.cli.deploy.contents"
 local files = require "lunode.command.files"
 local messages = require "lunode.node.release.messages"
 local releases = require "lunode.node.release"
-local rollouts = require "lunode.cli.rollout"
+local rollouts = require "lunode.cli.deploy.rollout"
 local sorted = require "lunode.sorted"
-local stopped = require "lunode.cli.deploy_stopped"
+local stopped = require "lunode.cli.deploy.stopped"
 local stores = require "lunode.node.release.store"
 
 local M = {}
@@ -274,7 +274,7 @@ local function choose_release(rollout, given, request, members)
     return nil
   end
   local release, needs = contents.pack(rollout, request, members)
-  local defines = require("lunode.node.script").kind(release.text)
+  local defines = require("lunode.node.code.script").kind(release.text)
   for _, member in ipairs(members) do
     local may_fit = member.kind == "node" or member.kind == "service" and may_be_service(release)
     if defines and defines ~= member.kind and not may_fit then -- otherwise the returned value decides

@@ -1,15 +1,15 @@
 -- The `require`, `package`, `load`, `loadfile` and `dofile` of one version of a script, for every kind of node. The
 -- version owns its search path and its Lua modules. The process loads only lunode's modules and those in C.
 --
---   require ─► package.preload ─► node/modules ─► C ─► searchers that the script has appended ─► the process
+--   require ─► package.preload ─► code/modules ─► C ─► searchers that the script has appended ─► the process
 --                                 (the disk or a release)
 
 local collections = require "lunode.collections"
 local file_io = require "lunode.file_io"
-local global_changes = require "lunode.node.global_changes"
+local global_changes = require "lunode.node.code.global_changes"
 local logger = require "lunode.logger"
-local modules = require "lunode.node.modules"
-local outer_source = require "lunode.node.outer_source"
+local modules = require "lunode.node.code.modules"
+local outer_source = require "lunode.node.code.outer_source"
 local release_files = require "lunode.node.release.files"
 local secrets = require "lunode.secrets"
 local text_file = require "lunode.text_file"
@@ -33,7 +33,7 @@ local MAX_REENTRIES = 8 -- a module may end a cycle itself, with a global
 ---@field adapt? fun(name: string, module: any)  gets its own copy of one of lunode's modules
 ---@field gives_path boolean?  whether `require` has Lua's second result; `{ require "a" }` would change with it
 ---@field pools lunode.workers.plan[]?  that it has started while it loaded, for a deploy to check
----@field globals table?  if it has its own (node/script)
+---@field globals table?  if it has its own (node/code/script)
 ---@field public package table?  as the script sees it. `open` sets this field and the following ones
 ---@field loader lunode.node.loader?
 ---@field base_path string?  the process's package.path at that time
@@ -136,7 +136,7 @@ local function read_from_disk(script, path)
   if script.kept_files and script.kept_files[path] and script.resources.is_loading then
     return script.kept_files[path]
   end
-  local text, _, code = file_io.read_now(path, require("lunode.node.resources").MAX_FILE)
+  local text, _, code = file_io.read_now(path, require("lunode.node.code.resources").MAX_FILE)
   if text then
     release_files.note_unshipped(script, path)
   end
@@ -447,7 +447,7 @@ local function require_module(self, name, is_outer)
     return run_module(self, name, chunk, data)
   end
   bypass(name)
-  value = require("lunode.node.wrappers").require(script, name) -- a node without a script does not load that module
+  value = require("lunode.node.code.wrappers").require(script, name) -- not loaded by a node without a script
   self.others[name] = value
   global_changes.watch_module(package.loaded[name])
   if script.adapt then
@@ -565,7 +565,7 @@ function M.connect_process()
       return original(path, ...)
     end
   end
-  require("lunode.node.resources").on_dismissed = take_back
+  require("lunode.node.code.resources").on_dismissed = take_back
 end
 
 ---Gives a version its `package`.

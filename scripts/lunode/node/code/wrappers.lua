@@ -1,15 +1,15 @@
 -- The I/O modules as a script's `require` returns them: each function that opens something adds it to a set of
--- node/resources. That is the set of the calling handler. What a service's effects open is not tracked.
+-- node/code/resources. That is the set of the calling handler. What a service's effects open is not tracked.
 
 local client_memory = require "lunode.node.client_memory"
 local collections = require "lunode.collections"
-local collectors = require "lunode.node.collectors"
+local collectors = require "lunode.node.code.collectors"
 local file_io = require "lunode.file_io"
-local listeners = require "lunode.node.listeners"
+local listeners = require "lunode.node.code.listeners"
 local node_tls = require "lunode.node.tls"
-local ownership = require "lunode.node.ownership"
+local ownership = require "lunode.node.code.ownership"
 local release_files = require "lunode.node.release.files"
-local resources = require "lunode.node.resources"
+local resources = require "lunode.node.code.resources"
 local scheduler = require "lunode.task.scheduler"
 local task = require "lunode.task"
 

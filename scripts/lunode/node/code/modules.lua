@@ -1,4 +1,4 @@
--- Finds the texts of a script's modules, for node/loader. Those that the script requires only after it has loaded are
+-- Finds the texts of a script's modules, for the loader. Those that the script requires only after it has loaded are
 -- read in advance, so that a change of their files needs a reload.
 
 local collections = require "lunode.collections"
@@ -9,7 +9,7 @@ local text_file = require "lunode.text_file"
 
 local M = {}
 
-local INSTALLED = (debug.getinfo(1, "S").source:match "^@(.*/)lunode/node/modules%.lua$" or "")
+local INSTALLED = (debug.getinfo(1, "S").source:match "^@(.*/)lunode/node/code/modules%.lua$" or "")
   :gsub(".+", "%0?.lua;%0?/init.lua")
 
 ---Finds a module on the disk (text_file.finder) or in a release (node/release/files): in the usual places, or else with

@@ -12,7 +12,7 @@ local metadata = require "lunode.raft.storage.metadata"
 local msgpack = require "lunode.msgpack"
 local ownership = require "lunode.datadir.ownership"
 local releases = require "lunode.node.release"
-local rollouts = require "lunode.cli.rollout"
+local rollouts = require "lunode.cli.deploy.rollout"
 local stores = require "lunode.node.release.store"
 local task = require "lunode.task"
 

@@ -2,10 +2,10 @@
 
 local collections = require "lunode.collections"
 local files = require "lunode.command.files"
-local packs = require "lunode.cli.deploy_pack"
+local packs = require "lunode.cli.deploy.pack"
 local posix = require "lunode.posix"
 local release_files = require "lunode.node.release.files"
-local rollouts = require "lunode.cli.rollout"
+local rollouts = require "lunode.cli.deploy.rollout"
 local sorted = require "lunode.sorted"
 
 local M = {}
@@ -167,7 +167,7 @@ end
 ---Packs the release and describes it, or refuses the deploy. In a task.
 ---@param rollout lunode.cli.rollout
 ---@param request lunode.cli.deploy_request
----@param members table[]  those of cli/rollout
+---@param members table[]  those of cli/deploy/rollout
 ---@return lunode.node.release
 ---@return any needs  the modules that must be installed on the members
 function M.pack(rollout, request, members)

@@ -1,5 +1,5 @@
 -- Tracks the listeners, connections, timers and tasks that a script opens, so that the node can close them.
--- node/wrappers adds them to the set that node/ownership chooses.
+-- node/code/wrappers adds them to the set that node/code/ownership chooses.
 --
 -- A set ends in three steps. It is retired: its listeners, timers and background tasks stop. It drains: the handlers
 -- that are running finish, with its outgoing connections and with the timers and tasks that they have started. It is
@@ -7,12 +7,12 @@
 
 local collections = require "lunode.collections"
 local file_io = require "lunode.file_io"
-local global_changes = require "lunode.node.global_changes"
+local global_changes = require "lunode.node.code.global_changes"
 local hash = require "lunode.hash"
-local listeners = require "lunode.node.listeners"
+local listeners = require "lunode.node.code.listeners"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local ownership = require "lunode.node.ownership"
+local ownership = require "lunode.node.code.ownership"
 local rpc_handlers = require "lunode.rpc.handlers"
 local scheduler = require "lunode.task.scheduler"
 local task = require "lunode.task"
@@ -72,7 +72,7 @@ local caller, owners = ownership.caller, ownership.owners
 local in_use = {} ---@type lunode.node.resources[]  the sets of code that has opened something
 local used = setmetatable({}, WEAK_KEYS) ---@type table<table, lunode.node.resources[]>  by member
 
----Is called when the code of a set is rejected, or is replaced in a service. node/loader sets it.
+---Is called when the code of a set is rejected, or is replaced in a service. node/code/loader sets it.
 ---@type fun(set: lunode.node.resources)
 M.on_dismissed = function() end
 

@@ -1,4 +1,4 @@
--- Prepares the source of a chunk for the outer globals of node/loader, which are a proxy of _G. Global names and fields
+-- Prepares the source of a chunk for the outer globals of the loader, which are a proxy of _G. Global names and fields
 -- of `_ENV` work through a proxy, but `rawget`, `pairs`, `setmetatable` and `==` do not. So the chunk gets the real _G
 -- wherever it uses `_ENV` as a value, unless it has bound that name to a table of its own.
 

@@ -1,6 +1,6 @@
 -- Code that is checked or refused leaves the globals as they were. The histories of spec/workloads/releases cover the
 -- three usual forms on every kind of node.
-local global_changes = require "lunode.node.global_changes"
+local global_changes = require "lunode.node.code.global_changes"
 local lunode = require "spec.support.lunode"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"

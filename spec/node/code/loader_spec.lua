@@ -1,7 +1,7 @@
 -- A script's `require`, `package` and `load`, without a node. stock_lua_spec.lua compares them with Lua's.
-local loader = require "lunode.node.loader"
-local resources = require "lunode.node.resources"
-local scripts = require "lunode.node.script"
+local loader = require "lunode.node.code.loader"
+local resources = require "lunode.node.code.resources"
+local scripts = require "lunode.node.code.script"
 local tmp = require "lunode.test.tmp"
 
 -- Returns the globals of a version whose modules have these texts, and the version.
