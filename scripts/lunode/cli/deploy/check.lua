@@ -11,7 +11,6 @@ local messages = require "lunode.node.release.messages"
 local metadata = require "lunode.raft.storage.metadata"
 local msgpack = require "lunode.msgpack"
 local ownership = require "lunode.datadir.ownership"
-local releases = require "lunode.node.release"
 local rollouts = require "lunode.cli.deploy.rollout"
 local stores = require "lunode.node.release.store"
 local task = require "lunode.task"
@@ -23,38 +22,6 @@ local LOAD_SECONDS = 60 -- of CPU time
 local refuse = rollouts.refuse
 
 -- ---------------------------------------------------------------- the code
-
--- By kind. Each runs the top level of a release, closes what that has opened, and returns its error.
-local loaders = {}
-
-function loaders.kv(release)
-  require "lunode.kv"
-  local has_loaded
-  local err = require("lunode.kv.load_files").load({}, function()
-    has_loaded = true
-    return "discarded"
-  end, LOAD_SECONDS, release)
-  return not has_loaded and err or nil
-end
-
-function loaders.service(release)
-  local code, err = require("lunode.service.code").load(release.file, release.text, nil, "trial", release)
-  if code then
-    code.resources:discard()
-  end
-  return err
-end
-
-function loaders.node(release)
-  local function read(path)
-    return releases.script(release, path)
-  end
-  local code, err = require("lunode.node.custom.code").load(release.file, read, nil, LOAD_SECONDS)
-  if code then
-    code.resources:discard()
-  end
-  return err, code
-end
 
 -- The functions whose results may differ on a member, by library. The third searcher loads modules in C. A member that
 -- starts can run the loop, as `task.run` does, whereas this command is running it already.
@@ -79,7 +46,7 @@ local function is_local_error(err)
 end
 
 -- Loads a release as a member would. Also returns whether the script has depended on the environment of this process.
-local function load_observed(kind, release)
+local function load_observed(deployer, release)
   local replaced, has_probed = {}, false
   local function replace(library, name, value)
     replaced[#replaced + 1] = { library = library, name = name, value = rawget(library, name), substitute = value }
@@ -108,7 +75,7 @@ local function load_observed(kind, release)
     end
   end
   replace(_G, "arg", setmetatable({}, metatable))
-  local _, err, code = pcall(loaders[kind], release)
+  local _, err, code = pcall(deployer.load_stopped, release, LOAD_SECONDS)
   for _, one in ipairs(replaced) do
     if one.library == package.searchers then -- the script may have inserted another one
       one.name = collections.index_of(one.library, one.substitute) or one.name
@@ -119,10 +86,10 @@ local function load_observed(kind, release)
 end
 
 -- Outside of the task, as on a member.
-local function try_load(kind, release)
+local function try_load(deployer, release)
   local done = task.event()
   loop.defer(function()
-    done:resolve(load_observed(kind, release))
+    done:resolve(load_observed(deployer, release))
   end)
   return done:wait()
 end
@@ -133,12 +100,12 @@ end
 
 -- A committed release has loaded on the members, so its errors here are those of this process.
 local function load(rollout, member, release)
-  local err, code, is_dependent = try_load(member.kind, release)
+  local err, code, is_dependent = try_load(member.deployer, release)
   if not err then
     return code
   end
   local is_doubtful = is_dependent or rollout.is_rollback
-  if not is_doubtful and without_lines(err) ~= without_lines((try_load(member.kind, member.store.current))) then
+  if not is_doubtful and without_lines(err) ~= without_lines((try_load(member.deployer, member.store.current))) then
     refuse("%s does not load: %s", release.file, err)
   end
   rollout:warn(("%s does not load here, perhaps because it needs the members' environment or working "
@@ -193,7 +160,7 @@ end
 local function read_machines(members)
   local machines, failure = {}, nil
   for _, member in ipairs(members) do
-    local dir = member.dir .. "/raft"
+    local dir = member.dir .. member.deployer.raft_dir
     local identity = metadata.copied_row(dir, "identity")
     if identity then
       local ok, result = pcall(read_machine, member.label, dir, (msgpack.decode(identity)))
@@ -210,7 +177,7 @@ end
 
 -- The name may come from the members' environment.
 local function has_current_name(code, member)
-  local _, current = try_load(member.kind, member.store.current)
+  local _, current = try_load(member.deployer, member.store.current)
   return current ~= nil and current.name == code.name
 end
 
@@ -287,9 +254,9 @@ end
 ---@param members lunode.cli.stopped_member[]
 ---@param release lunode.node.release?
 function M.run(rollout, members, release)
-  local name = stores.name_of(release)
+  local name, deployer = stores.name_of(release), members[1].deployer
   local code = release and load(rollout, members[1], release)
-  if members[1].kind ~= "node" then
+  if deployer.applies_without_code or deployer.logged then -- the release cannot change the outcome of an entry
     return
   end
   local machines, failure = read_machines(members)

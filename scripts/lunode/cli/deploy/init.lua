@@ -5,6 +5,7 @@ local collections = require "lunode.collections"
 local consoles = require "lunode.cli.consoles"
 local contents = require "lunode.cli.deploy.contents"
 local files = require "lunode.command.files"
+local kinds = require "lunode.cli.deploy.kinds"
 local messages = require "lunode.node.release.messages"
 local releases = require "lunode.node.release"
 local rollouts = require "lunode.cli.deploy.rollout"
@@ -59,7 +60,6 @@ exit codes:
   130  interrupted; the message says whether anything was committed]]
 
 local SECONDS = 120
-local KINDS = { kv = "a key-value node", service = "a service", node = "a custom node" }
 
 local label, refuse = messages.label, rollouts.refuse
 
@@ -229,7 +229,7 @@ end
 local function fate_of_absent(self, peer, data)
   if self.is_dry_run then
     return "it was not checked"
-  elseif peer.switches_group or peer.passes then
+  elseif peer.deployer.logged or peer.passes then
     return "it gets the change from the other members when it returns"
   end
   return ("it %s, because members pass code only over links with a secret or certificates\ndeploy again when it runs: "
@@ -255,17 +255,6 @@ local function report(self, absent, data)
   end
 end
 
-local function may_be_service(release)
-  for _, texts in ipairs { { release.text }, release.modules, release.files } do
-    for _, text in pairs(texts) do -- in any order
-      if text:find("lunode.service", 1, true) then
-        return true
-      end
-    end
-  end
-  return false
-end
-
 -- Returns the release, or nil for the plain files, and the modules that must be installed.
 local function choose_release(rollout, given, request, members)
   if given.rollback then
@@ -276,9 +265,9 @@ local function choose_release(rollout, given, request, members)
   local release, needs = contents.pack(rollout, request, members)
   local defines = require("lunode.node.code.script").kind(release.text)
   for _, member in ipairs(members) do
-    local may_fit = member.kind == "node" or member.kind == "service" and may_be_service(release)
-    if defines and defines ~= member.kind and not may_fit then -- otherwise the returned value decides
-      refuse("%s defines %s, but %s is %s", release.file, KINDS[defines], member.label, KINDS[member.kind])
+    local own = member.deployer
+    if defines and defines ~= own.kind and not (own.may_define and own.may_define(release)) then
+      refuse("%s defines %s, but %s is %s", release.file, kinds.deployer(defines).title, member.label, own.title)
     end
   end
   return release, needs

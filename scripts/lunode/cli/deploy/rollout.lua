@@ -4,6 +4,7 @@
 local files = require "lunode.command.files"
 local interruptible = require "lunode.command.interruptible"
 local loop = require "lunode.loop"
+local kinds = require "lunode.cli.deploy.kinds"
 local messages = require "lunode.node.release.messages"
 local releases = require "lunode.node.release"
 local steps = require "lunode.node.release.steps"
@@ -138,6 +139,7 @@ function methods:connect(target)
     M.refuse("%s", fault)
   end
   local member = steps.complete_status(status or {})
+  member.deployer = kinds.deployer(member.kind)
   member.peer, member.label = peer, member.id or target.id
   member.is_remote = target.forward ~= nil
   self.members[#self.members + 1] = member
@@ -318,7 +320,7 @@ local function members_to_reload(self)
   local list, seen = {}, {}
   for _, member in ipairs(self.members) do
     local group = member.group or ""
-    if not member.switches_group then
+    if not member.deployer.logged then
       list[#list + 1] = member
     elseif not seen[group] then
       seen[group] = true
@@ -336,7 +338,7 @@ end
 -- version in all of them.
 local function reload_each(self)
   local list = members_to_reload(self)
-  local has_several_groups = list[2] and list[1].switches_group
+  local has_several_groups = list[2] and list[1].deployer.logged
   if self.is_dry_run or self.is_strict or has_several_groups then
     for _, member in ipairs(list) do
       local code = dry_run(self, member.peer)
@@ -573,7 +575,7 @@ end
 -- Whether a reload takes the steps of a deploy. A single switch is atomic by itself, and older members lack the steps.
 local function needs_steps(self)
   for _, member in ipairs(self.members) do
-    if member.switches_group or member.can_undo == nil then
+    if member.deployer.logged or member.can_undo == nil then
       return false
     end
   end
@@ -604,7 +606,7 @@ function methods:switch(bytes, needs)
   end
   local _, highest = M.find_newest(self.members)
   local generation, is_at_boundary = M.next_generation(highest), has_boundary(self)
-  if first.switches_group then
+  if first.deployer.logged then
     code = reload_each(self)
   elseif not self.is_dry_run then
     self.is_trying = first.can_undo

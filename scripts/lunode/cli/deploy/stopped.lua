@@ -3,6 +3,7 @@
 
 local files = require "lunode.command.files"
 local fs = require "lunode.fs"
+local kinds = require "lunode.cli.deploy.kinds"
 local messages = require "lunode.node.release.messages"
 local rollouts = require "lunode.cli.deploy.rollout"
 local stores = require "lunode.node.release.store"
@@ -14,6 +15,7 @@ local M = {}
 ---@field dir string
 ---@field store lunode.node.release_store
 ---@field kind string
+---@field deployer lunode.node.deployer
 ---@field committed string  this and the following are as in the status of a running member
 ---@field previous string?
 ---@field generation integer
@@ -29,13 +31,13 @@ local function open(target)
   end
   local dir = fs.absolute(given) -- the script's top level may change the working directory
   local store = stores.read(dir)
-  local is_custom = store.kind == "node"
-  local info = require("lunode.store").inspect(is_custom and dir .. "/store" or dir)
+  local deployer = kinds.deployer(store.kind)
+  local info = require("lunode.store").inspect(dir .. deployer.store_dir)
   if not (store.current and info) or info.locked then
     return nil
   end
   local disks = {}
-  for _, member in ipairs(require("lunode.raft.admin.guest").recorded_members(is_custom and dir .. "/raft" or dir)) do
+  for _, member in ipairs(require("lunode.raft.admin.guest").recorded_members(dir .. deployer.raft_dir)) do
     disks[#disks + 1] = member.disk
   end
   local tried, highest = stores.read_next(dir), store.generation
@@ -43,9 +45,9 @@ local function open(target)
     highest = math.max(highest, tried.generation > 0 and tried.generation or rollouts.next_generation(highest))
   end
   return {
-    label = target.id, dir = dir, store = store, kind = store.kind, committed = store.name, previous = store.previous,
-    generation = store.generation, highest = highest, kept = stores.names(store), cluster = disks,
-    has_unfinished = tried ~= nil and tried.name ~= store.name,
+    label = target.id, dir = dir, store = store, kind = store.kind, deployer = deployer, committed = store.name,
+    previous = store.previous, generation = store.generation, highest = highest, kept = stores.names(store),
+    cluster = disks, has_unfinished = tried ~= nil and tried.name ~= store.name,
   }
 end
 
@@ -69,7 +71,7 @@ local function place_of(members, name)
   if highest > newest.generation then -- another member may have committed the unfinished deploy
     return highest + 1, nil
   end
-  return newest.kind == "service" and 0 or highest + 1, stores.replaced_by(newest.store, name, newest.committed)
+  return newest.deployer.logged and 0 or highest + 1, stores.replaced_by(newest.store, name, newest.committed)
 end
 
 local function write(member, release, generation, previous)
@@ -86,11 +88,11 @@ end
 ---@param release lunode.node.release?
 ---@return integer code
 function M.deploy(rollout, members, release)
-  local is_service, is_dry_run = members[1].kind == "service", rollout.is_dry_run
+  local is_logged, is_dry_run = members[1].deployer.logged ~= nil, rollout.is_dry_run
   require("lunode.cli.deploy.check").run(rollout, members, release)
   rollout:begin_commit()
   local generation, previous = place_of(members, stores.name_of(release))
-  local outcome = is_service and "keep that for the next deploy" or "start with that"
+  local outcome = is_logged and "keep that for the next deploy" or "start with that"
   for _, member in ipairs(members) do
     local err = not is_dry_run and write(member, release, generation, previous)
     if err then
@@ -99,10 +101,10 @@ function M.deploy(rollout, members, release)
     print(("%s is stopped, so it has not tried %s; it %s %s"):format(member.label,
       messages.label(stores.name_of(release)), is_dry_run and "would" or "will", outcome))
   end
-  if is_service and not is_dry_run then
+  if is_logged and not is_dry_run then
     return files.complain(("the members will start with the old code, which is in the service's log; start them, and "
       .. "run `%s`"):format(messages.catch_up(stores.name_of(release))), rollouts.EXIT_UNKNOWN)
-  elseif not is_service and members[1].cluster[1] then
+  elseif not is_logged and members[1].cluster[1] then
     print("with a cluster secret or certificates, the other members of the cluster then switch to it too, without a "
       .. "trial, unless they have a later deploy or cannot run it")
   end

@@ -172,7 +172,7 @@ function M.open(member)
   end
   if runtime.driver then
     runtime.driver:answer_guests(function(question)
-      return startup.answer(member.store, member.settings.cluster, question)
+      return startup.answer(member.deployer, member.store, member.settings.cluster, question)
     end)
   end
   return self
