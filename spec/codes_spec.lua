@@ -59,6 +59,7 @@ describe("the catalogue of error codes", function()
       collect(path, text)
     end
     used.EAFNOSUPPORT, used.EALREADY = "core/net/udp.c", "core/net/tcp_stream_tls.c" -- as errno values
+    used.ECONNABORTED = "bindings/io/loop.c"
     for code, path in pairs(used) do
       wrong[code] = not codes.of[code][1] and "add it to lunode.codes; it is in " .. path or nil
     end
