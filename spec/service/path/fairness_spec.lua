@@ -50,8 +50,9 @@ local SERVICE = [[return require("lunode.service").define { name = "app",
   read = { read = function(_, seconds) compute(seconds) return 0 end } }]]
 
 -- Runs `fn(connect, task)` on a client.
-local function run(fn)
+local function run(fn, on_load)
   local world, addresses, is_done = sim.new { seed = 1, trace = 0 }, {}, false
+  world:on_load(on_load or function() end)
   queues.computing_service(world, SERVICE, 3)
   world:run(1.5)
   for _, id in ipairs { "n1", "n2", "n3" } do
@@ -87,6 +88,28 @@ for _, case in ipairs {
     end)
   end)
 end
+
+it("the turns continue after the member was descheduled while it sorted its queue", function()
+  local pauses = 0
+  local function pause_once(node, name, module)
+    if name == "lunode.service.path.fairness" then
+      local interleave = module.interleave
+      function module.interleave(...)
+        node.loop.lag, pauses, module.interleave = node.loop.lag + 0.05, pauses + 1, interleave
+        return interleave(...)
+      end
+    end
+  end
+  run(function(connect, task)
+    local batch = connect "leader"
+    for _ = 1, 100 do
+      task.spawn(batch.call, batch, "write", { 0.02 })
+    end
+    task.sleep(0.4)
+    assert.equal(1, pauses)
+    assert(connect("leader"):call("write", { 0 }, { timeout = 0.5 }))
+  end, pause_once)
+end)
 
 for _, role in ipairs { "leader", "follower" } do
   it("a client that closes without waiting finds its order on a new connection to a " .. role, function()
