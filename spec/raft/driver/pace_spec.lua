@@ -170,3 +170,19 @@ it("the members probe each other only after a doubt", function()
   world:run(10)
   assert.equal(0, probes)
 end)
+
+it("the proposals that wait behind a replaced leader's link do not cause refusals", function()
+  c = clusters.start { kind = "machine" }
+  world, first = c.world, c:leader()
+  local followers = c:others(first)
+  local calls = c:client("client", { followers[1] })
+  world:fault { kind = "bandwidth", nodes = first, bandwidth = 8000 }
+  assert(world:run_until(function() return c:leader() and c:leader() ~= first end, 25))
+  assert(calls[#calls - 2].err or calls[#calls - 3].err, "the link is not overloaded")
+  world:run(0.5)
+  local count = #calls
+  world:run(3)
+  for i = count + 1, #calls do
+    assert.is_nil(calls[i].err)
+  end
+end)

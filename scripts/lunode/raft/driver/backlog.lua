@@ -14,23 +14,32 @@ local MIN_BACKLOG = 8 -- proposals
 local DELAY = 1 / 2 -- of a timeout: the delay that proposals have under overload
 local ENTRY = require("lunode.raft.driver.requests").ENTRY
 
----@alias lunode.raft.propose fun(payload: any, fn: function?, context: any, prefix: string?): any, any, any
+---The proposals of one term. Those for an earlier leader may still wait on its slow link, but delay no new ones.
+---@class lunode.raft.backlog_queue
+---@field term integer
+---@field congestion lunode.rpc.congestion
+---@field pending integer
+---@field bytes integer  of the pending proposals
+---@field done integer  bytes of those that have ended
 
 ---@class lunode.raft.backlog
----@field private submit lunode.raft.propose
----@field private congestion lunode.rpc.congestion
----@field private pending integer
----@field private bytes integer  of the pending proposals
----@field private done integer  bytes of those that have ended
+---@field private driver lunode.raft.driver
+---@field private queue lunode.raft.backlog_queue?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.backlog" }
 
----@param submit lunode.raft.propose
+---@param driver lunode.raft.driver
 ---@return lunode.raft.backlog
-function M.new(submit)
-  return setmetatable({
-    submit = submit, congestion = congestion.new(DELAY), pending = 0, bytes = 0, done = 0,
-  }, metatable)
+function M.new(driver)
+  return setmetatable({ driver = driver, queue = nil }, metatable)
+end
+
+local function current_queue(self)
+  local term = self.driver:term()
+  if not self.queue or self.queue.term ~= term then
+    self.queue = { term = term, congestion = congestion.new(DELAY), pending = 0, bytes = 0, done = 0 }
+  end
+  return self.queue
 end
 
 ---As the driver's `propose` without a callback.
@@ -42,20 +51,21 @@ function methods:propose(payload, context, prefix)
   local current = scheduler.current()
   local deadline = current and current.scope and current.scope.deadline or math.huge
   if deadline == math.huge then
-    return self.submit(payload, nil, context, prefix)
+    return self.driver:propose(payload, nil, context, prefix)
   end
   scheduler.check_wait()
-  if self.congestion:refuses(self.done, self.bytes, deadline - loop.clock(), self.pending < MIN_BACKLOG) then
+  local queue = current_queue(self)
+  if queue.congestion:refuses(queue.done, queue.bytes, deadline - loop.clock(), queue.pending < MIN_BACKLOG) then
     task.sleep(0) -- the caller may retry in a loop
-    return nil, errors.definite("EBUSY", ("%d proposals are waiting, so this one would time out"):format(self.pending))
+    return nil, errors.definite("EBUSY", ("%d proposals are waiting, so this one would time out"):format(queue.pending))
   end
   local event, bytes = task.event(), 0
-  self.submit(payload, function(result, err, code)
-    self.pending, self.bytes, self.done = self.pending - 1, self.bytes - bytes, self.done + bytes
+  self.driver:propose(payload, function(result, err, code)
+    queue.pending, queue.bytes, queue.done = queue.pending - 1, queue.bytes - bytes, queue.done + bytes
     event:resolve(result, err, code)
   end, context, prefix)
   bytes = ENTRY + (type(payload) == "string" and #payload or table_machine.last_size)
-  self.pending, self.bytes = self.pending + 1, self.bytes + bytes
+  queue.pending, queue.bytes = queue.pending + 1, queue.bytes + bytes
   local result, err, code = event:wait()
   if code then
     return nil, err, code
