@@ -42,6 +42,7 @@ static int open_loop(int process, struct ln_loop **out) {
     list_init(&loop->deferred);
     list_init(&loop->deliver);
     list_init(&loop->flush);
+    list_init(&loop->after_flush);
     list_init(&loop->closing);
     list_init(&loop->last);
     loop->hooks.prev = loop->hooks.next = &loop->hooks;
@@ -146,6 +147,10 @@ void ln_loop_deliver(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn, siz
 
 void ln_loop_flush(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn) {
     enqueue(loop, &loop->flush, job, fn);
+}
+
+void ln_loop_after_flush(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn) {
+    enqueue(loop, &loop->after_flush, job, fn);
 }
 
 void ln_loop_closing(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn) {
@@ -354,6 +359,7 @@ static inline int run_phase(struct ln_loop *loop, int phase, int64_t max_wait) {
         break;
     case FLUSH:
         run_jobs(&loop->flush);
+        run_jobs(&loop->after_flush);
         break;
     default:
         run_jobs(&loop->closing);

@@ -8,7 +8,8 @@
  *   4. deliver: jobs that hand on what was read
  *   5. completions from threads: asyncs that were posted
  *   6. before_sleep hooks
- *   7. flush: jobs that send buffered output
+ *   7. flush: jobs that send buffered output; then after_flush: jobs whose callbacks may buffer
+ *      more, which must not leave before the next iteration's hooks
  *   8. closing: jobs that free; the only place where an object's memory goes
  *   9. last: jobs that need all callbacks of the iteration to have run
  *
@@ -144,6 +145,8 @@ void ln_loop_defer(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn);
  * taken, the jobs so far run before the next socket's callback. */
 void ln_loop_deliver(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn, size_t taken);
 void ln_loop_flush(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn);
+/* Only inside of a flush job. */
+void ln_loop_after_flush(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn);
 void ln_loop_closing(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn);
 void ln_loop_last(struct ln_loop *loop, struct ln_job *job, ln_job_fn fn);
 void ln_job_cancel(struct ln_job *job);

@@ -32,9 +32,9 @@ struct ln_loop {
     struct slot *slots; /* from 1 */
     uint32_t slot_count, slot_cap, free_slot;
 
-    struct ln_job deferred, deliver, flush, closing, last; /* list heads */
-    struct ln_hook hooks;                                  /* list head */
-    struct ln_hook *next_hook;                             /* of the walk under way */
+    struct ln_job deferred, deliver, flush, after_flush, closing, last; /* list heads */
+    struct ln_hook hooks;                                               /* list head */
+    struct ln_hook *next_hook;                                          /* of the walk under way */
 
     struct ln_io async_io;
     struct ln_async asyncs; /* list head */

@@ -81,6 +81,45 @@ describe("a before_sleep hook that raises", function()
   end
 end)
 
+describe_both("a group commit", function(world)
+  it("precedes what on_writable writes to another connection", function()
+    local conns, marks, early = {}, {}, 0
+    local hook = world.loop.before_sleep(function()
+      for conn, size in pairs(marks) do
+        early = early + math.max(0, conn:stats().bytes_written - size)
+      end
+      marks = {}
+    end)
+    local function write(conn)
+      marks[conn] = marks[conn] or conn:stats().bytes_written + conn:stats().queued
+      conn:write "OK"
+    end
+    local server = assert(world.tcp_server.listen(world.address, 0, { high = 1, low = 1,
+      on_connect = function(conn) table.insert(conns, conn) end,
+      on_writable = function(conn)
+        if conn == conns[1] then write(conns[2]) end
+      end,
+    }))
+    local _, port = server:sock()
+    local received, clients = 0, {}
+    for i = 1, 2 do
+      clients[i] = world.tcp_client.connect(world.address, port, {
+        on_read = function(_, data) received = received + #data end,
+      })
+    end
+    world:till(function() return conns[2] end)
+    world.loop.defer(function()
+      write(conns[1])
+      write(conns[2])
+    end)
+    world:till(function() return received == 6 end)
+    for _, object in ipairs { hook, server, clients[1], clients[2], conns[1], conns[2] } do
+      object:close()
+    end
+    assert.equal(0, early)
+  end)
+end)
+
 describe("uncommitted writes", function()
   local function script(ending, options)
     local text = 'local db = assert(require("lunode.store").open("data", %s)) db:put("a", "1")\n%s'
