@@ -34,6 +34,8 @@ local CHANGE_PATIENCE = 10
 ---  saves the state before that entry, or raises an error. The member stops, unless the result is true
 ---@field origin? fun(): string?  the release of the code that is calling `propose`
 ---@field accepts? fun(origin: string): boolean  whether a leader may log a proposal of that release now
+---@field takes_earlier? fun(name: string, has_boundary: boolean?): boolean?  whether the release that a leader is about
+---  to log may get the commands of the one that it replaces
 ---@field may_apply? fun(version: integer): boolean  whether the machine's code is right for the next command
 ---@field holds_proposals? fun(): boolean?  whether a leader keeps proposals out of its log for now
 ---@field before_role? fun()  called when the role changes, before any pending request ends

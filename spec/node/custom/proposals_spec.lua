@@ -4,6 +4,7 @@ local apps = require "spec.workloads.releases.apps"
 local histories = require "spec.workloads.releases.histories"
 local operators = require "spec.workloads.releases.operator"
 local sim = require "lunode.sim"
+local sorted = require "lunode.sorted"
 
 local APPLIED, REFUSED = { true, true, true }, { "ECANCELED", "ECANCELED", "ECANCELED" }
 
@@ -65,6 +66,21 @@ describe("a proposal of replaced code", function()
     assert.same(APPLIED, propose_across(function() deploy(second) end))
     deploy(nil, "--rollback")
     assert.same(APPLIED, propose_across(function() deploy(second) end))
+  end)
+
+  it("is applied or refused as the leader decides, whichever member asks for the commit", function()
+    local asked = {}
+    for _, member in ipairs(members) do
+      local admin = run.runtimes[member.node].driver:get_admin()
+      local change = admin.change
+      function admin.change(_, wanted, fn) -- a member of 0.9.0 sends these fields, and a leader warns of others
+        asked[table.concat(sorted.keys(wanted), " ")] = true
+        return change(admin, wanted, fn)
+      end
+    end
+    assert.same(APPLIED, propose_across(function() deploy(second) end))
+    assert.same(REFUSED, propose_across(function() deploy(nil, "--rollback") end))
+    assert.same({ ["generation has_boundary id kind"] = true }, asked)
   end)
 
   it("is refused after each way back to older code", function()

@@ -118,13 +118,15 @@ function methods:accepts(origin)
   return origin == store.name and is_newer(store, logged) and not (logged and store.has_boundary)
 end
 
----Whether the release of this deploy may get the commands of the one that it replaces.
----@param deploy lunode.raft.release
+---Whether a release that this member, which leads, is about to log may get the commands of the one that it replaces.
+---A leader that the command has not reached cannot tell a deploy from a rollback, and so assumes a rollback.
+---@param name string
+---@param has_boundary boolean?
 ---@return boolean
-function methods:takes_earlier_commands(deploy)
+function methods:takes_earlier_commands(name, has_boundary)
   local staged = self.member.staged
-  local is_forward = staged ~= nil and not staged.is_rollback and deploy.name ~= releases.FILES
-  return is_forward or not deploy.has_boundary
+  local is_forward = staged ~= nil and staged.name == name and not staged.is_rollback and name ~= releases.FILES
+  return is_forward or not has_boundary
 end
 
 ---Whether this member, which leads, keeps proposals out of the log until that names the new release.
