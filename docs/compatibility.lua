@@ -125,12 +125,12 @@ done
 
 Then [import its data](guide/import.md). Specs run these clients and applications:
 
-| client or application | topology | spec |
-|---|---|---|
-| redis-py, hiredis, ioredis, node-redis, redis-benchmark, BullMQ, RQ | standalone | `kv/libraries_spec.lua` |
-| redis-py, ioredis, node-redis, BullMQ, RQ | cluster, through a failover | `kv/cluster/libraries_spec.lua` |
-| socket.io's Redis adapter, with node-redis and ioredis | cluster, on all members | `kv/cluster/libraries_spec.lua` |
-| RQ, Sidekiq | three shards with `--cross-slot yes` | `kv/groups/job_queues_spec.lua` |]]
+| client or application | topology |
+|---|---|
+| redis-py, hiredis, ioredis, node-redis, redis-benchmark, BullMQ, RQ | standalone |
+| redis-py, ioredis, node-redis, BullMQ, RQ | cluster, through a failover |
+| socket.io's Redis adapter, with node-redis and ioredis | cluster, on all members |
+| RQ, Sidekiq | three shards with `--cross-slot yes` |]]
 
 local GENERAL = [[
 - **Version.** A node reports Redis 7.4.0 and has its commands and options, without modules. It follows 7.0 in details
