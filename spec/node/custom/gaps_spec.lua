@@ -8,6 +8,7 @@ local SCRIPT = [[return require("lunode.node").define { name = "stream", start =
   local function note(name)
     return function(id) if id ~= self.id then table.insert(events, name .. " " .. id) end end
   end
+  %s
   self.peers:listen {
     on_connect = note "connect",
     on_close = note "close",
@@ -26,15 +27,24 @@ local SCRIPT = [[return require("lunode.node").define { name = "stream", start =
   end, 0.05)
 end }]]
 
-local function start(world)
-  return world:cluster(tmp.write(tmp.dir() .. "/stream.lua", SCRIPT), 2)
+local function start(world, statement)
+  return world:cluster(tmp.write(tmp.dir() .. "/stream.lua", SCRIPT:format(statement or "")), 2)
 end
 
 sim_it("on_gap precedes each value that follows lost ones", { streams = true, strict = true }, function(world)
   local cluster = start(world)
-  world:explore { duration = 8, kinds = { "split", "one_way", "reset" } }
+  world:explore { duration = 8, kinds = { "split", "one_way", "reset", "kill" } }
   world:sometimes("values are lost", function() return cluster:get "n2" and cluster:get("n2").state.has_lost end)
   world:run(10)
+end)
+
+sim_it("on_gap announces a discovered member that was forgotten", { seeds = 1 }, function(world)
+  local cluster = start(world, 'self.peers:discover("stream", { "stream.test:7001" })')
+  world.net:name("stream.test", cluster.ids)
+  world:run(3)
+  world:partition { isolate = "n1", duration = 60 }
+  world:run(60)
+  world:eventually("a value follows the lost ones", function() return cluster:get("n2").state.has_lost end)
 end)
 
 sim_it("on_gap does not wait for a value, and adds no other callback", { seeds = 1 }, function(world)
@@ -47,6 +57,6 @@ sim_it("on_gap does not wait for a value, and adds no other callback", { seeds =
     end
   end
   world:run(3)
-  assert.same({ "connect n1", "gap n1" }, cluster:get("n2").state.events)
-  assert.same({ "connect n2", "close n2", "connect n2" }, cluster:get("n1").state.events)
+  assert.same({ "connect n1", "gap n1", "gap n1" }, cluster:get("n2").state.events)
+  assert.same({ "connect n2", "gap n2", "close n2", "connect n2" }, cluster:get("n1").state.events)
 end)

@@ -37,8 +37,8 @@ end
 ---@field on_read? fun(id: string, value: any)  called with each value that a member has written, in order
 ---@field on_writable? fun(id: string)  called when the queue has drained after `write` returned false
 ---@field on_close? fun(id: string)  the connection is lost, and the last values written may be lost with it
----@field on_gap? fun(id: string)  that member has connected again, so values that it wrote may be missing; called
----  before its next value
+---@field on_gap? fun(id: string)  that member has opened a connection to this one, so its earlier values may be
+---  missing; called before its next value
 ---@field on_members? fun(ids: string[], previous: string[])  called when the member list has changed
 
 ---The options of a call to other members.
