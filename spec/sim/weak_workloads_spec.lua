@@ -103,6 +103,15 @@ it("a running member must answer the final reads", function()
     violation("eventual_set", 2, "hides", 1))
 end)
 
+it("the report of calls that never succeed shows the message of a protocol's error", function()
+  local world = require("lunode.sim").new()
+  world:node("n1", function() require("lunode.loop").timer(1000, print) end)
+  local workload = world:workload({ "n1:7000" }, "register", { clients = 1, rate = 1, protocol = function()
+    return nil, { message = "no backup", definite = true }
+  end })
+  assert.error_matches(function() workload:check() end, "its last error: no backup$")
+end)
+
 it("the report of a lost write says whether the test has left a partition active", function()
   local workload, world = start("broadcast", 2, { bug = "drops" }, { rate = 20 })
   world:run(1)

@@ -25,6 +25,13 @@ function M.describe(err)
   return ("(error object is a %s value)"):format(type(err))
 end
 
+---The error that a client's call has returned, as text. A spec's protocol may return a plain table with a `message`.
+---@param err any
+---@return string
+function M.of_call(err)
+  return tostring(type(err) == "table" and not getmetatable(err) and err.message or err)
+end
+
 -- As Lua's own functions count when they are called as methods.
 local function count_as_method(text)
   return (text:gsub("^bad argument #(%d+) to ('[^']*') ", function(position, name)

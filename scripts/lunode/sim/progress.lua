@@ -1,6 +1,7 @@
 -- The option `progress` of a workload: writes must succeed while a majority of the members is up and connected.
 
 local collections = require "lunode.collections"
+local errors = require "lunode.sim.errors"
 local kinds = require "lunode.sim.kinds"
 
 local M = {}
@@ -92,7 +93,7 @@ function M.require(world, plan, seconds)
       majority, disturbances, stable_since = found, count, world.now
     elseif world.now > math.max(stable_since, plan.written_at) + seconds then
       error(("%s does not succeed within %g s although a majority is connected\nthe majority: %s; the last error: %s")
-        :format(plan.model.write, seconds, majority, tostring(plan.errors[plan.model.write] or "none")), 0)
+        :format(plan.model.write, seconds, majority, errors.of_call(plan.errors[plan.model.write] or "none")), 0)
     elseif world.now > stable_since + seconds and not plan.is_whole() then
       plan.endured_at = world.now
       plan.has_long_fault = plan.has_long_fault or not plan.is_taking_down
