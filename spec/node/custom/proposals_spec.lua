@@ -111,6 +111,53 @@ describe("a proposal of replaced code", function()
   end)
 end)
 
+describe("a proposal that a handler has left to other code", function()
+  local LATER = [[
+local task, loop, rpc = require "lunode.task", require "lunode.loop", require "lunode.rpc"
+local ways = {}
+function ways.task(_, fn) task.spawn(function() task.sleep(0.8) fn() end) end
+function ways.timer(_, fn) loop.timer(0.8, fn) end
+function ways.read(_, fn) task.sleep(0.8) raft:read(fn) end
+function ways.peer(_, fn) rpc.peer "client:7000":call("wait", {}, { callback = fn }) end
+function ways.connection(ctx, fn) ctx.conn:call("wait", {}, { callback = fn }) end
+function ways.hook(_, fn)
+  local hook
+  task.sleep(0.8)
+  hook = loop.before_sleep(function() hook:close() fn() end)
+end
+function methods.later(ctx, way)
+  local done = task.event()
+  ways[way](ctx, function()
+    raft:propose(msgpack.encode { "put", "b", "new" }, function(_, err) done:resolve(err and err.code or "applied") end)
+  end)
+  return done:wait()
+end
+rpc.serve("0.0.0.0:7002", methods) ]]
+
+  it("is refused after a rollback", function()
+    start()
+    local files = apps.files(run.kind, run:new_app())
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("self:serve", LATER .. "%0")
+    assert.equal(0, (finish(begin_deploy(files))))
+    local task, rpc = run.client:require "lunode.task", run.client:require "lunode.rpc"
+    local served, expected, outcomes = { wait = function() task.sleep(0.8) end }, {}, {}
+    task.spawn(rpc.serve, "0.0.0.0:7000", served)
+    for _, address in ipairs { "n1:7000", "n1:7002" } do
+      for _, way in ipairs { "task", "timer", "read", "peer", "connection", "hook" } do
+        expected[address .. " " .. way] = "ECANCELED"
+        task.spawn(function()
+          outcomes[address .. " " .. way] = rpc.peer(address, { methods = served }):call("later", { way })
+        end)
+      end
+    end
+    world:run(0.05)
+    deploy(nil, "--rollback")
+    assert.same({}, outcomes)
+    world:run(2)
+    assert.same(expected, outcomes)
+  end)
+end)
+
 describe("a proposal of code on trial", function()
   local function with_proposal(app, statement)
     local files = apps.files(run.kind, app)

@@ -156,6 +156,15 @@ local function own_callbacks(set, object, ...)
   return object, ...
 end
 
+---The same for the calls that a script makes on the connections of an RPC server.
+---@param set lunode.node.resources  of any version of the script
+---@param server any  with the `settings` of its connections
+---@return any server, any ...
+function M.own_connections(set, server, ...)
+  own_callbacks(set, server and server.settings)
+  return server, ...
+end
+
 local function owning_client(set, ...)
   return own_callbacks(set, client(set, ...))
 end
@@ -166,6 +175,14 @@ end
 
 local function callback(set, fn, ...)
   return set:add(release, fn(...))
+end
+
+local function hook(set, fn, on_event, ...)
+  return callback(set, fn, ownership.bind(set, on_event), ...)
+end
+
+local function signal(set, fn, name, on_signal, ...)
+  return callback(set, fn, name, ownership.bind(set, on_signal), ...)
 end
 
 -- Closing a timer is not enough, because `again` restarts it, and because its callback may set the next one.
@@ -320,7 +337,7 @@ local WRAPPERS = {
   ["lunode.file"] = { read = read_file, list = list_directory, write = outside },
   ["lunode.process"] = { run = outside, start = outside },
   ["lunode.etcd"] = { connect = owning_client },
-  ["lunode.loop"] = { timer = timer, defer = defer, before_sleep = callback, signal = callback },
+  ["lunode.loop"] = { timer = timer, defer = defer, before_sleep = hook, signal = signal },
   ["lunode.metrics"] = { collect = collectors.add },
   ["lunode.readiness"] = { hold = hold_readiness },
   ["lunode.redis"] = { connect = owning_client },
@@ -360,7 +377,8 @@ local WRAPPERS = {
     peer = owning_client,
     serve = function(set, fn, address, served, options)
       set.served[served or set] = true
-      return listen_on_address(set, stop_listening, fn, address, served, bind_callbacks(set, options))
+      return M.own_connections(set,
+        listen_on_address(set, stop_listening, fn, address, served, bind_callbacks(set, options)))
     end,
   },
   ["lunode.task"] = {
