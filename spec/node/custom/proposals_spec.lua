@@ -111,7 +111,7 @@ describe("a proposal of replaced code", function()
   end)
 end)
 
-describe("a proposal that a handler has left to other code", function()
+describe("a proposal outside of a handler of self:serve", function()
   local LATER = [[
 local task, loop, rpc = require "lunode.task", require "lunode.loop", require "lunode.rpc"
 local ways = {}
@@ -120,6 +120,7 @@ function ways.timer(_, fn) loop.timer(0.8, fn) end
 function ways.read(_, fn) task.sleep(0.8) raft:read(fn) end
 function ways.peer(_, fn) rpc.peer "client:7000":call("wait", {}, { callback = fn }) end
 function ways.connection(ctx, fn) ctx.conn:call("wait", {}, { callback = fn }) end
+function ways.method(_, fn) rpc.peer("client:7000", { methods = { back = fn } }):call("call_back", {}) end
 function ways.hook(_, fn)
   local hook
   task.sleep(0.8)
@@ -133,17 +134,42 @@ function methods.later(ctx, way)
   return done:wait()
 end
 rpc.serve("0.0.0.0:7002", methods) ]]
+  local task, rpc
 
-  it("is refused after a rollback", function()
+  before_each(function()
     start()
     local files = apps.files(run.kind, run:new_app())
     files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("self:serve", LATER .. "%0")
     assert.equal(0, (finish(begin_deploy(files))))
-    local task, rpc = run.client:require "lunode.task", run.client:require "lunode.rpc"
-    local served, expected, outcomes = { wait = function() task.sleep(0.8) end }, {}, {}
+    task, rpc = run.client:require "lunode.task", run.client:require "lunode.rpc"
+  end)
+
+  it("is refused if its request reaches the server of code that was rolled back", function()
+    local peer, outcome
+    task.spawn(function()
+      peer = rpc.peer "n1:7002"
+      peer:call("late_get", { "b", 2 }) -- keeps that server's connections open
+    end)
+    world:run(0.05)
+    deploy(nil, "--rollback")
+    task.spawn(function()
+      local _, err = peer:call("append", { "b", " " })
+      outcome = err and err.code or "applied"
+    end)
+    assert(world:run_until(function() return outcome end))
+    assert.equal("ECANCELED", outcome)
+  end)
+
+  it("is refused after a rollback, also in a task or a callback", function()
+    local served, expected, outcomes = {}, {}, {}
+    function served.wait() task.sleep(0.8) end
+    function served.call_back(ctx)
+      task.sleep(0.8)
+      ctx.conn:call("back", {})
+    end
     task.spawn(rpc.serve, "0.0.0.0:7000", served)
     for _, address in ipairs { "n1:7000", "n1:7002" } do
-      for _, way in ipairs { "task", "timer", "read", "peer", "connection", "hook" } do
+      for _, way in ipairs { "task", "timer", "read", "peer", "connection", "method", "hook" } do
         expected[address .. " " .. way] = "ECANCELED"
         task.spawn(function()
           outcomes[address .. " " .. way] = rpc.peer(address, { methods = served }):call("later", { way })

@@ -10,6 +10,9 @@ local M = {}
 ---The sets of tasks, of the RPC requests that were running at a reload, and of timers that have changed sets.
 M.owners = setmetatable({}, { __mode = "k" }) ---@type table<any, lunode.node.resources>
 
+---The set that has last given a table of methods to an RPC server or to `rpc.peer`.
+M.method_owners = setmetatable({}, { __mode = "kv" }) ---@type table<table, lunode.node.resources>
+
 -- The set whose bound function is running, by task; under false outside of tasks.
 local calling = setmetatable({}, { __mode = "k" }) ---@type table<lunode.task|false, lunode.node.resources>
 
@@ -50,6 +53,13 @@ function M.bind(set, fn)
   end or fn
 end
 
+---Notes that an RPC server calls the code of a set.
+---@param set lunode.node.resources
+---@param methods table  of that server
+function M.serve(set, methods)
+  set.served[methods], M.method_owners[methods] = true, set
+end
+
 ---The owner of what is opened now. The callbacks of listeners are not bound, because that would slow down each message,
 ---so a caller belongs to the running version unless it is known to be another's.
 ---@param set lunode.node.resources  of the version whose modules the caller uses
@@ -60,8 +70,8 @@ function M.find(set)
   if known or caller and not set.is_whole then
     return known
   end
-  local served = caller and caller.conn and caller.conn.methods -- an old RPC server keeps its connections for a while
-  return set.served[served] and not running.served[served] and set or running
+  local served = caller and caller.conn and caller.conn.methods -- old code keeps its RPC connections for a while
+  return not running.served[served] and M.method_owners[served] or running
 end
 
 return M

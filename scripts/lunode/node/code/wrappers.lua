@@ -374,9 +374,14 @@ local WRAPPERS = {
     end,
   },
   ["lunode.rpc"] = {
-    peer = owning_client,
+    peer = function(set, fn, address, options, ...)
+      if type(options) == "table" and type(options.methods) == "table" then
+        ownership.method_owners[options.methods] = set
+      end
+      return owning_client(set, fn, address, options, ...)
+    end,
     serve = function(set, fn, address, served, options)
-      set.served[served or set] = true
+      ownership.serve(set, served or set)
       return M.own_connections(set,
         listen_on_address(set, stop_listening, fn, address, served, bind_callbacks(set, options)))
     end,
