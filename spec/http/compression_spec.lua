@@ -99,6 +99,27 @@ describe_both("compression", function(world)
     end
   end)
 
+  it("leaves a handler's own weak ETag in If-Match, in a new process and beside strong ETags", function()
+    local weak, strong = documents('W/"%d"', rawequal), documents('"%d"', rawequal)
+    local function mixed(request)
+      return (request.params.size == "2000" and weak or strong)(request)
+    end
+    for _, earlier in ipairs { {}, { "/2000", "/3000" } } do
+      with_server({ ["ANY /:size"] = mixed }, true, function(client)
+        for _, path in ipairs(earlier) do
+          assert(client:get(path))
+        end
+        assert.equal(200, client:get("/2000", { headers = { ["If-Match"] = 'W/"1"' } }).status)
+      end)
+    end
+  end)
+
+  it("honours a weakened ETag in the first conditional GET", function()
+    with_server(routes(), true, function(client)
+      assert.equal(304, client:get("/list/2000", { headers = { ["If-None-Match"] = 'W/"1"' } }).status)
+    end)
+  end)
+
   local function streaming(produce)
     return { ["GET /"] = function() return produce, 200, { ["Content-Type"] = "text/csv" } end }
   end

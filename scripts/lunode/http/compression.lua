@@ -1,7 +1,7 @@
 -- Compresses the responses of a server that has the option `compress` (RFC 9110, sections 8.4 and 12.5.3).
 --
--- A strong ETag promises the same bytes, so a compressed response gets a weak one. Handlers do not see that: the ETags
--- in a request's conditions get their strong form back.
+-- A strong ETag promises the same bytes, so a compressed response gets a weak one. The ETags in a request's conditions
+-- get their strong form back, once the route is known to have no weak ETags of its own.
 
 local compress = require "lunode.compress"
 local exchanges = require "lunode.http.exchange"
@@ -19,13 +19,13 @@ local ABOUT_BYTES = { "content-digest", "content-encoding", "content-md5", "cont
 local FASTEST = { level = 1 } -- compression blocks the event loop
 
 ---@class lunode.http.compression
----@field private has_weak_etags table<string, boolean>  by the path of a route: whether its own latest ETag was weak
+---@field private has_strong_etags table<string, boolean>  by the path of a route: whether all its ETags were strong
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.http.compression" }
 
 ---@return lunode.http.compression
 function M.new()
-  return setmetatable({ has_weak_etags = {} }, metatable)
+  return setmetatable({ has_strong_etags = {} }, metatable)
 end
 
 -- An event stream is left out: each of its idle clients would hold a compressor of 256 KiB.
@@ -105,7 +105,7 @@ function methods:restore_etags(request, route)
   local headers = request.headers
   local cached = headers["if-none-match"]
   for _, name in ipairs(CONDITIONS) do
-    if headers[name] and not self.has_weak_etags[path_of(route)] then
+    if headers[name] and self.has_strong_etags[path_of(route)] then
       headers[name] = headers[name]:gsub("%f[^\0%s,]W/", "")
     end
   end
@@ -124,8 +124,8 @@ function methods:apply(request, route, cached, body, status, headers)
   exchanges.check_status(status)
   local given, streams = wire.add_headers({}, headers or {}), type(body) == "function"
   local is_weak = given.etag and given.etag:find "^W/" ~= nil
-  if given.etag then
-    self.has_weak_etags[path_of(route)] = is_weak
+  if given.etag and self.has_strong_etags[path_of(route)] ~= false then
+    self.has_strong_etags[path_of(route)] = not is_weak
   end
   local bytes, kind
   if not streams then
@@ -154,9 +154,8 @@ function methods:apply(request, route, cached, body, status, headers)
     etag = "W/" .. etag
     own.ETag = etag
   end
-  -- The handler has not seen the client's ETag as it was sent, so its own comparison may have missed it.
-  if (status or 200) == 200 and READS[request.method] and cached ~= request.headers["if-none-match"]
-    and has_etag(cached, etag) then
+  local may_have_missed = not is_weak or cached ~= request.headers["if-none-match"] -- the handler's own comparison
+  if (status or 200) == 200 and READS[request.method] and may_have_missed and has_etag(cached, etag) then
     status = 304
   end
   if status == 304 then
