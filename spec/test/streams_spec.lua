@@ -108,6 +108,26 @@ describe("a finding of a stream run", function()
       "write returns false, as")
   end)
 
+  it("is a warning if on_writable only does not expect a greeting to fill the queue", function()
+    local greets = [[on_connect = function(conn) conn:write "hello\n" end,
+      on_read = function(conn, data) conn.data = {} conn:write(data) end,]]
+    warns(spec(listen(greets .. "on_writable = function(conn) conn.data.is_full = false end")), "write returns false")
+    fails(spec(listen(greets .. RAISES)), "full")
+  end)
+
+  it("is a warning if the spec's own client takes a read for a whole reply after the faults", function()
+    local faults = [[world:node("checker", function()
+        require("lunode.loop").timer(3, function()
+          require("lunode.tcp_client").connect("n1", 7000, { on_connect = function(conn) conn:write "last\n" end,
+            on_read = function(_, data) replies.last = data end })
+        end)
+      end)
+      world:explore { duration = 0.1, max_down = 0 }]]
+    local script = listen [[decoder = "line", on_message = function(conn, line) conn:write(line .. "\n") end]]
+    local check = [[assert.equal("last\n", replies.last)]]
+    warns(spec(script, { options = 'allow = { "" }', faults = faults, check = check }), "reads return pieces")
+  end)
+
   it("is none if the delays alone fail the test, or if it expects connections to last", function()
     local check = "assert.equal(30, #replies)"
     is_silent(spec(listen(ECHO .. "read_timeout = 0.1"), { options = REQUIRED, check = check }), 4)

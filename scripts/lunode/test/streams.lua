@@ -52,6 +52,12 @@ local function has_on_writable_raised(failure)
   return run.form.spares_on_writable and run.has_on_writable_raised and failure.world.failures[1] ~= nil
 end
 
+-- A connection's first short write cannot fill its queue, so a correct `on_writable` need not expect that.
+local function is_due_to_greeting(trial, position)
+  local result = trial.attempt(stream_run.keep(position, MILD | stream_run.SPARES_GREETING))
+  return not result.failed and result.world.net.stream_run.has_on_writable_returned
+end
+
 local function is_finding(trial, position, flags, result)
   if not result.failed then
     return false
@@ -92,8 +98,10 @@ function M.run(trial, position)
     return finding, finding ~= nil
   elseif finding.late then
     return finding, false
-  elseif is_confined or has_on_writable_raised(finding) then
+  elseif is_confined then
     return finding, true
+  elseif has_on_writable_raised(finding) then
+    return finding, not is_due_to_greeting(trial, position)
   end
   local confined = is_permitted and find(trial, position, CONFINED) -- the finding may precede `explore`
   if confined then

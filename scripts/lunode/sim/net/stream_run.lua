@@ -12,6 +12,7 @@ local KEPT_BYTES = 60 -- of each read, for the report
 M.MILD = 1 -- the mild form of the condition
 M.CONTROL = 2 -- only its delays: each write is read alone and whole
 M.CONFINED = 4 -- only where and while `explore` injects faults
+M.SPARES_GREETING = 8 -- with MILD: `on_writable` is not called before its connection has read anything
 
 ---@class lunode.sim.stream_run
 ---@field kind lunode.sim.stream_kind
@@ -20,11 +21,13 @@ M.CONFINED = 4 -- only where and while `explore` injects faults
 ---@field rng lunode.sim.random
 ---@field watermarks table?  for the connections that have an `on_writable`
 ---@field has_on_writable_raised boolean
+---@field has_on_writable_returned boolean?
 ---@field reads { at: number, socket: lunode.sim.socket, data: string, size: integer }[]  of the scripts
 ---@field private world lunode.sim.world
 ---@field private hooks table  those of the kind that apply
 ---@field private is_control boolean
 ---@field private is_confined boolean
+---@field private spares_greeting boolean
 ---@field private states table<any, table>
 local methods = {}
 local metatable = { __index = methods }
@@ -76,7 +79,12 @@ local function affects(self, socket)
     return false
   end
   self.world.traffic.slow_until = self:ends_at() -- a workload must not demand availability
-  return self.kind.outlasts_faults or self.world.now < self:ends_at()
+  if self.world.now < self:ends_at() then
+    return true
+  end
+  local endpoint = self.endpoints:of(socket)
+  local may_be_careless = self.is_confined and endpoint and endpoint.is_of_spec -- a spec's check after the faults
+  return self.kind.outlasts_faults and not may_be_careless
 end
 
 ---Passes a value through a hook of the condition, if that affects the socket now.
@@ -129,6 +137,9 @@ end
 ---@param fn function
 ---@param ... any
 function methods:call_on_writable(conn, fn, ...)
+  if self.spares_greeting and conn:stats().bytes_read == 0 then
+    return
+  end
   local failures, had_raised = #self.world.failures, self.has_on_writable_raised
   -- A queue that has just drained has room, so a correct callback may assert a short write.
   if self.form.spares_on_writable then
@@ -136,6 +147,7 @@ function methods:call_on_writable(conn, fn, ...)
   end
   self.has_on_writable_raised = true -- unless it returns
   fn(...)
+  self.has_on_writable_returned = true
   self.has_on_writable_raised = had_raised or #self.world.failures > failures
   conn:set(self.watermarks)
 end
@@ -162,7 +174,7 @@ function M.attach(world, endpoints)
         hooks = is_control and { arrival = kind.arrival } or kind,
         watermarks = not is_control and form.watermarks or nil,
         is_control = is_control, is_confined = flags & M.CONFINED ~= 0, has_on_writable_raised = false,
-        reads = {}, states = {},
+        spares_greeting = flags & M.SPARES_GREETING ~= 0, reads = {}, states = {},
       }, metatable)
       world.net.stream_run = self
       if kind.split then
