@@ -89,14 +89,17 @@ local function unescape_pipes(row)
   return (row:gsub("%b``", function(code) return (code:gsub("\\|", "|")) end))
 end
 
+local SILENT_CONDITIONS = { "^%[ ", "grep %-q", " %-o /dev/null", ">/dev/null 2>&1$" }
+
 ---Removes the lines that only make a spec wait, because a reader who types the commands does not need them.
 ---An indented line stays, because its loop needs it.
 ---@param block string  of shell commands
 ---@return string
 local function hide_waits(block)
   return (block:gsub("\nuntil ([^\n]*); do sleep [%d.]+; done%f[\n]", function(condition)
-    local is_silent = condition:find "^%[ " or condition:find "grep %-q"
-    return is_silent and "" or nil
+    for _, pattern in ipairs(SILENT_CONDITIONS) do
+      if condition:find(pattern) then return "" end
+    end
   end))
 end
 
