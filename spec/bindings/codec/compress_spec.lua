@@ -75,4 +75,22 @@ describe("lunode.compress", function()
     end
     assert.is_true(left < count / 2, left)
   end)
+
+  it("does not drive the collector if it is closed in time, although other streams stay open", function()
+    local open, garbage = {}, setmetatable({}, { __mode = "v" })
+    for i = 1, 20 do
+      open[i] = compress.gzip_stream()
+    end
+    collectgarbage()
+    local collections = 0
+    for _ = 1, 100 + collectgarbage "count" // 16 do
+      collections = collections + (garbage[1] and 0 or 1)
+      garbage[1] = garbage[1] or {}
+      compress.gzip "text"
+    end
+    assert.is_true(collections <= 3, collections)
+    for _, stream in ipairs(open) do
+      stream:finish()
+    end
+  end)
 end)
