@@ -1,6 +1,7 @@
 #include "store_uncommitted.h"
 
 #include "error_stream.h"
+#include "store_files.h"
 
 #include <pthread.h>
 #include <stdlib.h>
@@ -28,7 +29,7 @@ void ln_uncommitted_watch(struct ln_uncommitted *u, struct ln_store *store, bool
 bool ln_uncommitted_end(struct ln_uncommitted *u) {
     /* A store with an applied index gets its writes back from its log. */
     bool loses = u->store && !u->has_failed && ln_store_applied(u->store) == 0 &&
-                 ln_store_pending(u->store) > 0;
+                 ln_store_has_new_writes(u->store);
     if (u->is_listed)
         LIST_REMOVE(u, link);
     *u = (struct ln_uncommitted){0};

@@ -18,4 +18,8 @@ int ln_store_from_files(struct ln_loop *loop, const char *dir,
 /* As ln_store_close, but the caller gets the open files. REQUIRES: the store is open. */
 void ln_store_to_files(struct ln_store *store, struct ln_store_files *files);
 
+/* Whether it has writes that no commit or flush has taken. Unlike ln_store_pending, this ignores a
+ * deleted range that is durable, and whose rows are still being removed. */
+bool ln_store_has_new_writes(const struct ln_store *s);
+
 #endif

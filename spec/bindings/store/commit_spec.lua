@@ -150,6 +150,11 @@ describe("uncommitted writes", function()
     assert.equal("", log_of("db:close()", '{ engine = "memory" }'))
   end)
 
+  it("get none while the rows of a committed range deletion are being removed", function()
+    assert.equal("", log_of [[for i = 1, 20000 do db:put("k" .. i, "") end
+      db:commit() db:delete_range("k", "l") db:commit() db:close()]])
+  end)
+
   it("get the warning of close in the simulator too", function()
     local world = sim.new()
     local node = world:node("n", script 'require("lunode.logger").sink = print db:close()')
