@@ -99,7 +99,11 @@ local POINTS = {
   ["an objection"] = { "try first" },
   ["a failing worker"] = { "stage first" },
 }
-local OF_MACHINES = { "catch_up last", "hold first" } -- of an edit and a rollback
+local OF_MACHINES = { -- further ones
+  ["an edit"] = { "catch_up last", "hold first", "commit last" },
+  ["a rollback"] = { "catch_up last", "hold first", "confirm first" },
+  ["an objection"] = { "try last", "abort first" },
+}
 local OF_SERVICES = { ["try first"] = "reload first", ["try last"] = "prepare last" }
 
 local function crash(run, member)
@@ -411,9 +415,8 @@ function M.list(kind)
   local list = {}
   for _, command in ipairs(choices(COMMANDS, kind)) do
     local points = { table.unpack(POINTS[command]) }
-    if kind.is_machine and (command == "an edit" or command == "a rollback") then
-      table.move(OF_MACHINES, 1, #OF_MACHINES, #points + 1, points)
-    end
+    local further = kind.is_machine and OF_MACHINES[command] or {}
+    table.move(further, 1, #further, #points + 1, points)
     for _, point in ipairs(points) do
       point = kind.family == "service" and OF_SERVICES[point] or point
       for _, cut in ipairs(choices(CUTS, kind)) do
