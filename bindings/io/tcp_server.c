@@ -115,6 +115,7 @@ static int push_listen_failure(lua_State *L, int rc, const char *host, int port)
 }
 
 static int server_listen(lua_State *L) {
+    ln_check_excess(L, 4, "tcp_server.listen", "put the options in the table of the callbacks");
     struct ln_addr addrs[LN_ADDR_MAX];
     const char *host = ln_check_host(L, 1);
     uint16_t port = ln_check_port(L, 2, host);

@@ -230,9 +230,9 @@ static void a_directory_in_use_names_who_has_it(void **state) {
     assert_int_equal(chmod(lock, 0666), 0); /* the other process runs as nobody */
     holder = getpid();
     assert_int_equal(in_child(open_as_another), 0);
-    assert_open_fails(LN_ELOCKED, "in use by process", "or give another --data"); /* nor can we */
+    assert_open_fails(LN_ELOCKED, "in use by process", "share the open store"); /* nor can we */
     assert_int_equal(truncate(lock, 0), 0);
-    assert_open_fails(LN_ELOCKED, "in use by another process", "or give another --data");
+    assert_open_fails(LN_ELOCKED, "in use by another process", "or give another directory");
     put(s, "still", "works");
     commit(s);
     ln_store_close(s);
@@ -252,11 +252,11 @@ static void a_newer_format_is_left_alone(void **state) {
 static void what_is_not_ours_is_left_alone(void **state) {
     (void)state;
     test_dir_write(path, "thesis.txt", "the only copy");
-    assert_open_fails(LN_EFOREIGN, "thesis.txt", "give an empty or a new one with --data");
+    assert_open_fails(LN_EFOREIGN, "thesis.txt", "give an empty or a new one");
     assert_false(has("LOCK"));
     assert_false(has("FORMAT"));
     test_dir_write(path, "LOCK", ""); /* another program's */
-    assert_open_fails(LN_EFOREIGN, "thesis.txt", "give an empty or a new one with --data");
+    assert_open_fails(LN_EFOREIGN, "thesis.txt", "give an empty or a new one");
     assert_false(has("FORMAT"));
     const char *formats[] = {"",
                              "leveldb",
@@ -272,7 +272,7 @@ static void what_is_not_ours_is_left_alone(void **state) {
                              "lunode data 2\nengine a name that is longer than any engine's\n"};
     for (size_t i = 0; i < sizeof formats / sizeof *formats; i++) {
         test_dir_write(path, "FORMAT", formats[i]);
-        assert_open_fails(LN_EFOREIGN, "not lunode's", "give another --data");
+        assert_open_fails(LN_EFOREIGN, "not lunode's", "give another directory");
     }
     assert_false(has("db"));
 }
@@ -297,14 +297,14 @@ static void a_missing_directory_is_made_on_request_only(void **state) {
     strcat(path, "/new");
     options.create = false;
     assert_int_equal(ln_store_open(loop, path, &options, &detail, &s), -ENOENT);
-    assert_non_null(strstr(detail.text, "create it, or give another --data"));
+    assert_non_null(strstr(detail.text, "create it, or give another directory"));
     assert_int_not_equal(access(path, F_OK), 0);
     strcat(path, "/deep");
     assert_open_fails(-ENOENT, "its parent does not exist", "create that");
     *strrchr(path, '/') = 0;
     ln_store_close(open_store());
     strcat(path, "/FORMAT");
-    assert_open_fails(-ENOTDIR, "Not a directory", "give another --data");
+    assert_open_fails(-ENOTDIR, "Not a directory", "give another directory");
     strcpy(path, top);
 }
 

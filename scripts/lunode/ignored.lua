@@ -44,8 +44,8 @@ function M.position()
   return frame and ("%s:%d"):format(frame.short_src, frame.currentline)
 end
 
-local function log(subject, text)
-  local position = M.position()
+local function log(subject, text, position)
+  position = position or M.position()
   local where = position and position .. ": " .. subject or subject
   if not is_logged[where] then
     is_logged[where] = true
@@ -71,6 +71,20 @@ end
 function M.call(name, text)
   if is_called_by_script(2) then
     log(name, text)
+  end
+end
+
+---Warns at the definition of a function of the script, which is no longer on the stack.
+---@param subject string
+---@param text string
+---@param fn any
+function M.callback(subject, text, fn)
+  if not may_search(calls, subject) then
+    return
+  end
+  local info = type(fn) == "function" and debug.getinfo(fn, "S")
+  if not is_library(info) then
+    log(subject, text, info and info.linedefined > 0 and ("%s:%d"):format(info.short_src, info.linedefined))
   end
 end
 

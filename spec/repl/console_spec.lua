@@ -102,7 +102,7 @@ describe("attach", function()
     local status, _, err = attach(without, "-e", "1")
     assert.equal(1, status)
     assert.equal(("lunode: there is no console at %s/console.sock; check that the node is running without "
-      .. "--no-console\n")
+      .. "--no-console; a plain script has one only if it calls repl.listen with that path\n")
       :format(without.dir), err)
   end)
 

@@ -42,26 +42,26 @@ static void set_name(char to[LN_STORE_DIR_ENGINE], const char *name) {
 static const char *remedy(int status) {
     switch (status) {
     case LN_ECORRUPT:
-        return "restore it from a backup, or give another --data";
+        return "restore it from a backup, or give another directory";
     case -EACCES:
     case -EPERM:
-        return "give this user read and write permission, or give another --data";
+        return "give this user read and write permission, or give another directory";
     case -ENOSPC:
     case -EDQUOT:
-        return "free some space, or give another --data";
+        return "free some space, or give another directory";
     case -ENOENT:
-        return "create it, or give another --data";
+        return "create it, or give another directory";
     case LN_ELOCKED:
-        return "stop that process, or give another --data";
+        return "stop that process, or give another directory";
     case -ENOSYS:
         return "do that, or choose another engine";
     case -EIO:
-        return "have the disk checked, and restore a backup, or give another --data";
+        return "have the disk checked, and restore a backup, or give another directory";
     case -EMFILE:
     case -ENFILE:
         return "raise the limit of open files (ulimit -n)";
     default:
-        return "repair that, or give another --data";
+        return "repair that, or give another directory";
     }
 }
 
@@ -100,7 +100,7 @@ static int make_and_open(struct dir *d, bool create) {
         return errno == ENOENT
                    ? ln_detail_set(d->detail, -ENOENT,
                                    "cannot create data directory %s: its parent does not exist; "
-                                   "create that, or give another --data",
+                                   "create that, or give another directory",
                                    d->path)
                    : fail_errno(d, "create");
     d->fd = open(d->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -121,7 +121,7 @@ static ssize_t read_whole(int fd, char *out, size_t size) {
 static int fail_foreign(struct dir *d) {
     return ln_detail_set(d->detail, LN_EFOREIGN,
                          "data directory %s is not lunode's (its FORMAT file is not recognized); "
-                         "give another --data",
+                         "give another directory",
                          d->path);
 }
 
@@ -135,7 +135,7 @@ static int parse_format(struct dir *d, char *text) {
     if (d->format > FORMAT_NUMBER)
         return ln_detail_set(d->detail, LN_EVERSION,
                              "data directory %s has format %ld, but this lunode supports up to %d; "
-                             "run a newer lunode, or give another --data",
+                             "run a newer lunode, or give another directory",
                              d->path, d->format, FORMAT_NUMBER);
     char *line = end + 1;
     set_name(d->engine, "leveldb");
@@ -154,7 +154,7 @@ static int parse_format(struct dir *d, char *text) {
     if (!ln_engine_find(d->engine))
         return ln_detail_set(
             d->detail, LN_EVERSION,
-            "data directory %s holds data of the engine %s, which this lunode does not support; run a newer lunode, or give another --data",
+            "data directory %s holds data of the engine %s, which this lunode does not support; run a newer lunode, or give another directory",
             d->path, d->engine);
     return LN_OK;
 }
@@ -178,7 +178,7 @@ static int check_engine(struct dir *d, const char *wanted) {
     return ln_detail_set(
         d->detail, LN_EENGINE,
         "data directory %s holds data of the engine %s, not %s; choose the engine %s, or give "
-        "another --data",
+        "another directory",
         d->path, d->engine, wanted, d->engine);
 }
 
@@ -208,7 +208,7 @@ static int check_unfinished(struct dir *d) {
             rc =
                 ln_detail_set(d->detail, LN_EFOREIGN,
                               "directory %s is not empty (it holds %s) and not a data directory of "
-                              "lunode; give an empty or a new one with --data",
+                              "lunode; give an empty or a new one",
                               d->path, e->d_name);
     }
     if (rc == LN_OK && errno != 0) /* what was not listed may be somebody's */
@@ -254,14 +254,19 @@ static long read_holder(int lock) {
 
 static int fail_locked(struct dir *d) {
     long pid = read_holder(d->lock);
+    if (pid == getpid())
+        return ln_detail_set(
+            d->detail, LN_ELOCKED,
+            "data directory %s is in use by process %ld, which is this one; share the open store, or close it first",
+            d->path, pid);
     if (pid > 0)
         return ln_detail_set(d->detail, LN_ELOCKED,
                              "data directory %s is in use by process %ld; stop it, or give another "
-                             "--data",
+                             "directory",
                              d->path, pid);
     return ln_detail_set(d->detail, LN_ELOCKED,
                          "data directory %s is in use by another process; stop it, or give another "
-                         "--data",
+                         "directory",
                          d->path);
 }
 

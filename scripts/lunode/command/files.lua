@@ -29,10 +29,10 @@ end
 ---@return true? ok
 ---@return string? err
 function M.greet(peer, path)
-  local hello, err = peer:call("console.hello", { { version = require("lunode.repl.console").VERSION } })
+  local console = require "lunode.repl.console"
+  local hello, err = peer:call("console.hello", { { version = console.VERSION } })
   if err then
-    local what = err.code == "ENOENT"
-      and "there is no console at %s; check that the node is running without --no-console"
+    local what = err.code == "ENOENT" and console.MISSING
       or err.code == "ENOTDIR" and "there is no console at %s; give the node's data directory, not a file"
       or err.code == "ECONNREFUSED" and "nothing is listening at %s: the node that created the socket has exited"
       or "cannot query the node at %s: " .. err.message:gsub("%%", "%%%%")
@@ -69,7 +69,8 @@ end
 ---@param err string
 ---@return string
 function M.without_option(err)
-  return (err:gsub("[;,] [^;,]*%-%-data$", ""):gsub("; restore it from a backup$", "")
+  return (err:gsub("[;,] [^;,]*%-%-data$", ""):gsub("[;,] [^;,]*another directory$", "")
+    :gsub("; give an empty or a new one$", ""):gsub("; restore it from a backup$", "")
     :gsub("; create it$", "; give the data directory of a node"))
 end
 

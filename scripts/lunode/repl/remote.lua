@@ -39,7 +39,7 @@ local function explain(target, err)
     file:close()
     return ("%s is not a console socket"):format(path)
   elseif err.code == "ENOENT" then
-    return ("there is no console at %s; check that the node is running without --no-console"):format(path)
+    return console.MISSING:format(path)
   elseif err.code == "ECONNREFUSED" then
     return ("nothing is listening at %s: the node that created the socket has exited"):format(path)
   elseif err.code == "EACCES" then

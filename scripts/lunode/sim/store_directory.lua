@@ -11,14 +11,14 @@ local TEXTS = {
 
 ---@return string err, string code
 function M.fail(dir, doing, code)
-  return ("cannot %s data directory %s: %s, or give another --data"):format(doing, dir, TEXTS[code]), code
+  return ("cannot %s data directory %s: %s, or give another directory"):format(doing, dir, TEXTS[code]), code
 end
 
 ---@param node lunode.sim.disk_node
 ---@param dir string
 ---@return string err, string code
 function M.in_use(node, dir)
-  local text = "data directory %s is in use by process %d; stop it, or give another --data"
+  local text = "data directory %s is in use by process %d, which is this one; share the open store, or close it first"
   return text:format(dir, node.number), "ELOCKED"
 end
 
@@ -74,7 +74,7 @@ function M.lock(node, dir, engine, may_create, holder)
   local journal = disk:find(dir)
   local self = journal and journal.directory
   if not self and may_create and not disk:has_parent(dir) then
-    local text = "cannot create data directory %s: its parent does not exist; create that, or give another --data"
+    local text = "cannot create data directory %s: its parent does not exist; create that, or give another directory"
     return nil, text:format(dir), "ENOENT"
   elseif not self then
     local code = not may_create and "ENOENT" or disk:access "write" or disk:access "sync"
@@ -85,7 +85,8 @@ function M.lock(node, dir, engine, may_create, holder)
   elseif self.holder then
     return nil, M.in_use(node, dir)
   elseif engine and engine ~= self.engine then
-    local text = "data directory %s holds data of the engine %s, not %s; choose the engine %s, or give another --data"
+    local text = "data directory %s holds data of the engine %s, not %s; choose the engine %s, or give another "
+      .. "directory"
     return nil, text:format(dir, self.engine, engine, self.engine), "EENGINE"
   end
   self.holder = holder

@@ -396,7 +396,7 @@ describe("a data directory that cannot be used is left as it is:", function()
     local node = lunode.kv { "--sync", "always", dir = dir } -- else its own sync changes a file meanwhile
     node:client():call("SET", "a", "1")
     wait.till(function() return tmp.read(dir .. "/LOGGED") end, 60, "the file that the node writes in the background")
-    refused_and_untouched(dir, ("in use by process %d; stop it, or give another %%-%%-data"):format(node.process.pid))
+    refused_and_untouched(dir, ("in use by process %d; stop it, or give another "):format(node.process.pid))
     assert.equal("1", node:client():call("GET", "a"))
   end)
 
@@ -536,7 +536,7 @@ describe("a data directory that cannot be used is left as it is:", function()
       end
       local before = contents(copy)
       assert.not_equal(good, before, name)
-      refused(copy, "is damaged %(.*%); restore it from a backup, or give another %-%-data")
+      refused(copy, "is damaged %(.*%); restore it from a backup, or give another ")
       assert.equal(before, contents(copy), name)
     end
   end)

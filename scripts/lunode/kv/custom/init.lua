@@ -244,6 +244,9 @@ function M.command(name, options)
     own.acl[#own.acl + 1] = acl_check.group_category(name:lower(), own)
     local declaration, entry = declarations.encode(name, own), entries.new(name, own, container)
     entry.custom = { run = entry.run, start = entry.run and starter(entry), replaced = command.built_in(replaced) }
+    if entry.run then
+      handler.written[entry.custom.start] = options.run
+    end
     local is_short = entry.short and entry.write ~= entry.reads and not (entry.arrive or entry.blocks)
     entry.run, entry.catches = entry.run and runner(entry.name, entry.run), true
     entry.short = is_short and (entry.write and standalone_runner(entry) or runner(entry.name)) or nil

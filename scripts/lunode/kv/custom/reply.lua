@@ -52,18 +52,30 @@ local function classify(value)
   return tag, rawlen(content), content
 end
 
+-- A key that the reply omits: that of a record, or a position after a gap. A list may have fields of its own.
+local function omitted_key(list, length)
+  local key = next(list, length > 0 and length or nil)
+  if math.type(key) == "integer" then
+    return (key > length or length == 0) and key or nil
+  end
+  return length == 0 and key ~= "n" and key or nil
+end
+
 ---Raises if the value is not a reply.
 ---@param value any
 ---@param max_bytes integer
 ---@return any[]? list  nil if the reply is larger than max_bytes
+---@return any omitted  a key whose value the reply lacks
 function M.flatten(value, max_bytes)
   if type(value) ~= "table" then
     local tag, payload = classify(value)
     return VALUE_BYTES + (type(payload) == "string" and #payload or 0) <= max_bytes and { tag, payload } or nil
   end
   local list, count, bytes = {}, 0, 0
+  local omitted
   local function add(one, depth)
     local tag, payload, elements = classify(one)
+    omitted = omitted or elements and omitted_key(elements, payload)
     assert(tag ~= "verbatim" or type(payload) == "string", "cannot encode a verbatim string without text")
     assert(type(one) ~= "table" or depth < MAX_DEPTH, "cannot encode a table nested this deeply, or inside of itself")
     list[count + 1], list[count + 2], count = tag, payload, count + 2
@@ -76,7 +88,7 @@ function M.flatten(value, max_bytes)
     end
   end
   add(value, 0)
-  return bytes <= max_bytes and list or nil
+  return bytes <= max_bytes and list or nil, omitted
 end
 
 ---@param list any[]

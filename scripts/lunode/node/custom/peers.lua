@@ -27,6 +27,13 @@ M.CALLBACKS = {
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.peers", __inspect = function() return {} end }
 
+-- `ipairs` asks for the first item, and would end at once.
+setmetatable(methods, { __index = function(_, key)
+  if key == 1 then
+    ignored.warn("self.peers", "it is not a list; the ids are in self.members and in self.peers:connected()")
+  end
+end })
+
 function metatable.__text(self)
   return require("lunode.node.custom.peer_status").describe(self.member.links)
 end
@@ -81,7 +88,8 @@ end
 -- An id that is not listed is a mistake, unless the script may know it from an earlier or a later list.
 local function check_id(member, id, what, level)
   if not (member.is_member[id] or member.links.former[id] or is_open_ended(member) and type(id) == "string") then
-    error(("%s: there is no member %s; the ids are %s"):format(what, tostring(id), table.concat(member.ids, ", ")),
+    local shown = type(id) == "table" and "with a table as its id" or tostring(id)
+    error(("%s: there is no member %s; the ids are %s"):format(what, shown, table.concat(member.ids, ", ")),
       level or 3)
   elseif not (member.staged or member.shape.peers) then
     error(what .. ": the members are not connected; call self.peers:serve or self.peers:listen in start", level or 3)
