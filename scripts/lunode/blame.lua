@@ -8,7 +8,10 @@ local M = {}
 
 local MAX_DEPTH = 8
 
-local function is_ours(source)
+---Whether a file is one of lunode's own.
+---@param source string
+---@return boolean
+function M.is_ours(source)
   return source:find "%f[%w]lunode/[%w_/]+%.lua$" ~= nil
 end
 
@@ -19,11 +22,11 @@ end
 ---@return string
 function M.line(message, traceback, fallback)
   local source, rest = message:match "^(%S+%.lua):%d+(: .*)$"
-  if not (source and is_ours(source)) then
+  if not (source and M.is_ours(source)) then
     return message
   end
   for frame, line in (traceback or ""):gmatch "\n\t([^\n:]+%.lua):(%d+):" do
-    if not is_ours(frame) then
+    if not M.is_ours(frame) then
       return ("%s:%s%s"):format(frame, line, rest)
     end
   end

@@ -4,14 +4,34 @@ local M = {}
 
 local traceback = debug.traceback
 
+local function hint(message)
+  return require("lunode.advice").hint(message)
+end
+
+---Adds a hint to an error that Lua itself has raised, and removes the address of a wrong argument.
+---REQUIRES: a message handler calls it, because it reads the stack.
+---@param message string
+---@return string
+function M.advise(message)
+  if message:find(": 0x", 1, true) then
+    message = message:gsub(", got ([%w_.]+): 0x%x+", ", got a %1")
+  end
+  if not (message:find(": attempt to ", 1, true) or message:find("bad argument #", 1, true)
+    or message:find("' not found:", 1, true)) then
+    return message
+  end
+  local ok, text = pcall(hint, message)
+  return ok and text and message .. "\nhint: " .. text or message
+end
+
 ---A message handler, like `debug.traceback`.
 ---@param err any
 ---@param level? integer  as for `debug.traceback`
----@return any  a string with its traceback
+---@return any  a string with its hint and its traceback
 function M.add(err, level)
   level = (level or 1) + 1
   if type(err) == "string" then
-    return err .. traceback("", level)
+    return M.advise(err) .. traceback("", level)
   end
   return (traceback(err, level))
 end

@@ -6,6 +6,14 @@ local sorted = require "lunode.sorted"
 
 local M = {}
 
+-- The words of other libraries, and what lunode has for them. They are only suggested, and only among the candidates.
+local SYNONYMS = {
+  after = "timer", batch = "begin", broadcast = "all", cancel = "close", cluster = "node", db = "store", del = "delete",
+  epoll = "loop", getpeername = "peer", iterator = "scan", leveldb = "store", on_accept = "on_connect",
+  on_data = "on_read", pack = "encode", port = "sock", send = "write", server = "tcp_server", set = "put",
+  set_timeout = "timer", timer = "loop", unpack = "decode",
+}
+
 ---Damerau-Levenshtein distance in its optimal string alignment form: the least number of letters inserted,
 ---deleted, replaced, or swapped with their neighbour (Damerau 1964).
 ---@param a string
@@ -53,12 +61,25 @@ function M.nearest(word, candidates)
   return best
 end
 
+---As `nearest`, but it also knows the words of other libraries.
+---@param word string
+---@param candidates string[]
+---@return string?
+function M.meant(word, candidates)
+  for _, candidate in ipairs(candidates) do
+    if candidate == SYNONYMS[word] then
+      return candidate
+    end
+  end
+  return M.nearest(word, candidates)
+end
+
 ---The end of a message about an unknown word: "; did you mean …?", or all there is.
 ---@param word string
 ---@param candidates string[]
 ---@return string
 function M.hint(word, candidates)
-  local near = M.nearest(word, candidates)
+  local near = M.meant(word, candidates)
   if near then
     return ("; did you mean %s?"):format(near)
   end

@@ -1,6 +1,7 @@
 -- The prompt's help(): a list of what is at hand, and entries of the reference, which is installed beside the modules.
 
 local proxy = require "lunode.repl.proxy"
+local reference = require "lunode.reference"
 local sorted = require "lunode.sorted"
 local source_lines = require "lunode.repl.source_lines"
 local suggest = require "lunode.options.suggest"
@@ -49,33 +50,6 @@ local COMMANDS = {
   { "slowlog", "slowlog(seconds?)", "the latest slow calls on this member; sets the threshold" },
   { "repair", "repair(fn, { commit?, key? })", "shows the rows that fn(ctx) changes; commit = true writes them" },
 }
-
----@class lunode.repl.help_entry
----@field name string  "lunode.task", "task.sleep", "conn:write"
----@field level integer  of its heading: 1 for modules, 2 for types, 3 for functions
----@field title string
----@field lines string[]
-
----@return lunode.repl.help_entry[]
-local function read_reference()
-  local path = package.searchpath("lunode_reference.README", (package.path:gsub("%.lua%f[;\0]", ".md")))
-  if not path then
-    error("help: the directory lunode_reference is missing beside lunode's modules; reinstall lunode", 0)
-  end
-  local entries, pages = {}, { assert(text_file.read(path)) }
-  for name in pages[1]:gmatch "%((lunode[%w_.]*%.md)%)" do
-    pages[#pages + 1] = assert(text_file.read(path:match "^.*/" .. name))
-  end
-  for line in table.concat(pages):gmatch "([^\n]*)\n" do
-    local marks, title = line:match "^(##?#?) `?(.-)`?$"
-    if marks then
-      entries[#entries + 1] = { name = title:match "^[^(]*", level = #marks, title = title, lines = {} }
-    elseif entries[1] and not line:find "^```" then
-      table.insert(entries[#entries].lines, line)
-    end
-  end
-  return entries
-end
 
 local function without_links(text)
   return (text:gsub("%[([^\n]-)%]%([^()%s]*[#.][^()%s]*%)", "%1"))
@@ -235,7 +209,7 @@ function M.text(given, topic, own)
       return ("%s\n\n%s"):format(command[2], command[3])
     end
   end
-  local entries = read_reference()
+  local entries = reference.read()
   if topic == "lunode" then
     local modules = {}
     for _, entry in ipairs(entries) do

@@ -1,0 +1,162 @@
+-- Finds the remedy for an error that Lua has raised in a script's use of lunode: a wrong name or a wrong argument. It
+-- compares the values on the stack with the API reference, so it names nothing internal. traceback.lua loads it for the
+-- first such error; until then it costs nothing.
+
+local reference = require "lunode.reference"
+local suggest = require "lunode.options.suggest"
+
+local M = {}
+
+local MAX_LEVELS = 40 -- between the message handler and the script's frame
+
+-- The headings of the reference, as in functions["lunode.conn"].write = "conn:write(data)".
+local functions, modules = {}, {} ---@type table<string, table<string, string>>, string[]
+do
+  local owner
+  for _, entry in ipairs(reference.read()) do
+    if entry.level == 3 then
+      functions[owner][entry.name:match "[^.:]*$"] = entry.title
+    else
+      owner = entry.name
+      functions[owner] = functions[owner] or {}
+      modules[#modules + 1] = entry.level == 1 and entry.name:match "^lunode%.(.*)" or nil
+    end
+  end
+end
+
+-- The name of a value's type, if the reference has it.
+local function type_of(value)
+  local meta = debug.getmetatable(value)
+  local name = meta and rawget(meta, "__name")
+  return functions[name] and name or nil
+end
+
+-- The function at a level of the caller's stack, with its variables and temporaries in `values`.
+local function frame_at(level)
+  local frame = debug.getinfo(level + 1, "Slnf") --[[@as table]]
+  frame.names, frame.values = {}, {}
+  for i = 1, 255 do
+    frame.names[i], frame.values[i] = debug.getlocal(level + 1, i)
+  end
+  return frame
+end
+
+-- The frame whose line the message names, and the one that it has called.
+local function failing_frames(message)
+  for level = 2, MAX_LEVELS do
+    local info = debug.getinfo(level, "Sl")
+    if not info then
+      return nil
+    elseif message:find(("%s:%d: "):format(info.short_src, info.currentline), 1, true) == 1 then
+      return frame_at(level), (frame_at(level - 1))
+    end
+  end
+end
+
+local CONN_FIRST = "a callback gets the connection first, as in on_read = function(conn, data)"
+
+local function for_module(name)
+  local word = name:match "^lunode%.(.*)"
+  local meant = word and suggest.meant(word, modules)
+  if meant then
+    return ('did you mean "lunode.%s"?'):format(meant)
+  elseif word then
+    return "lunode's modules are " .. table.concat(modules, ", ")
+  end
+  return functions["lunode." .. name] and ('did you mean "lunode.%s"?'):format(name) or nil
+end
+
+local function for_global(name)
+  return functions["lunode." .. name] and ('lunode has it: local %s = require "lunode.%s"'):format(name, name)
+end
+
+-- The call's temporaries are the missing method, which is nil, and then its object.
+local function for_method(name, frame)
+  for i = #frame.names - 1, 1, -1 do
+    local class = frame.names[i] == "(temporary)" and frame.values[i] == nil and type_of(frame.values[i + 1])
+    if class == "lunode.conn" and string[name] then
+      return CONN_FIRST
+    elseif class then
+      return ("%s has no method '%s'%s"):format(class, name, suggest.hint(name, suggest.names(functions[class])))
+    end
+  end
+end
+
+-- The table is no longer on the stack, so any module may be meant. Only a loaded one can have been misspelt.
+local function for_function(name)
+  local exact, near = {}, {}
+  for _, module in ipairs(modules) do
+    local own = functions["lunode." .. module]
+    exact[#exact + 1] = own[name]
+    for other, title in pairs(package.loaded["lunode." .. module] and own or {}) do
+      near[other] = near[other] or title
+    end
+  end
+  local found = exact[1] and table.concat(exact, ", ") or near[suggest.meant(name, suggest.names(near))]
+  return found and "lunode has " .. found
+end
+
+local function for_data(frame)
+  for i = 1, #frame.names do
+    if type_of(frame.values[i]) == "lunode.conn" and frame.values[i].data == nil then
+      return "conn.data is nil until the script sets it, as with conn.data = {} in on_connect"
+    end
+  end
+end
+
+local function signature_of(name, called)
+  local class = type_of(called.values[1])
+  if class and called.namewhat == "method" then
+    return functions[class][name]
+  end
+  for _, module in ipairs(modules) do
+    local loaded = package.loaded["lunode." .. module]
+    if type(loaded) == "table" and rawget(loaded, name) == called.func then
+      return functions["lunode." .. module][name]
+    end
+  end
+end
+
+local function for_argument(position, name, fault, called)
+  local method = (functions[fault:match "^(%S+) expected"] or {})[name]
+  if position == "1" and method then
+    return "call it with a colon: " .. method
+  elseif name == "assert" and fault == "value expected" then
+    return "the call inside has no result, as with a function that raises its errors; remove the assert"
+  end
+  local signature = signature_of(name, called)
+  local encode = fault == "string expected, got table" and "; encode a table with lunode.json or lunode.msgpack" or ""
+  return signature and "the call is " .. signature .. encode
+end
+
+---REQUIRES: a message handler calls it.
+---@param message string
+---@return string? hint
+function M.hint(message)
+  local module = message:match "^[^\n]-module '([^']*)' not found:"
+  if module then
+    return for_module(module)
+  end
+  local frame, called = failing_frames(message)
+  if not frame then
+    return nil
+  elseif message:find "a lunode%.conn value" or message:find "string expected, got lunode%.conn%)" then
+    return CONN_FIRST
+  end
+  local position, callee, fault = message:match "bad argument #(%d+) to '([%w_]+)' %((.*)%)$"
+  local action, kind, name = message:match "attempt to (%a+) a nil value %((%a+) '([%w_]+)'%)$"
+  if position then
+    return for_argument(position, callee, fault, called)
+  elseif action == "call" and kind == "method" then
+    return for_method(name, frame)
+  elseif action == "call" and kind == "field" then
+    return for_function(name)
+  elseif action == "index" and kind == "global" then
+    return for_global(name)
+  elseif action == "index" and kind == "field" and name == "data" then
+    return for_data(frame)
+  end
+  return nil
+end
+
+return M
