@@ -186,3 +186,14 @@ it("the proposals that wait behind a replaced leader's link do not cause refusal
     assert.is_nil(calls[i].err)
   end
 end)
+
+-- Through its own slow link, the leader finds all members equally fast.
+it("a slow leader does not hand over to a member that the others find slow", function()
+  c = clusters.start { kind = "kv", size = 5, cluster = { election_timeout = 2, heartbeat = 0.4 } }
+  world, first = c.world, c:leader()
+  local second = c.drivers[first].core:successor(0)
+  slow_link(first)
+  slow_link(second)
+  assert(world:run_until(function() return (c:leader() or first) ~= first end, 25))
+  assert.not_equal(second, (c:leader()))
+end)

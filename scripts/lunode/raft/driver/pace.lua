@@ -282,11 +282,21 @@ local function form_opinion(self, core, voters, now)
   return opinion
 end
 
+local function is_named(id, voters)
+  for _, peer in ipairs(voters) do
+    if peer.opinion and peer.opinion.slow[id] then
+      return true
+    end
+  end
+  return false
+end
+
 local function inform_health(self, core, voters)
   local findings, slow_peers = {}, {}
   for _, peer in ipairs(voters) do
     findings[#findings + 1] = peer.opinion and peer.opinion.slow[core.id]
-    slow_peers[peer.id] = peer.is_suspect or nil
+    -- A leader needs the others' opinions to choose a successor, because its own slowness hides theirs.
+    slow_peers[peer.id] = peer.is_suspect or core.role == "leader" and is_named(peer.id, voters) or nil
   end
   self.health:set_slow(findings[core.config.quorum], slow_peers)
 end
@@ -318,7 +328,7 @@ local function replace_leader(self, core, opinion, now)
     if successor and not core.transferee then
       self.control.step { type = "transfer", to = successor }
     end
-  elseif opinion.replace and now >= self.elects_at and self.health.handicap == 0 then
+  elseif opinion.replace and now >= self.elects_at and self.health.handicap == 0 and not self.health.slow then
     -- The transfer may wait behind the data on the leader's link, or the leader runs an earlier release.
     logger.warn("raft: starting an election, because the leader %s is slow: %s", core.leader, opinion.slow[core.leader])
     self.control.step { type = "depose" }
