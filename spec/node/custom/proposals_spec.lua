@@ -270,6 +270,25 @@ describe("a deploy", function()
     assert.matches("warning: n2 runs lunode 0.9.0, so a rollback", deploy(run:new_app()))
   end)
 
+  it("of a correction reports no mixed code for a member that has crashed before the failing entry", function()
+    start "store machine"
+    deploy(run:new_app { weight = 0, flaw = "entry" })
+    for _, member in ipairs(members) do -- the entry reaches each log, but no `apply`
+      run.runtimes[member.node].driver:set_gate(function() return false end)
+    end
+    run:on_each(function(member) run.cluster:call(member, "touch", "") end, { members[1] })
+    run:cut_power()
+    world:restart(members[3].node)
+    run:running { members[3] }
+    deploy(run:new_app())
+    run:start_all()
+    run:ask "get"
+    world:run(2)
+    for _, member in ipairs(members) do
+      assert.is_nil(run.runtimes[member.node].code().reason)
+    end
+  end)
+
   for _, kind in ipairs { "table machine", "snapshot machine", "store machine" } do
     it("of a correction heals the member that has not met the failing entry: " .. kind, function()
       assert.is_true(histories.run(sim.new { seed = 1 }, histories.kind(kind), {

@@ -188,10 +188,13 @@ end
 ---`apply` has raised an error, and the member stops.
 ---@param index integer  of that entry
 function methods:stop_before(index)
-  local span = self.current
+  local span, earlier = self.current, self.previous
   span.last = math.min(self.last_before or 0, index - 1)
   if span.first == index then
     span.first = nil
+  end
+  if earlier and earlier.id == span.id then -- after a crash it has the whole log, but that code cannot pass this entry
+    earlier.last = math.min(earlier.last, index - 1)
   end
   self:keep(true)
 end
