@@ -75,6 +75,23 @@ describe("a WebSocket", function()
       wait.till(function() return seen end))
   end)
 
+  it("keeps its state apart from the script's own fields", function()
+    local function note(socket)
+      for name in ([[backlog code decoder delivered err heard inbox is_client limits max_unread on_progress on_unread
+        read receiver socket stalled stream timer unread written]]):gmatch "%S+" do
+        socket[name] = name
+      end
+      return socket
+    end
+    local url = serve(function(socket) echo(note(socket)) end)
+    local socket <close> = note(assert(http.websocket(url)))
+    assert.is_true(socket:send "hello" and socket:drain())
+    assert.equal("hello", (socket:receive()))
+    socket:close(4000, "done")
+    assert.same({}, { socket:receive() })
+    assert.same({ 4000, "done", "code" }, { socket.close_code, socket.close_reason, socket.code })
+  end)
+
   it("runs over TLS", function()
     local pem = certificate.make "localhost"
     local url = serve(echo, nil, { tls = { cert = pem } }):gsub("^ws", "wss")

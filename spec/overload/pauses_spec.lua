@@ -75,9 +75,10 @@ describe("a server that was paused keeps a client of", function()
       end })
     end, function(require)
       local socket = assert(require("lunode.http").websocket "ws://n1:80/")
-      socket.stream.conn:pause() -- so that it answers the first ping only during the pause
+      local conn = require("lunode.http.websocket").conn(socket)
+      conn:pause() -- so that it answers the first ping only during the pause
       require("lunode.task").sleep(1.5)
-      socket.stream.conn:resume()
+      conn:resume()
       socket:send "late"
       return socket:receive()
     end))

@@ -158,9 +158,9 @@ describe("line mode", function()
         has_typed = true
         return "go"
       end
-      local socket = s.env.w._client
-      local show = socket.on_unread
-      function socket.on_unread(...)
+      local state = s.env.w._client["(state)"]
+      local show = state.on_unread
+      function state.on_unread(...)
         count = count + 1
         show(...)
       end

@@ -23,6 +23,7 @@ local CLOSE_TIMEOUT = 5 -- seconds in which the peer must take queued bytes or f
 local MAX_UNREAD = 64 << 10 -- bytes of decoded messages above which the connection is not read
 local MESSAGE_COST = 64 -- bytes that each message counts in addition, so that empty ones are bounded too
 local NORMAL, GOING_AWAY, NO_CODE, ABNORMAL, TOO_BIG = 1000, 1001, 1005, 1006, 1009
+local STATE <const> = "(state)" -- scripts keep their own fields in a WebSocket, so its private key is not a Lua name
 
 ---One end of a WebSocket, on a server or a client.
 ---@class lunode.http.websocket
@@ -30,31 +31,35 @@ local NORMAL, GOING_AWAY, NO_CODE, ABNORMAL, TOO_BIG = 1000, 1001, 1005, 1006, 1
 ---@field close_code integer?  set when it closes: the code of the side that closed first, 1005 for none, or 1006 if
 ---  the connection was lost
 ---@field close_reason string?  the reason that came with `close_code`
----@field package stream table  the lunode.task.stream
----@field package decoder lunode.http.frame_decoder|false  false after the peer's last frame
----@field package limits { max_message: integer, max_queue: integer, ping_interval: number }
----@field package is_client boolean
----@field package inbox table<integer, string>  the payload and the kind of each unread message
----@field package read integer  entries that have been taken from the inbox
----@field package written integer  entries that have been put into it
----@field package unread integer  bytes that have been put into it since it was last empty
----@field package receiver table|false  the task that waits for a message
----@field package timer lunode.timer  for pings, and then for CLOSE_TIMEOUT
----@field package heard boolean  the peer has sent something since the timer last fired
----@field package backlog integer?  bytes that were queued, here or in the kernel, when the timer last began
----@field package delivered integer?  bytes that the peer had taken by then
----@field package stalled number?  seconds for which a closing peer has taken nothing
----@field package err string?  why it did not close in order
----@field package code lunode.code?
----@field package max_unread integer?  replaces MAX_UNREAD
----@field package on_unread fun(message: string, kind: string, is_full: boolean)?  see `M.watch`
----@field package on_progress fun()?  called when it closes, and for each message that is received after that
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.http.websocket" }
 
+---@class lunode.http.websocket_state
+---@field socket lunode.http.websocket
+---@field close_code integer?
+---@field stream table  the lunode.task.stream
+---@field decoder lunode.http.frame_decoder|false  false after the peer's last frame
+---@field limits { max_message: integer, max_queue: integer, ping_interval: number }
+---@field is_client boolean
+---@field inbox table<integer, string>  the payload and the kind of each unread message
+---@field read integer  entries that have been taken from the inbox
+---@field written integer  entries that have been put into it
+---@field unread integer  bytes that have been put into it since it was last empty
+---@field receiver table|false  the task that waits for a message
+---@field timer lunode.timer  for pings, and then for CLOSE_TIMEOUT
+---@field heard boolean  the peer has sent something since the timer last fired
+---@field backlog integer?  bytes that were queued, here or in the kernel, when the timer last began
+---@field delivered integer?  bytes that the peer had taken by then
+---@field stalled number?  seconds for which a closing peer has taken nothing
+---@field err string?  why it did not close in order
+---@field code lunode.code?
+---@field max_unread integer?  replaces MAX_UNREAD
+---@field on_unread fun(message: string, kind: string, is_full: boolean)?  see `M.watch`
+---@field on_progress fun()?  called when it closes, and for each message that is received after that
+
 -- ---------------------------------------------------------------- closing
 
----@param self lunode.http.websocket
+---@param self lunode.http.websocket_state
 local function wake_receiver(self)
   local receiver = self.receiver
   if receiver then
@@ -64,7 +69,7 @@ local function wake_receiver(self)
 end
 
 -- Whether the peer has taken some of the output that was waiting at the previous call.
----@param self lunode.http.websocket
+---@param self lunode.http.websocket_state
 ---@return boolean
 local function has_progressed(self)
   local stats, in_kernel = self.stream.conn:stats(), self.stream.conn:unacknowledged()
@@ -73,25 +78,31 @@ local function has_progressed(self)
   return backlog > 0 and self.delivered > delivered
 end
 
+---@param self lunode.http.websocket_state
+local function set_outcome(self, close_code, reason, err, code)
+  self.close_code, self.err, self.code = close_code, err, code
+  self.socket.close_code, self.socket.close_reason = close_code, reason
+end
+
 -- Corrects the outcome of our own `close` if the peer has missed messages that were sent before it.
----@param self lunode.http.websocket
+---@param self lunode.http.websocket_state
 ---@param err string
 ---@param code lunode.code?
 local function fail_close(self, err, code)
   if self.decoder and not self.err then
-    self.close_code, self.close_reason, self.err, self.code = ABNORMAL, "", err, code
+    set_outcome(self, ABNORMAL, "", err, code)
   end
 end
 
 -- Records how it has ended. The first cause stays.
----@param self lunode.http.websocket
+---@param self lunode.http.websocket_state
 ---@param close_code integer
 ---@param reason string
 ---@param err string?
 ---@param code lunode.code?
 local function finish(self, close_code, reason, err, code)
   if not self.close_code then
-    self.close_code, self.close_reason, self.err, self.code = close_code, reason, err, code
+    set_outcome(self, close_code, reason, err, code)
     self.heard, self.stalled = false, 0
     has_progressed(self)
     self.timer:again(CLOSE_TIMEOUT)
@@ -102,7 +113,7 @@ local function finish(self, close_code, reason, err, code)
   end
 end
 
----@param self lunode.http.websocket
+---@param self lunode.http.websocket_state
 ---@param opcode integer
 ---@param payload string
 ---@return boolean queued
@@ -120,7 +131,7 @@ end
 
 -- After the peer's last valid frame. The peer closes next: closing with unread input would reset the connection, and
 -- the peer might lose the close frame.
----@param self lunode.http.websocket
+---@param self lunode.http.websocket_state
 ---@param close_code integer
 ---@param reason string
 ---@param err string?
@@ -137,7 +148,7 @@ end
 
 -- ---------------------------------------------------------------- receiving
 
----@param self lunode.http.websocket
+---@param self lunode.http.websocket_state
 ---@param opcode integer
 ---@param payload string
 local function on_frame(self, opcode, payload)
@@ -163,7 +174,7 @@ local function on_frame(self, opcode, payload)
 end
 
 -- Decodes what has arrived. While the inbox is full, the bytes stay in the stream, which then stops reading.
----@param self lunode.http.websocket
+---@param self lunode.http.websocket_state
 local function decode(self)
   local stream = self.stream
   local has_ended = stream.ended or stream.gone
@@ -200,7 +211,7 @@ local function decode(self)
   end
 end
 
----@param self lunode.http.websocket
+---@param self lunode.http.websocket_state
 local function on_timer(self)
   local stream, interval = self.stream, self.limits.ping_interval
   local is_taking = has_progressed(self) -- a ping or a close frame reaches the peer only after the backlog
@@ -233,13 +244,15 @@ end
 ---@return lunode.http.websocket
 function M.new(reader, limits, is_client, protocol)
   local stream = reader.stream --[[@as table]]
-  ---@type lunode.http.websocket
+  local socket = setmetatable({ protocol = protocol }, metatable)
+  ---@type lunode.http.websocket_state
   local self
-  self = setmetatable({
-    protocol = protocol, stream = stream, decoder = frames.decoder(not is_client, limits.max_message), limits = limits,
+  self = {
+    socket = socket, stream = stream, decoder = frames.decoder(not is_client, limits.max_message), limits = limits,
     is_client = is_client, inbox = {}, read = 0, written = 0, unread = 0, receiver = false, heard = true,
     timer = loop.timer(limits.ping_interval, function() on_timer(self) end),
-  }, metatable)
+  }
+  socket[STATE] = self
   local high = math.min(limits.max_queue // 4, 256 << 10)
   stream:set { low = high // 2, high = high, cap = limits.max_queue }
   stream.buffer:append(reader.parser:take_input() .. streams.poll(stream, stream.buffer.size))
@@ -250,7 +263,7 @@ function M.new(reader, limits, is_client, protocol)
   end
   stream.on_left = stream.on_data
   decode(self)
-  return self
+  return socket
 end
 
 ---@param task table
@@ -263,27 +276,28 @@ end
 ---@return string? kind  "text" or "binary", or the error message
 ---@return lunode.code? code  "ECONNRESET", "ETIMEDOUT", "EMSGSIZE", "EPROTO", "ENOBUFS"; "EBUSY": another task waits
 function methods:receive()
+  local state = self[STATE]
   local task = scheduler.waiter "websocket:receive"
-  while self.read == self.written do
-    if self.close_code then
-      return nil, self.err, self.code
-    elseif self.receiver then
+  while state.read == state.written do
+    if state.close_code then
+      return nil, state.err, state.code
+    elseif state.receiver then
       return nil, "another task is waiting for a message", "EBUSY"
     end
-    self.receiver, task.object = task, self
+    state.receiver, task.object = task, state
     scheduler.park(task, leave_receive)
     task.object = false
   end
-  local inbox, at = self.inbox, self.read
+  local inbox, at = state.inbox, state.read
   local message, kind = inbox[at + 1], inbox[at + 2]
   inbox[at + 1], inbox[at + 2] = nil, nil
-  self.read = at + 2
-  if self.read == self.written then -- refilling only now keeps the inbox an array instead of a sliding window
-    self.inbox, self.read, self.written, self.unread = at > 0 and {} or inbox, 0, 0, 0
-    decode(self)
+  state.read = at + 2
+  if state.read == state.written then -- refilling only now keeps the inbox an array instead of a sliding window
+    state.inbox, state.read, state.written, state.unread = at > 0 and {} or inbox, 0, 0, 0
+    decode(state)
   end
-  if self.close_code and self.on_progress then
-    self.on_progress()
+  if state.close_code and state.on_progress then
+    state.on_progress()
   end
   return message, kind
 end
@@ -297,7 +311,7 @@ end
 
 -- ---------------------------------------------------------------- sending
 
----@param self lunode.http.websocket
+---@param self lunode.http.websocket_state
 ---@return nil, string, lunode.code
 local function closed(self)
   return nil, self.err or "the WebSocket is closed", self.code or "EPIPE"
@@ -323,10 +337,11 @@ function methods:send(message, kind, excess)
   elseif kind ~= "binary" and not utf8.len(message) then
     error('websocket:send: a text message must be UTF-8; send other bytes with the kind "binary"', 2)
   end
-  if not self.close_code and #message + frames.MAX_HEADER > self.limits.max_queue then
-    return nil, ("the message does not fit into %d bytes (max_queue)"):format(self.limits.max_queue), "EMSGSIZE"
-  elseif self.close_code or not send_frame(self, kind == "binary" and frames.BINARY or frames.TEXT, message) then
-    return closed(self)
+  local state = self[STATE]
+  if not state.close_code and #message + frames.MAX_HEADER > state.limits.max_queue then
+    return nil, ("the message does not fit into %d bytes (max_queue)"):format(state.limits.max_queue), "EMSGSIZE"
+  elseif state.close_code or not send_frame(state, kind == "binary" and frames.BINARY or frames.TEXT, message) then
+    return closed(state)
   end
   return true
 end
@@ -337,12 +352,13 @@ end
 ---@return string? err, lunode.code? code  "EBUSY": another task is waiting; after any other error the WebSocket is
 ---  closed
 function methods:drain()
-  if self.close_code then
-    return closed(self)
+  local state = self[STATE]
+  if state.close_code then
+    return closed(state)
   end
-  local ok, err, code = self.stream:write ""
-  if self.close_code then
-    return closed(self)
+  local ok, err, code = state.stream:write ""
+  if state.close_code then
+    return closed(state)
   end
   return ok, err, code
 end
@@ -360,9 +376,10 @@ function methods:close(code, reason)
   elseif type(reason) ~= "string" or #reason > frames.MAX_CONTROL - 2 or not utf8.len(reason) then
     error("websocket:close: the reason must be at most 123 bytes of UTF-8", 2)
   end
-  if not self.close_code and send_frame(self, frames.CLOSE, (">I2"):pack(code) .. reason) then
-    finish(self, code, reason)
-    decode(self)
+  local state = self[STATE]
+  if not state.close_code and send_frame(state, frames.CLOSE, (">I2"):pack(code) .. reason) then
+    finish(state, code, reason)
+    decode(state)
   end
 end
 
@@ -373,11 +390,12 @@ end
 ---Waits until the closing handshake is over, or the connection has been dropped.
 ---@param socket lunode.http.websocket  closed
 function M.await_end(socket)
-  local stream = socket.stream
+  local state = socket[STATE]
+  local stream = state.stream
   if not stream.gone then
     local task = scheduler.waiter "websocket"
     function stream.on_left()
-      decode(socket)
+      decode(state)
       if stream.gone then
         scheduler.wake(task, true)
       end
@@ -391,29 +409,38 @@ end
 ---@param max_unread integer  bytes
 ---@param fn fun(message: string, kind: string, is_full: boolean)
 function M.watch(socket, max_unread, fn)
-  for at = socket.read + 1, socket.written, 2 do
-    fn(socket.inbox[at], socket.inbox[at + 1], false)
+  local state = socket[STATE]
+  for at = state.read + 1, state.written, 2 do
+    fn(state.inbox[at], state.inbox[at + 1], false)
   end
-  socket.max_unread, socket.on_unread = max_unread, fn
-  decode(socket)
+  state.max_unread, state.on_unread = max_unread, fn
+  decode(state)
 end
 
 ---@param socket lunode.http.websocket
 ---@param max_unread integer  bytes, from now on
 function M.drop_unread(socket, max_unread)
-  socket.max_unread = max_unread
-  socket.inbox, socket.read, socket.written, socket.unread = {}, 0, 0, 0
-  decode(socket)
+  local state = socket[STATE]
+  state.max_unread = max_unread
+  state.inbox, state.read, state.written, state.unread = {}, 0, 0, 0
+  decode(state)
 end
 
 ---Calls `fn` when it closes, and again whenever a remaining message is received.
 ---@param socket lunode.http.websocket
 ---@param fn fun()?
 function M.on_progress(socket, fn)
-  socket.on_progress = fn
-  if fn and socket.close_code then
+  local state = socket[STATE]
+  state.on_progress = fn
+  if fn and state.close_code then
     fn()
   end
+end
+
+---@param socket lunode.http.websocket
+---@return lunode.conn
+function M.conn(socket)
+  return socket[STATE].stream.conn
 end
 
 return M

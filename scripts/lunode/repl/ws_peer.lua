@@ -90,7 +90,7 @@ function M.new(url, options, feed)
   function link.release()
     socket:close()
   end
-  feed:certificate(link.client.stream.conn)
+  feed:certificate(websocket.conn(link.client))
   loop.defer(function() -- the input assigns the client to its variable first
     watch(link)
   end)
