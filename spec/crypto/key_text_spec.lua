@@ -19,6 +19,7 @@ local WAYS = {
   folded = replacing("\n", " "), joined = replacing("\n", ""), escaped = replacing("\n", "\\r\\n"),
   ["escaped twice"] = replacing("\n", "\\\\n"), quoted = replacing(".+", "'%0'"), BOM = replacing("^", "\u{feff}"),
   JSON = json.encode, URL = http.escape, base64 = base64.encode, base64url = crypto.base64url,
+  [".env"] = replacing(".+", 'export JWT_KEY="%0"'), YAML = replacing(".+", "jwt.public-key: >-\n  %0"),
   ["cautious JSON"] = function(text) return (json.encode(text):gsub("/", "\\/"):gsub("%+", "\\u002B")) end,
   ["UTF-16LE"] = function(text) return "\xff\xfe" .. text:gsub(".", "%0\0") end,
   ["UTF-16BE"] = function(text) return "\xfe\xff" .. text:gsub(".", "\0%0") end,
@@ -92,7 +93,8 @@ it("real secrets stay secrets", function()
   for _, secret in ipairs {
     "{ correct horse: battery staple, and more }", without_armor(key.private), base64.encode(key.private),
     base64.encode(json.encode(key.private_jwk)), base64.encode '{"kty":"oct","k":"c2VjcmV0"}',
-    base64.encode '{"password":"correct horse"}',
+    base64.encode '{"password":"correct horse"}', 'staging:{"password":"correct horse"}',
+    "{3F2504E0-4F89-11D3-9A0C-0305E82C3301}", "base64:" .. base64.encode(crypto.sha256 "a"),
   } do
     assert.is_true(is_secret(secret), secret)
   end

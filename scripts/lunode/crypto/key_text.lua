@@ -137,10 +137,24 @@ local function find(bytes, layer)
   end
 end
 
+-- A line of .env or YAML that was copied with its name. A secret may have such a prefix, so only a key counts.
+---@return lunode.crypto.key_text?
+local function find_named(bytes)
+  local value = trim(bytes):match "^[%w_ .\"'-]+[=:][%s>|-]*(.+)"
+  local found = value and find(value, 0)
+  if found and (found.pem or found.object and found.object.kty) then
+    return found
+  end
+end
+
 ---@param bytes string
 ---@return lunode.crypto.key_text?  nil if the string does not resemble a key
 function M.find(bytes)
-  return find(bytes, 0)
+  local found = find(bytes, 0)
+  if found and not found.fault then
+    return found
+  end
+  return find_named(bytes) or found
 end
 
 return M
