@@ -6,7 +6,7 @@ local sim = require "lunode.sim"
 local HEAD = [[
 local http, readiness, task = require "lunode.http", require "lunode.readiness", require "lunode.task"
 local function listen()
-  assert(http.listen("0.0.0.0:80", { ["GET /:seconds"] = function(request)
+  return assert(http.listen("0.0.0.0:80", { ["GET /:seconds"] = function(request)
     return function(write)
       for _ = 1, tonumber(request.params.seconds) do
         task.sleep(1)
@@ -31,14 +31,25 @@ local CUSTOM = HEAD .. 'return require("lunode.node").define { name = "app", sta
 
 local world, node, told
 
+local function notify(text)
+  told = told .. text:match "%C*" .. ";"
+  return true
+end
+
 local function start(script, ...)
   world, told = sim.new(), ""
   node = cli.start(world, "a", { "run", "./app.lua", "--data=/data", "--http=0.0.0.0:8000", ... }, {
     files = { ["./app.lua"] = script },
-    notify = function(text)
-      told = told .. text:match "%C*" .. ";"
-      return true
-    end,
+    notify = notify,
+  })
+  world:run(3)
+end
+
+local function start_kv(script, ...)
+  world, told = sim.new(), ""
+  node = cli.start(world, "a", { "kv", "--load=./app.lua", "--data=/data", "--http=0.0.0.0:8000", ... }, {
+    files = { ["./app.lua"] = HEAD .. script },
+    notify = notify,
   })
   world:run(3)
 end
@@ -133,6 +144,42 @@ for kind, script in pairs { ["a service"] = SERVICE, ["a custom node"] = CUSTOM 
     end)
   end)
 end
+
+describe("kv", function()
+  it("is ready once the holds of its --load files have ended", function()
+    start_kv "listen_after(10)"
+    assert.equal("no keys\n", readyz())
+    assert.not_matches("READY", told)
+    world:run(10)
+    assert.same({ "ok\n", "." }, { readyz(), request "80/1"() })
+    assert.matches("READY", told)
+  end)
+
+  it("gives a download the time of --shutdown-grace, and accepts no other", function()
+    start_kv("listen()", "--shutdown-grace=60")
+    local body = request "80/20"
+    node:signal "TERM"
+    assert.equal("failed", request "80/1"())
+    assert.matches("shutting down", readyz())
+    assert.same({ true, ("."):rep(20) }, { stop() < 22, body() })
+  end)
+
+  it("cuts off a download that takes longer", function()
+    start_kv("listen()", "--shutdown-grace=5")
+    local body = request "80/20"
+    assert.same({ 5, "failed" }, { stop() // 1, body() })
+    assert.matches("cuts off 1 request after 5 s", node:output "stderr")
+  end)
+end)
+
+it("a plain script can finish its requests at SIGTERM, as the guide shows", function()
+  local guide <close> = assert(io.open "docs/guide/load-balancer.md")
+  local snippet = guide:read("a"):match "\n    (local status = .-\n    end%))\n"
+  start(HEAD .. 'local loop, metrics = require "lunode.loop", require "lunode.metrics" local server = listen()\n'
+    .. snippet)
+  local body = request "80/20"
+  assert.same({ true, ("."):rep(20) }, { stop() < 22, body() })
+end)
 
 describe("a service", function()
   it("serves with its old listeners while new code holds", function()
