@@ -7,6 +7,7 @@ local M = {}
 
 local FIRST_ID = 700000 -- which neither a seed nor a future reaches; the last two digits are the kind and the flags
 local DEFAULT_WATERMARKS = { high = 1 << 20, low = 64 << 10 }
+local HITS_PER_DOUBLING = 32 -- of the intervals of `is_due`
 local KEPT_BYTES = 60 -- of each read, for the report
 
 M.MILD = 1 -- the mild form of the condition
@@ -42,6 +43,7 @@ function methods:state(subject)
 end
 
 ---Counts an event, and returns true for one in about seven. With a probability, a short test might get none.
+---The intervals grow, or a message of many segments would be cut and sent again for as long as the test waits.
 ---@param subject any
 ---@return boolean
 function methods:is_due(subject)
@@ -50,7 +52,8 @@ function methods:is_due(subject)
   if state.countdown > 0 then
     return false
   end
-  state.countdown = self.rng:integer(2, 12)
+  state.hits = (state.hits or 0) + 1
+  state.countdown = self.rng:integer(2, 12 << (state.hits // HITS_PER_DOUBLING))
   return true
 end
 
