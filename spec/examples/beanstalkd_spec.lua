@@ -14,8 +14,10 @@ local function expect(client, commands, replies)
   assert.equal(replies, table.concat(got, "|"))
 end
 
+local ONCE = { seeds = 1, streams = true }
+
 describe("examples/beanstalkd.lua", function()
-  sim_it("takes jobs through their states, by priority and over several tubes", { seeds = 1 }, function(world)
+  sim_it("takes jobs through their states, by priority and over several tubes", ONCE, function(world)
     local ann, bob = clients(world)
     expect(ann, "put 5 0 60 1\r\na\r\nuse mail\r\nput 2 0 3 1\r\nb\r\nput 1 100 60 1\r\nc",
       "INSERTED 1|USING mail|INSERTED 2|INSERTED 3")
@@ -29,7 +31,7 @@ describe("examples/beanstalkd.lua", function()
       "KICKED 1|KICKED|KICKED 0|RESERVED 3 1|c|RELEASED|FOUND 2 1|b")
   end)
 
-  sim_it("gives the job of a worker that has left to one that waits", { seeds = 1, streams = true }, function(world)
+  sim_it("gives the job of a worker that has left to one that waits", ONCE, function(world)
     local ann, bob = clients(world)
     expect(ann, "put 0 0 1000 1\r\na\r\nreserve", "INSERTED 1|RESERVED 1 1|a")
     bob:send "reserve"
@@ -37,12 +39,12 @@ describe("examples/beanstalkd.lua", function()
     assert.same({ "RESERVED 1 1", "a" }, bob:receive(2))
   end)
 
-  sim_it("accepts the longest delay and time to run", { seeds = 1 }, function(world)
+  sim_it("accepts the longest delay and time to run", ONCE, function(world)
     expect(clients(world), "put 0 4294967295 4294967295 1\r\na\r\nkick 1\r\nreserve",
       "INSERTED 1|KICKED 1|RESERVED 1 1|a")
   end)
 
-  sim_it("refuses wrong commands", { seeds = 1, streams = true }, function(world)
+  sim_it("refuses wrong commands", ONCE, function(world)
     local ann, bob = clients(world)
     expect(ann, "what\r\n\r\npeek\r\npeek 1 2\r\npeek 4294967296\r\nuse -a\r\nput 0 0 1 1\r\nabcput 0 0 1 70000",
       "UNKNOWN_COMMAND|UNKNOWN_COMMAND|BAD_FORMAT|BAD_FORMAT|BAD_FORMAT|BAD_FORMAT|EXPECTED_CRLF|JOB_TOO_BIG")
