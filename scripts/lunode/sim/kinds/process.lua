@@ -145,6 +145,7 @@ add {
   begin = each(workers.crash_all),
   draw = one "workers of %s crash", when_used = "workers",
   swarm = 3,
+  explore = { weight = 3 },
 }
 
 -- ---------------------------------------------------------------- clocks
