@@ -48,6 +48,7 @@ local UNTESTED = {
 ---@field all lunode.sim.effect[]
 ---@field open lunode.sim.effect[]  those with `until_up` that have not ended
 ---@field unobserved lunode.sim.effect[]  those that wait for their event
+---@field at_risk_since number?  the last time at which a fault may have lost data; see `note_risk`
 ---@field asserted_at table<integer, number>  the time of the spec's last assertion, by the number of checks before it
 
 ---@return lunode.sim.effects
@@ -71,6 +72,17 @@ end
 
 -- ---------------------------------------------------------------- observing
 
+---A fault may have lost data, so a workload now reads its keys before it overwrites them. The faults of a simulated
+---schedule do not count: there are many, and other bugs need a write right after one.
+---@param world lunode.sim.world
+---@param fault table?  nil for a restart
+function M.note_risk(world, fault)
+  local is_scheduled = world.schedule[1] ~= nil and (not fault or fault.id ~= nil)
+  if world.is_real or not is_scheduled then
+    world.effects.at_risk_since = world.now
+  end
+end
+
 ---Starts the record of a fault. REQUIRES: the fault has not been applied yet.
 ---@param world lunode.sim.world
 ---@param kind lunode.sim.kind
@@ -91,6 +103,7 @@ function M.begin(world, kind, fault)
   table.insert(effects.all, effect)
   if rule.until_up then
     table.insert(effects.open, effect)
+    M.note_risk(world, fault)
   end
   if rule.event and may_follow and not effect.has_hit then
     table.insert(effects.unobserved, effect)
@@ -147,6 +160,7 @@ function M.finish(world, effect)
   if effect.ended_at then
     return
   end
+  M.note_risk(world, effect.fault)
   effect.has_worked = has_worked(world, effect)
   effect.ended_at, effect.after = world.now, collections.merge({}, world.counts)
   -- A real world's clock stands still while the spec blocks, although time passes.
