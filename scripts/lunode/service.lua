@@ -385,7 +385,8 @@ end
 ---@param members? integer|string[]|table<string, integer>  the number of members (named n1, n2, …; default 3), their
 ---  names, or the size of each group, such as { g1 = 3, g2 = 3 } (named g1-1, g1-2, …)
 ---@param options? lunode.service.simulate_options
----@return string[] addresses  for `service.connect`, in a node of the same world
+---@return string[] addresses  for `service.connect`, in a node of the same world. Without groups, its method
+---  `leader` is that of a `world:cluster`
 ---@return table<string, string> files  each member's copy of the script; a member reads a replaced copy when it starts
 ---@return lunode.service.simulated_groups? groups  controls slot migration: groups:order("add-group", "g1")
 function M.simulate(world, file, members, options)

@@ -5,7 +5,7 @@ for _, jump in ipairs { 5, 3600, -3600 } do
   describe(("with a leader's clock that is off by %d s"):format(jump), function()
     local function start(world, script)
       local cluster = world:cluster(script, 3)
-      local leader = machines.leader(world, cluster)
+      local leader = assert(world:run_until(function() return cluster:leader() end))
       world:jump_clock(leader, jump)
       world:run(3)
       return leader, world:get(leader).member.cluster

@@ -33,6 +33,30 @@ local PRELUDE = [[
     if meanwhile then meanwhile() end
     assert(h:check "register")
   end
+  -- Returns the numbers of the calls that have succeeded, and of those that the server has run.
+  local function count_calls(world, address, method)
+    local counts = { answered = 0, served = 0 }
+    world:node("server", function()
+      assert(require("lunode.rpc").serve("0.0.0.0:7", { add = function() counts.served = counts.served + 1 end }))
+    end)
+    world:node("client", function()
+      local task, peer = require "lunode.task", require("lunode.rpc").peer(address)
+      task.spawn(function()
+        task.sleep(0.1)
+        counts.err = select(2, peer:call(method, {}))
+        counts.answered = counts.err and 0 or 1
+      end)
+    end)
+    return counts
+  end
+  local function restart(world, prepare)
+    local cluster = world:cluster("cell.lua", 1)
+    world:run(0.1)
+    world:always("holds", prepare(cluster))
+    world:run(0.1)
+    world:fault { kind = "kill", duration = 0.1 }
+    world:run(1)
+  end
 ]]
 
 -- Each has a warning, a body, and the words for its %s in the empty test and in the twin.
@@ -53,9 +77,56 @@ local IN_BOTH = {
   { "node a never ran", "", "world:run(0.05)", [[world:node("a", idle) %s]] },
   { "the world did not run after explore or swarm", "", "world:run(2)",
     [[pair(world, idle) world:swarm { duration = 1, kinds = { "pause" } } %s]] },
+  { "was still waiting, and no check had run", "", "assert.truthy(world)",
+    [[world:node("a", function()
+        require("lunode.task").spawn(function() require("lunode.task").sleep(600) assert.truthy(true) end)
+      end) world:run(0.3) %s]] },
+  { "was still waiting, and no check had run", "600", "0",
+    [[world:node("a", function()
+        require("lunode.task").spawn(function() require("lunode.task").sleep(%s) return world end)
+      end) world:run(0.3)]] },
+  { "was still waiting, and no check had run", "", "assert.truthy(true)",
+    [[world:node("a", function()
+        require("lunode.task").spawn(function() %s print "x" require("lunode.task").sleep(600) end)
+      end) world:run_until(function() return world:get("a"):output() ~= "" end) world:run(0.2)]] },
+  { 'always "x" returned true, and later nothing', "", "assert.truthy(true)",
+    [[local is_early = true
+      world:always("x", function() if is_early then return true end %s end)
+      pair(world, chatty) is_early = false world:run(0.1)]] },
 }
 
 local SIMULATED = {
+  { "returned true, and later nothing", "", "return", [[pair(world, chatty)
+      world:always("x", function()
+        if world.now < 0.1 then return true end
+        %s
+      end) world:run(1)]] },
+  { "returned true, and later nothing", "world:get('n1').boot == 1", "cluster:get 'n1'",
+    [[restart(world, function(cluster) return function() if %s then return true end end end)]] },
+  { "read the state of an ended process of n1", "member", 'cluster:get "n1" or member',
+    [[restart(world, function(cluster)
+        local member = cluster:get "n1"
+        return function() return (%s).state ~= nil end
+      end)]] },
+  { "read the state of an ended process of n1", "", 'cluster:get "n1"',
+    [[restart(world, function(cluster)
+        local state = cluster:get("n1").state
+        return function() %s return not state.is_wrong end
+      end)]] },
+  { "no call of the client at spec/x_spec.lua:", "put", "add",
+    [[local counts = count_calls(world, "server:7", "%s")
+      world:always("x", function() return counts.served >= counts.answered end) world:run(1)]] },
+  { "no call of the client at", "8", "7",
+    [[local counts = count_calls(world, "server:%s", "add") world:run(1)
+      assert.equal(counts.served, counts.answered)]] },
+  { "no call of the client at", "0, counts.served", '"ENOMETHOD", counts.err.code',
+    [[local counts = count_calls(world, "server:7", "put") world:run(1) assert.equal(%s)]] },
+  { "no call of the client at", "", 'world:partition { isolate = "server" }',
+    [[local counts = count_calls(world, "server:8", "add") %s
+      world:always("x", function() return counts.answered == 0 end) world:run(10)]] },
+  { "no call of the client at", 'world:always("x", function() return true end)', "",
+    [[local counts = count_calls(world, "server:8", "add") %s
+      world:eventually("it ends", function() return counts.err end)]] },
   { "ignores the option loss; the options of latency are", '"latency", latency = 0.01', '"udp"',
     [[pair(world, chatty) world:fault { kind = %s, nodes = "a", loss = 1 } world:run(1)]] },
   { "the world did not run after any fault", "", "world:run(1)", [[pair(world, idle) world:crash "a" %s]] },
@@ -82,6 +153,8 @@ local SIMULATED = {
 }
 
 local REAL = {
+  { "a fault (pause) came", 'require("lunode.process").run { "sleep", "1.3" }', "",
+    [[pair(world, idle) world:at(world.now, world.pause, world, "a") %s world:run(0.1)]] },
   { "the command of a exited and left processes", "sleep 600 &", "true", [[ended(world, { "sh", "-c", "%s" })]] },
 }
 
@@ -92,6 +165,7 @@ describe("an empty test", function()
     tmp.write(kit.dir .. "/src/prices.lua", "")
     tmp.write(kit.dir .. "/shop.lua", 'require "prices"')
     tmp.write(kit.dir .. "/idle.lua", "")
+    tmp.write(kit.dir .. "/cell.lua", 'return require("lunode.node").define { name = "c", start = function() end }')
   end)
 
   local function check(lists, words)

@@ -1,14 +1,6 @@
 -- Clients of the examples with a state machine, in a simulated world.
 local M = {}
 
-function M.leader(world, cluster)
-  return assert(world:run_until(function()
-    for _, id in ipairs(cluster.ids) do
-      if cluster:get(id) and world:get(id).member.cluster:is_established() then return id end
-    end
-  end))
-end
-
 -- Makes the calls one after the other, and returns their results.
 local function call_all(world, protocol, id, calls)
   local results

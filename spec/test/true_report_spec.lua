@@ -95,6 +95,7 @@ local ARROWS = { ["<-"] = "deliver", ["->"] = "send", ["fault:"] = "fault", ["en
 
 -- Returns the record that a line of a transcript shows.
 local function check_event(records, line)
+  line = line:gsub("never read, from", "<-") -- it has arrived all the same
   local time, node, word = line:match "^ +(%d+%.%d%d%d%d%d%d)  ([%a*]%S*) +(%S+)"
   if not time then
     return nil

@@ -13,7 +13,8 @@ local MAX_RECORDS = 8
 
 ---@class lunode.sim.breach
 ---@field text string  the beginning of the error
----@field explanation string  a section of the report
+---@field explanation string?  a section of the report
+---@field reason any  what the property has returned with its verdict, or its error
 ---@field marker lunode.sim.marker?
 
 ---What the world was like when an invariant last held.
@@ -56,11 +57,12 @@ end
 -- What has reached a node since the trace had `count` records.
 local function inputs_of(node, count)
   local inputs = {}
-  for _, record in ipairs(node.world.log:records(count)) do
+  local log = node.world.log
+  for _, record in ipairs(log:mark_unread(log:records(count))) do
     local is_upkeep = record.data and not decoded.kind(record.data)
     if record.node == node.name and record.kind == "boot" then
       inputs = { record } -- what has arrived before has reached no process
-    elseif record.node == node.name and INPUTS[record.kind] and not is_upkeep then
+    elseif record.node == node.name and INPUTS[record.kind] and not (is_upkeep or record.is_unread) then
       inputs[#inputs + 1] = record
     end
   end
@@ -90,16 +92,17 @@ function methods:latest_event()
 end
 
 ---@param text string  the beginning of the error
+---@param reason any
 ---@return lunode.sim.breach?  nil on real processes, whose events the test does not see
-function methods:explain(text)
+function methods:explain(text, reason)
   local world = self.world
   if world.is_real then
     return nil
   elseif not self.held_at then
-    return { text = text, explanation = "it was already false at its first check" }
+    return { text = text, reason = reason, explanation = "it was already false at its first check" }
   elseif world.steps == self.steps then
     local explanation = "no event made it false: it held at %.6f s, and only the test's body has run or time has passed"
-    return { text = text, explanation = explanation:format(self.held_at) }
+    return { text = text, reason = reason, explanation = explanation:format(self.held_at) }
   end
   local description, records, is_event = self:latest_event()
   local is_certain = world.drives == self.drives
@@ -107,7 +110,7 @@ function methods:explain(text)
   local subject = is_certain and SUBJECT or SUBJECT .. ", unless the test's body did"
   table.insert(lines, 1, ("%s:%s"):format(subject, description))
   local marker = is_event and is_certain and records[1] and { record = records[#records], subject = SUBJECT } or nil
-  return { text = text, explanation = table.concat(lines, "\n"), marker = marker }
+  return { text = text, reason = reason, explanation = table.concat(lines, "\n"), marker = marker }
 end
 
 return M

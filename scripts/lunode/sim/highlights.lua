@@ -10,6 +10,7 @@ local M = {}
 
 local MAX_EVENTS = 50
 local RECENT = 5000 -- events at the end of a run, of which the latest are shown
+local FEW = 24 -- events with a value; more of them are likely to be about a key or a small number
 local WIDTH = 150 -- bytes of an event, without the remarks on it
 local CONNECTION = fields.set "accept close connect refused"
 local OUTPUT = fields.set "error print stderr"
@@ -177,20 +178,42 @@ end
 
 -- ---------------------------------------------------------------- sections
 
----The last events of a run, or those up to a time.
+-- Returns a queue for each end of the events that carried a value, and the values that were found.
+local function carriers_of(world, events, reason)
+  local _, found, lists = trail.with_values(telling(events), trail.needles_of(world, reason))
+  local queues = {}
+  for _, list in ipairs(lists) do
+    table.insert(queues, reversed(list))
+    queues[#queues + 1] = #list <= FEW and list or nil
+  end
+  return queues, found
+end
+
+---The last events of a run, or those up to a time, and those that carried the values in a property's reason.
 ---@param world table
 ---@param marker lunode.sim.marker?
 ---@param ends? number
+---@param reason? any
 ---@return lunode.test.layout.summary?
-function M.of_end(world, marker, ends)
+function M.of_end(world, marker, ends, reason)
   local events = trail.events_of(world:records(), ends or math.huge)
   local recent = table.move(events, math.max(1, #events - RECENT + 1), #events, 1, {})
   local latest = trail.select(recent, function(event) return event.record.kind ~= "invoke" and is_telling(event) end)
   latest = trail.without_repeats(world, reversed(latest), math.huge)
-  return summary(world, events, "some of the last events:", marker, {}, {
-    latest, latest, latest, latest, reversed(of_processes(events)), reversed(of_output(events)),
+  local queues, found = carriers_of(world, events, reason)
+  local title = "some of the last events:"
+  if found[1] then
+    title = ("some of the last events, and of those that carried %s:"):format(table.concat(found, " or "))
+  else
+    queues = { latest, latest }
+  end
+  for _, queue in ipairs {
+    latest, latest, reversed(of_processes(events)), reversed(of_output(events)),
     reversed(telling(trail.rare_messages(world, recent))),
-  })
+  } do
+    table.insert(queues, queue)
+  end
+  return summary(world, events, title, marker, {}, queues)
 end
 
 ---The events that have led to a history's violation. REQUIRES: `world.violation` is set.

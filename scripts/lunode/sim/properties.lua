@@ -6,6 +6,7 @@ local decoded = require "lunode.sim.decoded"
 local effects = require "lunode.sim.effects"
 local fault_objects = require "lunode.sim.fault"
 local fields = require "lunode.sim.fields"
+local invariants = require "lunode.sim.invariant"
 local kinds = require "lunode.sim.kinds"
 local marks = require "lunode.sim.marks"
 local oversights = require "lunode.sim.oversights"
@@ -57,36 +58,32 @@ local function reason(why)
 end
 
 -- Runs `fn` after each event and after time without events, or at the end of the test if no event follows.
-local function add_check(world, fn)
+local function add_check(world, what, name, fn)
   local steps = world.steps
+  if world.is_real then
+    fn = (world --[[@as lunode.test.real.world]]):guard_property(what, name, fn)
+  end
   table.insert(world.checks, fn)
   table.insert(world.idle_checks, fn)
   table.insert(world.final_checks, function() return world.steps > steps or fn() end)
 end
 
--- A function that only asserts returns nothing, which differs from returning nil.
-local function verdict(ok, ...)
-  if ok and select("#", ...) > 0 then
-    return ...
-  end
-  return ok, ...
-end
-
 ---Checks an invariant after each event from now on. The run fails as soon as `fn` raises an error or returns false or
----nil, optionally followed by a reason. A function that returns nothing passes. It runs outside of all nodes. It is
----also called when `run` has passed time without events, and near the end of a gap of over a second between events.
----If no event follows, `sim_it` calls it at the end of the test. The report of `sim_it` names the event that made it
----false.
+---nil, optionally followed by a reason. A function that returns nothing passes, but gets a warning if it has returned
+---true before. It runs outside of all nodes. It is also called when `run` has passed time without events, and near the
+---end of a gap of over a second between events. If no event follows, `sim_it` calls it at the end of the test. The
+---report of `sim_it` names the event that made it false, and follows the values in the reason.
 ---@param name string
 ---@param fn fun(): any, any
 function methods:always(name, fn)
   check("always", name, fn)
-  local watch = breaches.watch(self)
-  add_check(self, function()
-    local holds, why = verdict(pcall(fn))
+  local watch, invariant = breaches.watch(self), invariants.new(self, name, fn)
+  self.spec_checks, self.has_invariant = self.spec_checks + 1, true
+  add_check(self, "always", name, function()
+    local holds, why = invariant:call()
     if not holds then
       local text = ("always %q is violated at %.6f s"):format(name, self.now)
-      self.breach = watch:explain(text)
+      self.breach = watch:explain(text, why)
       error(text .. reason(why), 0)
     end
     watch:note_holding()
@@ -112,6 +109,7 @@ end
 ---@return any value  the result of `fn`
 function methods:eventually(name, fn, seconds)
   check("eventually", name, fn)
+  self.spec_checks, self.has_awaited = self.spec_checks + 1, true
   seconds = seconds or EVENTUALLY
   if type(seconds) ~= "number" or not (seconds >= 0 and seconds < math.huge) then
     error(("world:eventually: expected a finite, non-negative number of seconds, got %s"):format(tostring(seconds)), 2)
@@ -123,8 +121,12 @@ function methods:eventually(name, fn, seconds)
   if not value then
     value, why = fn() -- time has passed since the last event
   end
-  return value or error(("eventually %q did not hold within %g s after the faults%s"):format(name, seconds,
-    reason(why)), 2)
+  if not value then
+    local text = ("eventually %q did not hold within %g s after the faults"):format(name, seconds)
+    self.breach = { text = text, reason = why }
+    error(text .. reason(why), 2)
+  end
+  return value
 end
 
 local function reach(world, name, is_true)
@@ -146,9 +148,10 @@ function methods:sometimes(name, condition)
     error(("world:sometimes: expected a name, got a %s"):format(type(name)), 2)
   end
   local is_function = type(condition) == "function"
+  self.spec_checks = self.spec_checks + 1
   reach(self, name, not is_function and condition)
   if is_function then
-    add_check(self, function() return self.reached[name] or reach(self, name, condition()) end)
+    add_check(self, "sometimes", name, function() return self.reached[name] or reach(self, name, condition()) end)
   end
 end
 

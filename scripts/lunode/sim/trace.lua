@@ -31,11 +31,14 @@ local FIELDS = 10 -- of a message's record
 ---@field fault? string|integer
 ---@field phase? "begin"|"end"
 ---@field nodes? string[]
+---@field is_unread? boolean  in a report: the message has arrived, but its connection was closed before it was read
 
 ---@class lunode.sim.trace
 ---@field limit integer   how many records are kept
 ---@field count integer   how many there were
 ---@field hash integer
+---@field shows_unread boolean?  `records` sets `is_unread`
+---@field private unread table<string, integer>  bytes, by connection and receiver
 ---@field private first integer  position of the oldest that is kept
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.trace" }
@@ -44,7 +47,7 @@ local metatable = { __index = methods, __name = "lunode.sim.trace" }
 ---@return lunode.sim.trace
 function M.new(limit)
   return setmetatable({
-    limit = limit, count = 0, hash = 0, ring = {}, messages = {}, next_message = 0, subscribers = nil,
+    limit = limit, count = 0, hash = 0, ring = {}, messages = {}, next_message = 0, subscribers = nil, unread = {},
   }, metatable)
 end
 
@@ -138,7 +141,32 @@ function methods:records(after)
     list[#list + 1] = type(record) == "number" and message_at(self.messages, record) or record
   end
   sort_by_time(list)
-  return list
+  return self.shows_unread and self:mark_unread(list) or list
+end
+
+---The last bytes that a connection has delivered to a node will never be read. This changes no record and no hash.
+---@param conn integer
+---@param node string
+---@param bytes integer
+function methods:note_unread(conn, node, bytes)
+  local key = conn .. " " .. node
+  self.unread[key] = (self.unread[key] or 0) + bytes
+end
+
+---Sets `is_unread` of the messages of which no byte was read.
+---@param records lunode.sim.record[]  up to the latest one
+---@return lunode.sim.record[] records
+function methods:mark_unread(records)
+  local left = collections.merge({}, self.unread)
+  for i = #records, 1, -1 do
+    local record = records[i]
+    local key = record.kind == "deliver" and record.conn and record.data and record.conn .. " " .. record.node
+    if left[key] then
+      left[key] = left[key] - #record.data
+      record.is_unread = left[key] >= 0 or nil
+    end
+  end
+  return records
 end
 
 ---Whether two records are the same one. `records` makes a new table for a message each time.
@@ -171,7 +199,8 @@ local describe = {
     return ("-> %s%s%s"):format(record.to or "?", record.id and " #" .. record.id or "", count_bytes(record))
   end,
   deliver = function(record)
-    return ("<- %s%s%s"):format(record.from or "?", record.id and " #" .. record.id or "", count_bytes(record))
+    return ("%s %s%s%s"):format(record.is_unread and "never read, from" or "<-", record.from or "?",
+      record.id and " #" .. record.id or "", count_bytes(record))
   end,
   fault = function(record)
     local whom = record.nodes and #record.nodes > 0 and " (" .. table.concat(record.nodes, ", ") .. ")" or ""

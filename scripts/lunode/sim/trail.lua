@@ -3,6 +3,7 @@
 
 local collections = require "lunode.collections"
 local decoded = require "lunode.sim.decoded"
+local sorted = require "lunode.sorted"
 local traces = require "lunode.sim.trace"
 local values = require "lunode.sim.history.values"
 
@@ -14,6 +15,7 @@ local RARE, MAX_RARE = 12, 24 -- messages of one kind that count as rare, and of
 local MAX_FAULTS = 24
 local REPEATS = 2 -- of an event, while nothing new happens; the second one may be the bug
 local SLOW = 0.02 -- seconds; a message that took longer shows when it was sent
+local MAX_NEEDLES = 8 -- of a property's reason
 local PREFIX = 32 -- bytes of a string that the records of operations have
 
 local NODE_EVENTS = collections.set_of { "boot", "crash", "exit", "kill", "pause", "resume", "signal" }
@@ -71,6 +73,32 @@ local function matcher(value)
     end
     return decoded.kind(data) ~= nil and decoded.without_upkeep(decoded.text(data) or data):find(pattern) ~= nil
   end
+end
+
+---Returns the values that a property's reason names. Those of a text are its quoted parts and its words with a digit.
+---@param world table
+---@param reason any
+---@return any[]
+function M.needles_of(world, reason)
+  local needles = {}
+  local function add(value, depth)
+    if type(value) == "table" then
+      for _, key in ipairs(depth > 0 and sorted.keys(value) or {}) do
+        add(value[key], depth - 1)
+      end
+    elseif type(value) == "string" and value:find "%s" then
+      for quoted in value:gmatch "[\"']([^\"'%s]+)[\"']" do
+        add(quoted)
+      end
+      for word in value:gsub("%S+%.lua:%d+:", ""):gmatch "[%w_]*%d[%w_]*" do
+        add(tonumber(word) or word)
+      end
+    elseif (type(value) == "string" or type(value) == "number") and not world.by_name[value] then
+      needles[#needles + 1] = #needles < MAX_NEEDLES and value ~= "" and value or nil
+    end
+  end
+  pcall(add, reason, 2) -- a reason may have keys that cannot be sorted
+  return needles
 end
 
 -- ---------------------------------------------------------------- events
@@ -330,7 +358,7 @@ local function remarks(event, ends)
     local is_late = (reply.sent_at or record.t) - record.t > SLOW
     parts[#parts + 1] = ("reply%s %s"):format(is_late and (" at %.6f"):format(reply.sent_at) or "", event.reply_text)
     parts[#parts + 1] = reply.record.kind == "send" and "which has not arrived" or nil
-  elseif event.is_request and record.kind == "deliver" and record.t < ends - SLOW then
+  elseif event.is_request and record.kind == "deliver" and not record.is_unread and record.t < ends - SLOW then
     parts[#parts + 1] = "no reply"
   end
   return parts[1] and ("  (%s)"):format(table.concat(parts, ", ")) or ""
@@ -380,7 +408,7 @@ function M.filter(world, records)
 end
 
 -- For lunode.sim.highlights.
-M.NODE_EVENTS, M.SLOW = NODE_EVENTS, SLOW
+M.NODE_EVENTS, M.SLOW, M.with_values = NODE_EVENTS, SLOW, with_values
 M.events_of, M.leads_of, M.link_replies, M.remarks = events_of, leads_of, link_replies, remarks
 M.rare_messages, M.select, M.without_repeats = rare_messages, filter, without_repeats
 

@@ -12,6 +12,8 @@ local collections = require "lunode.collections"
 local faults = require "lunode.sim.faults"
 local fields = require "lunode.sim.fields"
 local futures = require "lunode.sim.explore.futures"
+local invariants = require "lunode.sim.invariant"
+local leader = require "lunode.sim.leader"
 local nodes = require "lunode.sim.node"
 local oversights = require "lunode.sim.oversights"
 local properties = require "lunode.sim.properties"
@@ -48,7 +50,13 @@ local M = {}
 ---@field calls integer  into nodes' code: timers, deliveries, connects, …
 ---@field steps integer  events so far
 ---@field drives integer  how often it has been run; the test's body runs in between
----@field breach lunode.sim.breach?  of the latest `always` that has failed
+---@field breach lunode.sim.breach?  of the latest `always` or `eventually` that has failed
+---@field invariant lunode.sim.invariant?  the one that is being called
+---@field ended_states table<table, lunode.sim.node>  see lunode.sim.invariant
+---@field spec_checks integer  the assertions and properties of the spec so far
+---@field has_invariant boolean?
+---@field has_awaited boolean?  the test's body has required that something happens
+---@field clients table<lunode.sim.node, lunode.test.client>
 ---@field counts {faults: integer, calls: integer, returns: integer, succeeded: integer, checks: integer}  the faults
 ---  that were injected, the operations of histories that have begun, ended and succeeded, and their checks
 ---@field effects lunode.sim.effects  what the faults have done
@@ -129,7 +137,7 @@ function M.new(options)
     by_name = {}, -- nodes
     by_address = {},
     streams = {},
-    crash_listeners = {},
+    crash_listeners = { invariants.note_end },
     load_listeners = { sim_errors.watch_shutdown },
     current = nil,
     watch = nil,
@@ -145,6 +153,9 @@ function M.new(options)
     final_checks = {}, -- run once at the end of a test: see lunode.sim.properties
     processes = {}, -- of histories, as a set of names
     reached = {}, -- the conditions of `sometimes`, by name
+    spec_checks = 0,
+    ended_states = {},
+    clients = {},
     exercised = {},
     warnings = {},
     oversights = {},
@@ -346,6 +357,18 @@ function methods:get(which)
   return node
 end
 
+---Returns the name of the node that leads a Raft group now, whether it runs kv, a service or a custom node. It does not
+---wait: the result is nil during an election.
+---@param members? (lunode.sim.node|string)[]  those of one group (default: all nodes)
+---@return string? name
+function methods:leader(members)
+  local list = {}
+  for i, which in ipairs(fields.list("world:leader: members", members, 2) or self.nodes) do
+    list[i] = self:get(which)
+  end
+  return leader.find(list)
+end
+
 -- ---------------------------------------------------------------- running
 
 local function raise(self)
@@ -459,6 +482,7 @@ end
 ---end of a test to find leaks.
 ---@param seconds? number  virtual seconds (default 30)
 function methods:check_idle(seconds)
+  self.spec_checks = self.spec_checks + 1
   local function find()
     for _, node in ipairs(self.nodes) do
       local active = node:active()

@@ -9,12 +9,14 @@
 -- are checked when the spec ends; wait (lunode.test.wait) for what should happen before that.
 
 local cleanup = require "lunode.test.cleanup"
+local clients = require "lunode.test.clients"
 
 ---@param fn? fun(...): ...
 ---@param n? integer  (default 1)
 ---@return fun(...): ...
 local function expect(fn, n)
   n = n or 1
+  clients.note_helper(true)
   local count = 0
   local info = debug.getinfo(2, "Sl")
   local where = info.short_src .. ":" .. info.currentline

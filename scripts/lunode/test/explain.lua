@@ -118,12 +118,19 @@ local function excerpt(records, position, step, count)
   return list
 end
 
--- The `always` that has failed, if the test has failed because of it.
+-- The property that has failed, if the test has failed because of it.
 ---@param failure lunode.test.attempt
 ---@return lunode.sim.breach?
 local function breach_of(failure)
   local breach = failure.world.breach
   return breach and failure.text:find(breach.text, 1, true) and breach or nil
+end
+
+---@param failure lunode.test.attempt
+---@return boolean  whether a property has failed with values that the report follows
+function M.has_reason(failure)
+  local breach = breach_of(failure)
+  return breach ~= nil and trail.needles_of(failure.world, breach.reason)[1] ~= nil
 end
 
 ---@param world table
@@ -154,7 +161,7 @@ local function add_events(report, failure)
     report:add_detail(trail.text(world))
     report:add_detail(transcript(world, highlights.marker_of(world.violation)))
   else
-    report:add_selection(highlights.of_end(world, breach and breach.marker))
+    report:add_selection(highlights.of_end(world, breach and breach.marker, nil, breach and breach.reason))
     report:add_detail(transcript(world, breach and breach.marker))
   end
 end
@@ -239,6 +246,7 @@ function M.failure(failure, name, shrinking, directed)
   local world, replaced, report = failure.world, shrinking and shrinking.replaced, layout.new()
   local original = shrinking and not replaced and shrinking.failure or failure
   local breach = breach_of(failure)
+  world.log.shows_unread = true
   M.add_error(report, failure)
   report:add(breach and breach.explanation)
   fault_list.add(report, world, M.applied(failure), #M.applied { world = original.world },

@@ -6,6 +6,7 @@
 -- Read what a rewrite changes before you commit it: a golden text is worth what its reader understood.
 
 local body = require "lunode.test.body"
+local clients = require "lunode.test.clients"
 local diff = require "lunode.test.diff"
 local fs = require "lunode.fs"
 local text_file = require "lunode.text_file"
@@ -28,6 +29,7 @@ end
 ---@param text string
 return function(name, text)
   local path, dir = path_of(name)
+  clients.note_helper(true)
   if type(text) ~= "string" then
     error(("golden: the text must be a string, got a %s"):format(type(text)), 2)
   end

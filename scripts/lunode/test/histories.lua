@@ -2,6 +2,7 @@
 -- They fail it under --strict, except for a verdict that `check` has returned: a plain test may expect that, and has no
 -- option `allow`.
 
+local clients = require "lunode.test.clients"
 local collections = require "lunode.collections"
 local decide = require "lunode.sim.history.decide"
 local tallies = require "lunode.test.tally"
@@ -10,12 +11,31 @@ local M = {}
 
 local unchecked ---@type table<table, string>?  nil until the test records a history that has no world
 
+-- A test that looks at the operations checks them by itself. The field moves behind `__index`, which notices that.
+local function watch_operations(history)
+  local operations, base = rawget(history, "operations"), getmetatable(history)
+  if not operations then
+    return
+  end
+  history.operations = nil
+  setmetatable(history, { __name = base.__name, __index = function(_, key)
+    if key ~= "operations" then
+      return base.__index[key]
+    elseif unchecked and clients.is_of_spec(debug.getinfo(2, "S").source) then
+      unchecked[history] = nil
+    end
+    return operations
+  end })
+end
+
 function M.begin_test()
+  clients.note_helper(false)
   unchecked = nil
   collections.merge(decide.counts, { histories = 0, undecided = 0, violated = 0, empty = 0 })
   decide.unchecked_histories = setmetatable({}, { __newindex = function(_, history, warning)
     unchecked = unchecked or {}
     unchecked[history] = warning
+    watch_operations(history)
   end })
 end
 

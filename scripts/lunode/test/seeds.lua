@@ -11,6 +11,8 @@
 local body = require "lunode.test.body"
 local channel = require "lunode.test.channel"
 local cleanup = require "lunode.test.cleanup"
+local clients = require "lunode.test.clients"
+local code = require "lunode.sim.code"
 local collections = require "lunode.collections"
 local decide = require "lunode.sim.history.decide"
 local diff = require "lunode.test.diff"
@@ -44,8 +46,9 @@ local STREAM_INTERVAL = 11 -- seeds of a search for each with stream runs; a pri
 local PROMPT_RECORDS = 20000 -- of a run with --repl, whatever the test's own option says
 local MAX_RECORDS = 1000000 -- of a run with --trace, and of the run that shows an early violation
 local ONLY_FOR_SPECS = ", where `lunode run` does not search; if the real node has it in LUA_PATH, set that here too"
+local SKIPPED = " was skipped on real processes: "
 -- Parts of the warnings that do not say that a test has checked too little. These fail no strict test.
-local ADVISORY = { oversights.WATCHDOG, errors.APPLY_RAISED, effects.IMMUNE }
+local ADVISORY = { oversights.WATCHDOG, errors.APPLY_RAISED, effects.IMMUNE, SKIPPED }
 
 ---The options of `sim_it` and `real_it`.
 ---@class lunode.test.sim_options
@@ -117,6 +120,7 @@ end
 local function simulated_world(options, self)
   local world = require("lunode.sim").new(options)
   world:on_load(keep_tasks)
+  clients.attach(world)
   if self.options.streams ~= false then
     world.endpoints = endpoints.observe(world, self.fn, self.options.streams == true)
     stream_run.attach(world, world.endpoints)
@@ -138,6 +142,7 @@ local function check_finished(world)
     error("world:explore only plans faults, and the world has not run; call world:run(seconds) after it", 0)
   end
   properties.finish(world)
+  clients.judge(world)
 end
 
 -- A spec may catch a failed assertion on purpose, so this only warns. In the test's own coroutine, that is the rule.
@@ -151,17 +156,36 @@ local function watch_assertions(world)
   end
 end
 
-local call_assertion ---@type function?  luassert's own
+local own_calls = {} -- of luassert, by metatable
 
--- Reports assertions such as `assert.equal`, but not `assert(…)`, which specs also use for their preparations.
----@param world table?  nil to stop
-local function report_assertions(world)
-  local meta = getmetatable(require("luassert").state())
-  call_assertion = call_assertion or meta.__call
-  meta.__call = not world and call_assertion or function(...)
-    effects.note_assertion(world)
-    return call_assertion(...)
+local function observe_calls(object, fn)
+  local meta = getmetatable(object)
+  local call = own_calls[meta] or meta.__call
+  own_calls[meta] = call
+  meta.__call = not fn and call or function(self, ...)
+    fn(...)
+    return call(self, ...)
   end
+end
+
+-- Specs also use `assert(…)` for their preparations, so it says less than an assertion such as `assert.equal`.
+---@param world table?  nil to stop
+---@param is_body boolean?  false for the hooks after the test's body
+local function report_assertions(world, is_body)
+  local luassert = require "luassert"
+  observe_calls(luassert.state(), world and function(...)
+    if is_body then
+      effects.note_assertion(world)
+    end
+    clients.note_assertion(world, ...)
+  end)
+  observe_calls(luassert, world and function()
+    if clients.is_of_spec(debug.getinfo(3, "S").source) then
+      world.has_awaited = world.has_awaited or not world.invariant
+      clients.note_assertion(world)
+    end
+  end)
+  code.on_assert = world and function(...) clients.note_assertion(world, ...) end
 end
 
 local function watch_modules(world)
@@ -263,12 +287,14 @@ local function attempt(self, seed, keep, records, attach)
   -- busted has run before_each for the first attempt. after_each belongs to the attempt, because it may assert.
   local ok = not self.is_used or try(prepare)
   self.is_used = true
-  report_assertions(result.world)
+  report_assertions(result.world, true)
   ok = ok and try(self.fn, result.world)
-  report_assertions(nil)
+  report_assertions(result.world, false)
   local has_not_run = result.world.calm_at and result.world.steps == 0 -- check_finished has the better message
   ok = ok and (has_not_run or try(properties.run_checks, result.world.final_checks))
-  ok = try(harness.run_hooks, "after_each") and ok and try(check_seed, self, result)
+  ok = try(harness.run_hooks, "after_each") and ok
+  report_assertions(nil)
+  ok = ok and try(check_seed, self, result)
   decide.undecided_passes, decide.unchecked_histories, harness.on_assertion = false, nil, nil
   text_file.on_spec_module = nil
   if ok then
@@ -294,7 +320,7 @@ end
 -- The records of an early violation may have been overwritten.
 local function with_all_records(self, failure)
   local log = failure.world.log
-  if not explain.violated_at(failure) or log.count <= log.limit then
+  if not (explain.violated_at(failure) or explain.has_reason(failure)) or log.count <= log.limit then
     return failure
   end
   local again = attempt(self, failure.seed, failure.keep, math.min(log.count, MAX_RECORDS))
@@ -317,6 +343,13 @@ local function next_seeds(self)
   return seeds
 end
 
+-- The runner prints the latest of these if the process is interrupted.
+local function announce(failure, name, shrinking)
+  local text, brief = explain.failure(failure, name, shrinking)
+  channel.emit { kind = "found", name = name, message = text, brief = brief }
+  return text, brief
+end
+
 local function judge(self, failure, name)
   local again = attempt(self, failure.seed, failure.keep)
   if not is_same(failure, again) then
@@ -336,6 +369,9 @@ local function judge(self, failure, name)
     return failure, explain.failure(failure, name)
   end
   local shrinking = simplify.new(failure, function(seed, keep) return attempt(self, seed, keep) end)
+  function shrinking.on_best(best)
+    announce(best, name, shrinking)
+  end
   shrinking:reduce_faults(options_of_run.seed and {} or next_seeds(self))
   local spec = directed_test(self, shrinking.best) -- without limits, it is more likely to fail after an edit too
   shrinking:add_limits()
@@ -378,8 +414,7 @@ local function conclude(self, name, result, event)
   if not result.failed then
     return
   end
-  local best, text, brief = result, explain.failure(result, name)
-  channel.emit { kind = "found", name = name, message = text, brief = brief }
+  local best, text, brief = result, announce(result, name)
   if not result.late then
     best, text, brief = judge(self, result, name)
   end
@@ -675,6 +710,6 @@ end
 -- For lunode.test.real.seeds.
 M.attempt, M.summary, M.show, M.seeds_of = attempt, summary, show, seeds_of
 M.check, M.check_warnings, M.fail = check, check_warnings, fail
-M.DEFAULT_SEEDS = DEFAULT_SEEDS
+M.DEFAULT_SEEDS, M.SKIPPED = DEFAULT_SEEDS, SKIPPED
 
 return M

@@ -20,6 +20,7 @@ local ENDS = 3 -- earlier ends that are tried
 ---@field failure lunode.test.attempt  the original
 ---@field best lunode.test.attempt  the simplest so far
 ---@field replaced lunode.test.attempt?  the simplest form of the original, if a plain run has replaced it
+---@field on_best? fun(best: lunode.test.attempt)
 ---@field is_out_of_time boolean  the latest step has left candidates untried
 ---@field private verdicts table<string, boolean>  by seed and `keep`
 ---@field private deadline number
@@ -82,6 +83,11 @@ function methods:try(seed, keep)
   local result = self.run(seed, keep)
   self.verdicts[key] = M.fails_alike(result, self.failure)
   self.best = self.verdicts[key] and result or self.best
+  if self.verdicts[key] and self.on_best then
+    local began = os.clock()
+    self.on_best(result)
+    self.deadline = self.deadline + os.clock() - began
+  end
   return self.verdicts[key]
 end
 

@@ -150,11 +150,7 @@ local function start(more)
 end
 
 local function leader()
-  return world:run_until(function()
-    for _, id in ipairs(cluster.ids) do
-      if cluster:get(id) and cluster:get(id).state.raft:status().role == "leader" then return id end
-    end
-  end)
+  return world:run_until(function() return cluster:leader() end)
 end
 
 -- Returns a function that waits for the result or the error's code.

@@ -43,6 +43,12 @@ end
 
 -- ---------------------------------------------------------------- the answer to a SYN
 
+local function note_dial(socket, is_connected)
+  if socket.net.on_dial then
+    socket.net.on_dial(socket.host.node, is_connected)
+  end
+end
+
 local function on_answer(client_side, server_side)
   if not server_side.link:carries() then
     return
@@ -50,6 +56,7 @@ local function on_answer(client_side, server_side)
     server_side:forget()
   elseif not client_side.connected then
     client_side:establish()
+    note_dial(client_side, true)
     tell(client_side.host, "connect", client_side, server_side.host.name)
     acknowledge(server_side, FIRST_RETRY)
   end
@@ -114,6 +121,7 @@ end
 ---Begins to connect; the socket becomes writable, or has an error.
 ---@param socket lunode.sim.socket  with its addresses and its link
 function M.begin(socket)
+  note_dial(socket, false)
   send_syn(socket, 0)
 end
 

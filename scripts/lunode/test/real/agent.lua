@@ -5,11 +5,15 @@
 --   { kind = "error", text }      an error that no handler of the script's has taken
 --   { kind = "failed" }           the script or the node could not start, and the process is about to exit
 --   { kind = "refused" }          the script has done something that needs the simulator
+--   { kind = "raft", term, leads }  its Raft driver has changed its state; no term if it has none any more
+--   { kind = "asserted" }         a function of the spec has made its first assertion
+--   { kind = "waiting", is_true } whether a task is waiting in that function
 --
 -- lunode.test.real.program is the other side.
 
 local channel = require "lunode.test.channel"
 local fs = require "lunode.fs"
+local leader = require "lunode.sim.leader"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -61,6 +65,17 @@ local function watch_start()
   loop.timer(0, function() M.emit { kind = "turn" } end)
 end
 
+local function watch_raft()
+  local last = {}
+  loop.before_sleep(function()
+    local state = leader.state_of(package.loaded) or {}
+    if state.term ~= last.term or state.leads ~= last.leads then
+      last = state
+      M.emit { kind = "raft", term = state.term, leads = state.leads }
+    end
+  end)
+end
+
 -- As in the simulator, a relative path of code that is not in the node's directory starts at the project's.
 local function load_from(project)
   for _, name in ipairs { "loadfile", "dofile" } do
@@ -93,6 +108,7 @@ function M.main(dir)
   if options.has_world then -- describe_both leaves a script the search paths of `lunode run`, and waits for no node
     package.path, package.cpath = options.path, options.cpath
     watch_start()
+    watch_raft()
     rawset(require "lunode.node.code.resources", "log_failure", report) -- errors of a script's `stop`
   end
   options.words[0] = options.executable

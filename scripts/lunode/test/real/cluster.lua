@@ -101,6 +101,9 @@ function M.start(world, source, count, options)
   function cluster.workload(_, model, given)
     return world:workload(cluster.addresses, model, given)
   end
+  function cluster.leader()
+    return world:leader(cluster.ids)
+  end
   function cluster.stop(_, id)
     local node = world:get(id)
     node:resume()

@@ -2,10 +2,12 @@
 -- Any other one gets a process of its own. So does one that must be stopped, with a copy of its data; the test needs
 -- the simulator after all if either side then changes that data.
 
+local clients = require "lunode.test.clients"
 local collections = require "lunode.collections"
 local fields = require "lunode.sim.fields"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
+local scheduler = require "lunode.task.scheduler"
 
 local M = {}
 
@@ -54,14 +56,40 @@ function M.script(fn, args)
   end
 end
 
+-- Tells the test whether the function is still waiting, until its first assertion. Returns the function for that one.
+local function report_progress(fn)
+  local agent, source = require "lunode.test.real.agent", debug.getinfo(fn, "S").source
+  local was_waiting, has_asserted = false, false
+  loop.before_sleep(function()
+    local is_waiting = not has_asserted and clients.has_waiting_task(scheduler.live, source)
+    if is_waiting ~= was_waiting then
+      was_waiting = is_waiting
+      agent.emit { kind = "waiting", is_true = is_waiting }
+    end
+  end)
+  return function()
+    if not has_asserted then
+      has_asserted = true
+      agent.emit { kind = "asserted" }
+    end
+  end
+end
+
 ---The main chunk of that script.
 ---@param dump string
 ---@param bytes string
 function M.call(dump, bytes)
   local fn, data, original = assert(load(dump)), assert(msgpack.decode(bytes)), msgpack.decode(bytes)
+  local note_assertion = report_progress(fn)
   local with_luassert = setmetatable({}, {
-    __index = function(_, key) return require("luassert")[key] end,
-    __call = function(_, ...) return assert(...) end,
+    __index = function(_, key)
+      note_assertion()
+      return require("luassert")[key]
+    end,
+    __call = function(_, ...)
+      note_assertion()
+      return assert(...)
+    end,
   })
   local globals = setmetatable({ assert = with_luassert }, { __index = _G, __newindex = _G })
   for i = 1, debug.getinfo(fn, "u").nups do

@@ -1,6 +1,7 @@
 -- A node of a real world: a program on a host of its own, or a function in the spec's process. It has the fields of a
 -- simulated node, and the methods that faults and workloads call: start, stop, pause, resume, signal, note and output.
 
+local clients = require "lunode.test.clients"
 local collections = require "lunode.collections"
 local fields = require "lunode.sim.fields"
 local fs = require "lunode.fs"
@@ -10,6 +11,7 @@ local network = require "lunode.test.real.network"
 local output = require "lunode.sim.output"
 local patience = require "lunode.test.patience"
 local programs = require "lunode.test.real.program"
+local scheduler = require "lunode.task.scheduler"
 local sim_nodes = require "lunode.sim.node"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
@@ -37,6 +39,7 @@ local MAX_PAUSE = 0.5 -- seconds between looks at a port
 ---@field private script string?
 ---@field private copy table?  of a function's data
 ---@field private taken table<string, integer>  bytes of the program's output, by file
+---@field private logged_state lunode.sim.raft_state?  of a command, from its log
 ---@field private ready_boot integer?
 ---@field private launched_at number  by loop.now()
 ---@field private looks_at number  the next look at its port
@@ -130,7 +133,7 @@ function methods:launch()
   end
   self.taken = { out = 0, err = 0 }
   self.launched_at, self.looks_at = loop.now(), 0
-  self.timed_since = nil
+  self.timed_since, self.logged_state = nil, nil
   self.program = programs.start {
     words = not self.script and self.source --[[@as table]] or nil, script = self.script,
     args = type(self.source) == "string" and self.args or nil,
@@ -224,12 +227,29 @@ local function fail(self, text)
   self.world:take_failure(self, text, (self.options.errors or self.world.errors) == "raise")
 end
 
+-- A command such as `lunode kv` has no agent, but logs its roles.
+local function take_roles(self, text)
+  for line in text:gmatch "[^\n]+" do
+    local logged, term = line:match " role=(%S+) term=(%d+)"
+    if not logged then
+      logged, term = line:match " raft: %S+ is ([%a ]+) in term (%d+)"
+    end
+    if logged then
+      self.logged_state = { term = tonumber(term), leads = logged == "leader" }
+    end
+  end
+end
+
 local function take_news(self, program)
   program:poll()
+  if program.seen.asserted then
+    program.seen.asserted, self.world.spec_checks = nil, self.world.spec_checks + 1
+  end
   for _, stream in ipairs { "out", "err" } do
     local text = tmp.read(program.process.dir .. "/" .. stream, self.taken[stream]) or ""
     self.taken[stream] = self.taken[stream] + #text
     self.env.io["std" .. stream]:write(text)
+    take_roles(self, self.script and "" or text)
   end
   while program.errors[1] do
     fail(self, table.remove(program.errors, 1))
@@ -299,6 +319,21 @@ function methods:poll()
       fail(self, ("it has exited with code %d%s:\n%s"):format(program.code, hint, program:last_words()))
     end
   end
+end
+
+---@return lunode.sim.raft_state?
+function methods:raft_state()
+  local state = self.program and (self.program.seen.raft or self.logged_state)
+  return state and state.term and state or nil
+end
+
+---@return boolean  whether a task is waiting in its function
+function methods:is_waiting()
+  if self.runs_here then
+    return clients.has_waiting_task(scheduler.live, debug.getinfo(self.source --[[@as function]], "S").source)
+  end
+  local event = self.program and self.program.seen.waiting
+  return event ~= nil and event.is_true and not self.port
 end
 
 -- ---------------------------------------------------------------- faults

@@ -26,7 +26,7 @@ local CRASHES = { [4] = "ILL", [6] = "ABRT", [7] = "BUS", [8] = "FPE", [11] = "S
 ---@field code integer?  the exit code, once `poll` has seen the end
 ---@field errors string[]  a crash, and those that a script has not handled; the caller removes them
 ---@field crash string?  the signal, such as "SEGV"
----@field seen table<string, true>  the other kinds of events that the agent has sent
+---@field seen table<string, table>  the agent's latest event of each other kind
 ---@field private reader lunode.test.reader?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.test.real.program" }
@@ -106,7 +106,7 @@ function methods:poll()
     if event.kind == "error" then
       table.insert(self.errors, event.text)
     else
-      self.seen[event.kind] = true
+      self.seen[event.kind] = event
     end
   end
   if is_alive then

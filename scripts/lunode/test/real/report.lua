@@ -14,7 +14,8 @@ local BEFORE, AFTER = 8, 2 -- lines of a log
 local WIDTH = 200 -- bytes of a line
 local DELAY = 0.1 -- seconds by which a line's time may be late
 
-local function faults(world, at)
+-- The short form keeps the last ones.
+local function add_faults(report, seed, world, at)
   local lines = {}
   for _, effect in ipairs(world.effects.all) do
     if effect.began_at <= at then
@@ -22,12 +23,19 @@ local function faults(world, at)
         effect.fault.text, table.concat(effect.fault.names, ", "), effect.has_hit and "" or "; it hit nothing"))
     end
   end
-  if not lines[1] then
-    return ("no faults until %.3f s"):format(at)
-  end
-  return ("the faults until %.3f s:\n%s"):format(at, table.concat(lines, "\n"))
+  local title = lines[1] and "the faults until %.3f s:" or "no faults until %.3f s"
+  title = ("seed %d on real processes; " .. title):format(seed, at)
+  report:add_detail(table.concat({ title, table.unpack(lines) }, "\n"))
+  report:add_summary(function(count)
+    if #lines < count then
+      return { title, table.unpack(lines) }
+    end
+    local omitted = #lines - count + 2
+    return { title, ("    … %d earlier ones"):format(omitted), table.unpack(lines, omitted + 1) }
+  end)
 end
 
+-- Returns the lines around a time, and the position of the last one before it.
 local function excerpt(path, at)
   local lines, after = {}, 0
   for line in io.lines(path) do
@@ -41,7 +49,16 @@ local function excerpt(path, at)
     end
     table.insert(lines, "  " .. line:sub(1, WIDTH))
   end
-  return table.concat(lines, "\n")
+  return lines, #lines - math.min(after, AFTER)
+end
+
+local function add_log(report, world, name, at)
+  local lines, nearest = excerpt(("%s/%s.log"):format(world.logs, name), at)
+  local title = ("the log of %s near %.3f s:"):format(name, at)
+  report:add_selection(function(count)
+    local first = math.max(1, nearest - count + 2)
+    return { title, table.unpack(lines, first, math.min(#lines, first + count - 2)) }
+  end)
 end
 
 -- Copies the logs out of the run's temporary files.
@@ -68,15 +85,14 @@ function M.failure(failure, name)
   local violated_at = explain.violated_at(failure)
   local at = violated_at or world.now
   explain.add_error(report, failure)
-  report:add(("seed %d on real processes; %s"):format(failure.seed, faults(world, at)))
+  add_faults(report, failure.seed, world, violated_at and world.violation.ends or at)
   if violated_at then
     report:add_selection(highlights.of_violation(world))
     report:add_detail(trail.text(world))
   end
   for _, node in ipairs(world.nodes) do
     if world.log_files[node.name] and not node.is_client then
-      local path = ("%s/%s.log"):format(world.logs, node.name)
-      report:add(("the log of %s near %.3f s:\n%s"):format(node.name, at, excerpt(path, at)))
+      add_log(report, world, node.name, at)
     end
   end
   if next(world.log_files) then

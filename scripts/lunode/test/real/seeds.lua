@@ -3,6 +3,7 @@
 
 local channel = require "lunode.test.channel"
 local cleanup = require "lunode.test.cleanup"
+local clients = require "lunode.test.clients"
 local harness = require "lunode.test.harness"
 local options_of_run = require "lunode.test.options"
 local seeds = require "lunode.test.seeds"
@@ -24,11 +25,20 @@ local function run_seed(self, name, seed, count)
     cleanup.begin_test()
     harness.run_hooks "before_each"
   end
-  local result = seeds.attempt(self, seed, nil, nil, function(world) world.seed_count = count end)
+  local result = seeds.attempt(self, seed, nil, nil, function(world)
+    world.seed_count, world.skipped = count, not self.is_real and {} or nil
+  end)
   local world = result.world
   world:close()
   if not self.is_real and world.refusal and (result.text or ""):find(world.refusal, 1, true) then
     harness.skip(world.refusal)
+  end
+  for subject, refusal in pairs(world.skipped or {}) do
+    if not (result.failed or clients.has_checked(world)) then
+      harness.skip(refusal)
+    end
+    world.warnings[subject] = subject .. seeds.SKIPPED .. refusal
+    world.reached[subject:match '^sometimes "(.*)"$' or ""] = nil
   end
   local event = seeds.summary(result, "seed", name, os.clock() - cpu)
   channel.emit(event)

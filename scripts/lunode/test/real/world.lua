@@ -30,8 +30,8 @@ local workloads = require "lunode.sim.workload"
 
 local M = {}
 
-local SHARED = fields.set("always at cancel eventually get heal kill partition pause restart resume run sometimes "
-  .. "stream take_failure")
+local SHARED = fields.set("always at cancel eventually get heal kill leader partition pause restart resume run "
+  .. "sometimes stream take_failure")
 local SHARED_BY_NET = fields.set "add heal host join_faults link when_used"
 local WORLD_OPTIONS = fields.set "budget compare errors seed trace"
 local NODE_OPTIONS = fields.set "env errors files port pure"
@@ -40,12 +40,14 @@ local EVENTS = fields.set "boot error exit failed fault invoke kill ok pause pri
 local OTHER_LOG = "world.events" -- has the faults, and the other records that belong to no node
 local TICK, POLL = 0.01, 0.05 -- seconds between looks at the agenda, and at the nodes
 local START = 30 -- seconds for a node to start
+local LATE = 1 -- seconds by which the test's body may delay a fault
 local TIMEOUTS = 10 -- a world may run for so many times --timeout
 local LONG_WAIT = 60 -- seconds; a busy machine extends a shorter one up to this
 
 ---@class lunode.test.real.world: lunode.sim.world
 ---@field nodes lunode.test.real.node[]
 ---@field refusal string?  the first thing that the test has asked for and that needs the simulator
+---@field skipped table<string, string>?  in a sim_it: why a property needs the simulator, by its description
 ---@field has_due_nodes boolean
 ---@field plan table?  of the workload
 ---@field logs string  a directory with a file for each node
@@ -53,6 +55,7 @@ local LONG_WAIT = 60 -- seconds; a busy machine extends a shorter one up to this
 ---@field start_limit number  seconds for a node to start, by patience.now()
 ---@field private began number?  by loop.now()
 ---@field private dropped integer  packets, at the last look
+---@field private left_at number?  when it last stopped running
 ---@field private polled number
 ---@field private noted number
 ---@field private deadline number  by patience.now()
@@ -269,6 +272,32 @@ function methods:swarm(options)
   return simulated.swarm(self, options)
 end
 
+-- In a sim_it, a property that needs the simulator is left out from then on, and the rest of the test runs.
+local function skip_if_refused(self, subject, check)
+  return function()
+    if self.skipped[subject] then
+      return true
+    end
+    local earlier = self.refusal
+    local ok, result = pcall(check)
+    if self.refusal ~= earlier then
+      self.skipped[subject], self.refusal, self.spec_checks = self.refusal, earlier, self.spec_checks - 1
+      return true
+    elseif not ok then
+      error(result, 0)
+    end
+    return result
+  end
+end
+
+---@param what "always"|"sometimes"
+---@param name string
+---@param check fun(): boolean?
+---@return fun(): boolean?
+function methods:guard_property(what, name, check)
+  return self.skipped and skip_if_refused(self, ("%s %q"):format(what, name), check) or check
+end
+
 function methods:when(match, fn)
   if type(match) == "table" and (match.message or not EVENTS[match.kind or false]) then
     self:refuse "world:when for messages, or without a kind,"
@@ -412,12 +441,22 @@ local function finish_restarts(self)
   poll(self)
 end
 
-local function spin(self, limit, predicate)
+-- Faults begin only while the world runs. Those of a schedule are no fixed steps, so a busy machine excuses them.
+local function check_delay(self, effect, delay)
+  if effect and delay > (effect.fault.id and patience.stretch(LATE) or LATE) then
+    self.warnings.late = ("a fault (%s) came %.1f s late, because the test's body was busy; run a load in a task, and "
+      .. "wait for it with world:run_until"):format(effect.kind.name, delay)
+  end
+end
+
+local function spin(self, limit, predicate, called_at)
   while true do
     local now = math.min(self.now, limit)
-    local entry = self.agenda:take(now)
+    local entry, due = self.agenda:take(now)
     if entry and not entry.cancelled then
+      local faults = #self.effects.all
       entry.fn(entry.a, entry.b)
+      check_delay(self, self.effects.all[faults + 1], called_at - math.max(due, self.left_at or called_at))
       apply_cuts(self) -- a flapping partition changes by events
     end
     self.steps = self.steps + 1
@@ -441,12 +480,14 @@ function methods:drive(limit, predicate)
     error("the world is already running: this call comes from one of its nodes or events", 3)
   end
   self.running = true
-  local _ <close> = setmetatable({}, { __close = function() self.running = false end })
+  local _ <close> = setmetatable({}, { __close = function()
+    self.running, self.left_at = false, self.now
+  end })
   local called_at = self.now
   self:launch()
   self.began = self.began or loop.now() -- in a world without nodes
   loop.step(0) -- the clock catches up with the time that the spec and the launch have taken
-  return spin(self, limit + (self.now - called_at), predicate)
+  return spin(self, limit + (self.now - called_at), predicate, called_at)
 end
 
 function methods:run_until(predicate, limit)

@@ -1,0 +1,141 @@
+-- Calls the function of `world:always`, and warns if a call shows that it cannot fail: it has left out its verdict, or
+-- has looked at a process that has ended.
+
+local collections = require "lunode.collections"
+
+local M = {}
+
+local NO_VERDICT = "always %q returned true, and later nothing, which also passes; end it with `return false`, or with "
+  .. "`return true` if it holds there"
+local STALE = "always %q read the state of an ended process of %s; call cluster:get inside the invariant"
+
+---An invariant of a world.
+---@class lunode.sim.invariant
+---@field name string
+---@field has_asserted boolean  in the current call
+---@field got table<string, boolean>  the members that the current call has asked for, and whether each was running
+---@field private world lunode.sim.world
+---@field private fn function
+---@field private was_true boolean  the result of the previous call
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.sim.invariant" }
+
+---@param world lunode.sim.world
+---@param name string
+---@param fn function
+---@return lunode.sim.invariant
+function M.new(world, name, fn)
+  return setmetatable({ world = world, name = name, fn = fn, has_asserted = false, got = {}, was_true = false },
+    metatable)
+end
+
+-- ---------------------------------------------------------------- ended processes
+
+-- An invariant that also asks for the member compares its lives on purpose.
+local function note_stale_read(world, id)
+  local invariant = world.invariant
+  if invariant and invariant.got[id] == nil then
+    world.warnings["stale " .. invariant.name] = STALE:format(invariant.name, id)
+  end
+end
+
+local function watch_state(world, id, member)
+  local state, base = member.state, debug.getmetatable(member) or {}
+  local rest = setmetatable({}, base)
+  local function index(_, key)
+    if key ~= "state" then
+      return rest[key]
+    end
+    note_stale_read(world, id)
+    return state
+  end
+  rawset(member, "state", nil)
+  debug.setmetatable(member, collections.merge(collections.merge({}, base), { __index = index }))
+end
+
+---`cluster:get` is about to return a member's `self`. If the test's body asks, it may keep that for an invariant.
+---@param world lunode.sim.world
+---@param id string
+---@param member table?
+function M.note_get(world, id, member)
+  if world.invariant then
+    world.invariant.got[id] = member ~= nil
+  elseif member then
+    world:get(id).lent_self = member
+  end
+end
+
+---A listener for `world:on_crash`.
+---@param node lunode.sim.node
+function M.note_end(node)
+  local world, member = node.world, node.lent_self
+  node.lent_self = nil
+  if member and member.state then
+    world.ended_states[member.state] = node
+    watch_state(world, node.name, member)
+  end
+end
+
+-- The reads of a plain table cannot be seen. But once its member runs again, the invariant should have the new one.
+local function check_upvalues(world, fn)
+  for i = 1, next(world.ended_states) and debug.getinfo(fn, "u").nups or 0 do
+    local _, value = debug.getupvalue(fn, i)
+    local node = world.ended_states[value]
+    if node and node.state == "up" and node.member_boot == node.boot then
+      note_stale_read(world, node.name)
+    end
+  end
+end
+
+-- ---------------------------------------------------------------- verdicts
+
+-- Calls the function again, to tell the end of its body from a bare `return`, which skips a check on purpose.
+local function reaches_its_end(fn)
+  local thread, is_at_end = coroutine.create(fn), false
+  debug.sethook(thread, function()
+    local frame = debug.getinfo(2, "Sl")
+    is_at_end = frame.currentline == frame.lastlinedefined
+  end, "r")
+  return select("#", coroutine.resume(thread)) == 1 and is_at_end
+end
+
+-- No result is a verdict after an assertion, and there may be none while a member is down.
+---@private
+function methods:check_silence()
+  for _, is_running in pairs(self.got) do
+    if not is_running then
+      return
+    end
+  end
+  self.was_true = false
+  if not self.has_asserted and reaches_its_end(self.fn) then
+    self.world.warnings["verdict " .. self.name] = NO_VERDICT:format(self.name)
+  end
+end
+
+---@private
+function methods:judge(ok, ...)
+  local is_silent = ok and select("#", ...) == 0
+  if is_silent and self.was_true then
+    self:check_silence()
+  elseif ... == true then
+    self.was_true = true
+  end
+  check_upvalues(self.world, self.fn)
+  self.world.invariant = nil
+  if ok and not is_silent then
+    return ...
+  end
+  return ok, ...
+end
+
+---A function that returns nothing holds, which differs from returning nil.
+---@return any holds
+---@return any why  its reason or its error
+function methods:call()
+  self.world.invariant, self.has_asserted = self, false
+  self.got = next(self.got) and {} or self.got
+  return self:judge(pcall(self.fn))
+end
+
+return M

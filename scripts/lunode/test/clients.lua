@@ -1,0 +1,202 @@
+-- Warns of a client in a spec that gives the test nothing to check: it got no answer, or the test has ended before it.
+-- A client is a node that runs a function of the spec, and listens on no port. Workloads watch their own clients.
+
+local decide = require "lunode.sim.history.decide"
+local fields = require "lunode.sim.fields"
+
+local M = {}
+
+local LIBRARY = debug.getinfo(1, "S").source:match "^(.*/)test/clients%.lua$" or "\0"
+-- Any other error is an answer, which a handler may give on purpose.
+local NO_ANSWER = fields.set "ECONNREFUSED ENOMETHOD ENOTFOUND ETIMEDOUT EUNAVAILABLE"
+local UNANSWERED = "no call of the client at %s was answered"
+local WAITING = "the test ended while the client at %s was still waiting, and no check had run"
+
+---What the calls of a client have come to.
+---@class lunode.test.client
+---@field calls table<lunode.rpc.call, true>  those in progress
+---@field has_connected boolean?
+---@field has_dialed boolean?  while nothing explained a failure
+---@field has_failed boolean?  a call, in the same way
+---@field has_answer boolean?
+---@field has_listened boolean?
+---@field is_noticed boolean?  the spec may have checked its failure
+
+local has_helper_checked = false
+
+---`expect` and `golden` check without an assertion, and know no world.
+---@param has_checked boolean  false when a test begins
+function M.note_helper(has_checked)
+  has_helper_checked = has_checked
+end
+
+---@param source string  of a function
+---@return boolean
+function M.is_of_spec(source)
+  return source:sub(1, #LIBRARY) ~= LIBRARY and source ~= "=[C]" and not source:find "/luassert/"
+end
+
+local function place_of(node)
+  local info = debug.getinfo(node.source, "S")
+  return ("%s:%d"):format(info.short_src, info.linedefined)
+end
+
+local function runs_spec(node)
+  return type(node.source) == "function" and M.is_of_spec(debug.getinfo(node.source, "S").source)
+end
+
+local function is_server(node)
+  local host = node.world.net:host(node)
+  return next(host.listeners) or next(host.udp_ports) or next(host.paths)
+end
+
+-- ---------------------------------------------------------------- answers
+
+-- A test that keeps a node away may expect that no call succeeds.
+local function is_disturbed(world)
+  for _, effect in ipairs(world.effects.all) do
+    if effect.place and not effect.ended_at then
+      return true
+    end
+  end
+  for _, node in ipairs(world.nodes) do
+    if node.stopped_boot == node.boot then
+      return true
+    end
+  end
+  return false
+end
+
+local function client_of(node)
+  local clients = node.world.clients
+  clients[node] = clients[node] or { calls = {} }
+  return clients[node]
+end
+
+local function watch_calls(node, calls)
+  local client, new, complete = client_of(node), calls.new, calls.complete
+  function calls.new(name, ...)
+    local call = new(name, ...)
+    client.calls[call] = not name:find "^%$/" or nil -- lunode's own, such as pings
+    return call
+  end
+  function calls.complete(call, result, err, now)
+    if client.calls[call] and not call.done then
+      if not (err and NO_ANSWER[err.code]) then
+        client.has_answer = true
+      elseif err.code == "ENOMETHOD" or not is_disturbed(node.world) then
+        client.has_failed = true
+      end
+    end
+    client.calls[call] = nil
+    return complete(call, result, err, now)
+  end
+end
+
+---Starts to watch the clients of a simulated world.
+---@param world lunode.sim.world
+function M.attach(world)
+  world:on_load(function(node, name, module)
+    if name == "lunode.rpc.calls" and runs_spec(node) then
+      watch_calls(node, module)
+    end
+  end)
+  function world.net.on_dial(node, is_connected)
+    if not runs_spec(node) then
+      return
+    end
+    local client = client_of(node)
+    client.has_listened = client.has_listened or is_server(node) ~= nil
+    if is_connected then
+      client.has_connected = true
+    elseif not (client.has_dialed or is_disturbed(world)) then
+      client.has_dialed = true
+    end
+  end
+end
+
+local function are_empty(...)
+  for i = 1, math.min(2, select("#", ...)) do
+    local value = select(i, ...)
+    if value ~= 0 and not (type(value) == "table" and next(value) == nil) then
+      return false
+    end
+  end
+  return true
+end
+
+---An assertion of the spec runs. After a call has failed, it may be about that failure, unless it only compares
+---zeros or empty tables.
+---@param world lunode.sim.world
+---@param ... any  its arguments
+function M.note_assertion(world, ...)
+  if world.invariant then
+    world.invariant.has_asserted = true
+    return
+  end
+  world.spec_checks = world.spec_checks + 1
+  for _, client in pairs(are_empty(...) and {} or world.clients) do
+    client.is_noticed = client.has_failed or client.has_dialed and not client.has_connected
+  end
+end
+
+-- ---------------------------------------------------------------- waiting
+
+---Whether a task is waiting within a function of the spec.
+---@param tasks table<lunode.task.task, any>
+---@param source string  of that function
+---@return boolean
+function M.has_waiting_task(tasks, source)
+  for task in next, tasks do
+    for level = 0, task.state == "waiting" and math.maxinteger or -1 do
+      local frame = debug.getinfo(task.thread, level, "S")
+      if not frame then
+        break
+      elseif frame.source == source then
+        return true
+      end
+    end
+  end
+  return false
+end
+
+local function is_waiting(world, node)
+  if world.is_real then
+    return node:is_waiting()
+  elseif is_server(node) then
+    return false
+  end
+  for call in pairs(client_of(node).calls) do
+    if not call.done then
+      return true
+    end
+  end
+  local scheduler = node.env.package.loaded["lunode.task.scheduler"]
+  return scheduler and M.has_waiting_task(scheduler.live, debug.getinfo(node.source, "S").source)
+end
+
+---@param world lunode.sim.world
+---@return boolean  whether an assertion, a property or the check of a history has run
+function M.has_checked(world)
+  return world.spec_checks > 0 or has_helper_checked or decide.counts.histories > 0
+end
+
+---Adds the warnings about the clients of a test that has ended.
+---@param world lunode.sim.world
+function M.judge(world)
+  for _, node in ipairs(world.nodes) do
+    if runs_spec(node) and node.state == "up" and not M.has_checked(world) and is_waiting(world, node) then
+      world.oversights[WAITING:format(place_of(node))] = true
+    end
+    local client = world.clients[node]
+    if client and (client.has_dialed or client.has_connected) and not (client.has_listened or is_server(node)) then
+      local warning = UNANSWERED:format(place_of(node))
+      local is_answered = client.has_answer or client.has_connected and not client.has_failed
+      local may_await_failure = world.has_awaited and not world.has_invariant
+      local is_excused = client.is_noticed or may_await_failure or false
+      world.exercised[warning] = world.exercised[warning] or is_answered or is_excused
+    end
+  end
+end
+
+return M

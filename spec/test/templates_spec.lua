@@ -1,0 +1,70 @@
+-- The spec of each template of `lunode new` passes in the simulator, on real processes and under `busted`.
+
+local kit = require "spec.test.kit"
+local lunode = require "spec.support.lunode"
+local process = require "lunode.test.process"
+local real = require "spec.support.real"
+local tmp = require "lunode.test.tmp"
+
+kit.prepare()
+
+for _, kind in ipairs { "server", "node", "service" } do
+  describe("the spec of a new " .. kind, function()
+    local count = kind == "server" and 2 or 1
+    local dir
+    before_each(function()
+      assert.equal(0, (lunode.run { "new", kind, "app", cwd = kit.dir }))
+      dir = kit.dir .. "/app"
+      local text = assert(tmp.read(dir .. "/app_spec.lua")):gsub("seeds = 10, ", "")
+      tmp.write(dir .. "/app_spec.lua", (text:gsub("{ strict = true", "{ seeds = 2, strict = true")))
+    end)
+
+    local function passes(...)
+      local code, out, err = lunode.run { cwd = dir, env = kit.env(), seconds = 200, "test", ... }
+      assert.equal(0, code, out .. err)
+      kit.has(("\n%d passed, 0 failed\n"):format(count), out)
+    end
+
+    it("passes in the simulator", function()
+      passes "--strict"
+    end)
+
+    it("passes on real processes", function()
+      real.require_sandbox()
+      passes("--real", "--strict")
+    end)
+
+    it("passes under busted", function()
+      local env = { PATH = lunode.bin:match "^(.*)/" .. ":" .. os.getenv "PATH", LUNODE_FULL = false }
+      local code, out, err = process.run { cwd = dir, seconds = 200, env = env, "busted" }
+      assert.equal(0, code, out .. err)
+      kit.has(count .. " success", out)
+    end)
+  end)
+end
+
+describe("a property that needs the simulator", function()
+  local SPEC = [[%s("a", function(world)
+    local cluster = world:cluster("app.lua", 1)
+    world:always("inside", function() return cluster:get "n1" ~= false end)
+    world:sometimes("there", function() return cluster:get "n1" end)
+    world:run(0.1)
+    %s
+  end)]]
+  before_each(function()
+    real.require_sandbox()
+    tmp.write(kit.dir .. "/app.lua", 'return require("lunode.node").define { name = "a", start = function() end }')
+  end)
+
+  it("is skipped alone under --real, with a note", function()
+    local out = kit.passes(SPEC:format("sim_it", "assert.truthy(world)"), "1 passed", { "--real", "--strict" })
+    kit.has('always "inside" was skipped on real processes: cluster.get needs the simulator', out)
+    assert.not_matches("no seed reached", out)
+    kit.fails(SPEC:format("sim_it", 'error "the rest runs"'), "the rest runs", "0 passed, 1 failed", { "--real" })
+  end)
+
+  it("skips a test that has no other check, and fails a real_it", function()
+    kit.fails(SPEC:format("sim_it", ""), "no test has run", "0 passed, 0 failed, 1 skipped", { "--real" })
+    kit.fails(SPEC:format("real_it", "assert.truthy(world)"), "needs the simulator", "0 passed, 1 failed")
+  end)
+end)
