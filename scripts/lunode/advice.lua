@@ -1,6 +1,6 @@
 -- Finds the remedy for an error that Lua has raised in a script's use of lunode: a wrong name or a wrong argument. It
--- compares the values on the stack with the API reference, so it names nothing internal. traceback.lua loads it for the
--- first such error; until then it costs nothing.
+-- compares the values on the stack with the API reference, so it names nothing internal. It reads the reference at
+-- the first such error.
 
 local reference = require "lunode.reference"
 local suggest = require "lunode.options.suggest"
@@ -8,10 +8,12 @@ local suggest = require "lunode.options.suggest"
 local M = {}
 
 local MAX_LEVELS = 40 -- between the message handler and the script's frame
+local MAX_VALUES = 255 -- Lua's limit for one frame
 
 -- The headings of the reference, as in functions["lunode.conn"].write = "conn:write(data)".
 local functions, modules = {}, {} ---@type table<string, table<string, string>>, string[]
-do
+
+local function read_headings()
   local owner
   for _, entry in ipairs(reference.read()) do
     if entry.level == 3 then
@@ -31,25 +33,25 @@ local function type_of(value)
   return functions[name] and name or nil
 end
 
--- The function at a level of the caller's stack, with its variables and temporaries in `values`.
-local function frame_at(level)
-  local frame = debug.getinfo(level + 1, "Slnf") --[[@as table]]
-  frame.names, frame.values = {}, {}
-  for i = 1, 255 do
-    frame.names[i], frame.values[i] = debug.getlocal(level + 1, i)
-  end
-  return frame
-end
-
--- The frame whose line the message names, and the one that it has called.
-local function failing_frames(message)
-  for level = 2, MAX_LEVELS do
-    local info = debug.getinfo(level, "Sl")
-    if not info then
+-- The frame whose line the message names, and the one that it has called. Each has its variables and temporaries.
+local function failing_frames(message, thread)
+  local called
+  for level = 0, MAX_LEVELS do
+    local frame = debug.getinfo(thread, level, "Slnf") --[[@as table?]]
+    if not frame then
       return nil
-    elseif message:find(("%s:%d: "):format(info.short_src, info.currentline), 1, true) == 1 then
-      return frame_at(level), (frame_at(level - 1))
     end
+    frame.names, frame.values = {}, {}
+    for i = 1, MAX_VALUES do
+      frame.names[i], frame.values[i] = debug.getlocal(thread, level, i)
+      if not frame.names[i] then
+        break
+      end
+    end
+    if message:find(("%s:%d: "):format(frame.short_src, frame.currentline), 1, true) == 1 then
+      return frame, called
+    end
+    called = frame
   end
 end
 
@@ -83,12 +85,12 @@ local function for_method(name, frame)
 end
 
 -- The table is no longer on the stack, so any module may be meant. Only a loaded one can have been misspelt.
-local function for_function(name)
+local function for_function(name, loaded)
   local exact, near = {}, {}
   for _, module in ipairs(modules) do
     local own = functions["lunode." .. module]
     exact[#exact + 1] = own[name]
-    for other, title in pairs(package.loaded["lunode." .. module] and own or {}) do
+    for other, title in pairs(loaded["lunode." .. module] and own or {}) do
       near[other] = near[other] or title
     end
   end
@@ -104,40 +106,44 @@ local function for_data(frame)
   end
 end
 
-local function signature_of(name, called)
+local function signature_of(name, called, loaded)
   local class = type_of(called.values[1])
   if class and called.namewhat == "method" then
     return functions[class][name]
   end
   for _, module in ipairs(modules) do
-    local loaded = package.loaded["lunode." .. module]
-    if type(loaded) == "table" and rawget(loaded, name) == called.func then
+    local own = loaded["lunode." .. module]
+    if type(own) == "table" and rawget(own, name) == called.func then
       return functions["lunode." .. module][name]
     end
   end
 end
 
-local function for_argument(position, name, fault, called)
+local function for_argument(position, name, fault, called, loaded)
   local method = (functions[fault:match "^(%S+) expected"] or {})[name]
   if position == "1" and method then
     return "call it with a colon: " .. method
   elseif name == "assert" and fault == "value expected" then
     return "the call inside has no result, as with a function that raises its errors; remove the assert"
   end
-  local signature = signature_of(name, called)
+  local signature = signature_of(name, called, loaded)
   local encode = fault == "string expected, got table" and "; encode a table with lunode.json or lunode.msgpack" or ""
   return signature and "the call is " .. signature .. encode
 end
 
----REQUIRES: a message handler calls it.
 ---@param message string
+---@param thread thread  that has raised it, and whose stack is not yet unwound
+---@param loaded table<string, any>  the script's package.loaded
 ---@return string? hint
-function M.hint(message)
-  local module = message:match "^[^\n]-module '([^']*)' not found:"
+function M.hint(message, thread, loaded)
+  if not modules[1] then
+    read_headings()
+  end
+  local module = message:match "^[^\n]-module '([^']*)' not found"
   if module then
     return for_module(module)
   end
-  local frame, called = failing_frames(message)
+  local frame, called = failing_frames(message, thread)
   if not frame then
     return nil
   elseif message:find "a lunode%.conn value" or message:find "string expected, got lunode%.conn%)" then
@@ -145,12 +151,12 @@ function M.hint(message)
   end
   local position, callee, fault = message:match "bad argument #(%d+) to '([%w_]+)' %((.*)%)$"
   local action, kind, name = message:match "attempt to (%a+) a nil value %((%a+) '([%w_]+)'%)$"
-  if position then
-    return for_argument(position, callee, fault, called)
+  if position and called then
+    return for_argument(position, callee, fault, called, loaded)
   elseif action == "call" and kind == "method" then
     return for_method(name, frame)
   elseif action == "call" and kind == "field" then
-    return for_function(name)
+    return for_function(name, loaded)
   elseif action == "index" and kind == "global" then
     return for_global(name)
   elseif action == "index" and kind == "field" and name == "data" then

@@ -4,23 +4,24 @@ local M = {}
 
 local traceback = debug.traceback
 
-local function hint(message)
-  return require("lunode.advice").hint(message)
+local function hint(...)
+  return require("lunode.advice").hint(...)
 end
 
 ---Adds a hint to an error that Lua itself has raised, and removes the address of a wrong argument.
----REQUIRES: a message handler calls it, because it reads the stack.
 ---@param message string
+---@param thread? thread  that has failed; without it, the caller must be a message handler
+---@param loaded? table<string, any>  the script's modules (default: package.loaded)
 ---@return string
-function M.advise(message)
+function M.advise(message, thread, loaded)
   if message:find(": 0x", 1, true) then
     message = message:gsub(", got ([%w_.]+): 0x%x+", ", got a %1")
   end
   if not (message:find(": attempt to ", 1, true) or message:find("bad argument #", 1, true)
-    or message:find("' not found:", 1, true)) then
+    or message:find("' not found", 1, true)) then
     return message
   end
-  local ok, text = pcall(hint, message)
+  local ok, text = pcall(hint, message, thread or coroutine.running(), loaded or package.loaded)
   return ok and text and message .. "\nhint: " .. text or message
 end
 

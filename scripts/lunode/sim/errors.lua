@@ -1,7 +1,9 @@
 -- What the code of a node raises, as text: with the line of the script, and without the simulator's own frames. Where
 -- the real world has functions in C, the simulator has Lua, whose lines an error would name.
 
+local advise = require("lunode.traceback").advise
 local watchdog = require "lunode.watchdog"
+require "lunode.advice" -- now, because while a node runs it would get that node's modules
 
 local M = {}
 
@@ -222,11 +224,16 @@ function M.traceback(...)
   return type(text) == "string" and trim(text) or text
 end
 
+-- The hint must not depend on the modules that the spec has loaded, because it becomes a part of the trace.
+local function explain(err, thread)
+  return advise(M.describe(M.blame(err, thread)), thread, {})
+end
+
 ---A message handler: any error as a string with its traceback.
 ---@param err any
 ---@return string
 function M.handle(err)
-  return trim(M.describe(M.blame(err)) .. debug.traceback("", 2))
+  return trim(explain(err) .. debug.traceback("", 2))
 end
 
 ---A message handler: strings with their traceback, other values as they are.
@@ -241,7 +248,7 @@ end
 ---@param err any
 ---@return string
 function M.of_thread(thread, err)
-  return trim(M.describe(M.blame(err, thread)) .. debug.traceback(thread, ""), true)
+  return trim(explain(err, thread) .. debug.traceback(thread, ""), true)
 end
 
 ---pcall and xpcall as a node has them. A handler does not run under a budget that is spent: the error goes on as it is.
