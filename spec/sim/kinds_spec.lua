@@ -278,7 +278,7 @@ it("the manual's table has what the records say", function()
     }
     rows[#rows + 1] = ("| %s |"):format(table.concat(cells, " | ")):gsub("  ", " ")
   end
-  local path, expected = "docs/guide/faults.md", table.concat(rows, "\n")
+  local path, expected = "docs/guide/fault-kinds.md", table.concat(rows, "\n")
   local before, shown, after = tmp.read(path):match "^(.-\n)(| kind | what it does |.-)(\n\n.*)$"
   if (os.getenv "LUNODE_REWRITE" or "") ~= "" then
     tmp.write(path, before .. expected .. after)
