@@ -243,6 +243,27 @@ it("the resets of a stream run let a long message through in the end", function(
   end)]], "1 passed", { "--seed", "1", "--keep", "700050" })
 end)
 
+it("reads in pieces end on a connection whose scripts answer each piece", function()
+  tmp.write(kit.dir .. "/server.lua", listen [[on_read = function(conn, data)
+    if data ~= "ok\n" then conn:write "no\n" end
+  end]])
+  kit.passes([[sim_it("a", function(world)
+    local reads = 0
+    world:node("n1", "server.lua")
+    world:node("client", function()
+      require("lunode.tcp_client").connect("n1", 7000, { on_read = function(conn)
+        reads = reads + 1
+        conn:write "ok\n"
+      end }):write "ok\n"
+    end)
+    world:run(20)
+    local before = reads
+    world:run(1)
+    assert.is_true(before > 100)
+    assert.equal(before, reads)
+  end)]], "1 passed", { "--seed", "1", "--keep", "700021" })
+end)
+
 describe("observing the sockets", function()
   it("changes neither a seed's trace nor the place of an error", function()
     local script = member(("self:listen { %s } self.peers:listen { on_read = print }"):format(ECHO))

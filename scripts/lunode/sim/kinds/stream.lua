@@ -64,13 +64,15 @@ table.insert(kinds, {
 
 local BYTEWISE = 64 -- bytes in a row that are read one by one
 local CHEAP_READS = 300 -- of a run; later input is seldom read that way
+local MAX_PIECES = 5000 -- of a socket; two scripts that answer each piece would multiply their messages for ever
 
 -- Splits all new input, because a client's retry would otherwise hide a failure.
 local function read_piece(run, socket, size)
   local endpoint, state, rng = run.endpoints:of(socket), run:state(socket), run.rng
-  if not (endpoint and endpoint.splits_input) then
+  if not (endpoint and endpoint.splits_input) or state.pieces == MAX_PIECES then
     return size
   end
+  state.pieces = (state.pieces or 0) + 1
   local is_new = state.rest ~= size
   if is_new then
     state.bytewise = rng:chance(#run.reads < CHEAP_READS and 0.5 or 0.01) and BYTEWISE or 0
