@@ -27,6 +27,7 @@ enum {
     BLOCK_BYTES = 1 << 10,
     OPEN_TABLES = 1000, /* as many as LevelDB maps to memory, where they hold no descriptor */
     BLOOM_BITS = 10,
+    FEW_BLOCKS = 32 << 10, /* bytes: a block for each of the 16 shards of LevelDB's cache */
     MAX_FILTER = 16 << 20, /* bytes, for 20 million keys; a few thousand touch all its pages */
     MIN_SCAN = 128 << 10,  /* bytes of rows that any write may scan for the key filter: 1 ms */
     BATCH_KEEP = 1 << 20,  /* bytes, past which the batch's memory is given back */
@@ -120,8 +121,10 @@ static struct engine *engine_new(const char *path, const struct ln_engine_option
         return NULL;
     memcpy(e->path, path, len);
     e->base.ops = &ln_engine_leveldb;
-    /* The store caches rows, so few blocks are needed, and few stay in the CPU's cache. */
-    size_t filter = options->cache / 16 * 15 < MAX_FILTER ? options->cache / 16 * 15 : MAX_FILTER;
+    /* The store caches rows, so blocks only serve reads of neighboring keys. Each cold read evicts
+     * a block, which is much cheaper while that block is in the CPU's cache. */
+    size_t blocks = options->cache / 16 < FEW_BLOCKS ? options->cache / 16 : FEW_BLOCKS;
+    size_t filter = options->cache - blocks < MAX_FILTER ? options->cache - blocks : MAX_FILTER;
     e->keys.count = filter / sizeof *e->keys.words + 1;
     e->cache = leveldb_cache_create_lru(options->cache - filter);
     e->filter = leveldb_filterpolicy_create_bloom(BLOOM_BITS);
