@@ -47,7 +47,7 @@ local function print_section(title, help)
     if is_prose then
       print("\n" .. wrap(escape((paragraph:gsub("\n", " ")))))
     else
-      print("\n" .. (as_table(paragraph) or "```\n" .. paragraph .. "\n```"))
+      print("\n" .. (as_table(paragraph) or ("```\n%s\n```"):format(paragraph)))
     end
   end
 end

@@ -54,7 +54,7 @@ local function compressing(exchange, produce)
     local function flush()
       is_flush_due = false
       if is_open and writers == 0 then -- a write that waits has earlier output, and defers another flush
-        exchange:push(stream:flush())
+        exchange:push((assert(stream:flush())))
       end
     end
     produce(function(piece, ...)

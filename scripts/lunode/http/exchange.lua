@@ -219,7 +219,7 @@ local NO_CONTENT = { [204] = true, [205] = true, [304] = true }
 
 -- The header that frames the body (RFC 9110, section 8.6; RFC 9112, section 6), and the length that it declares.
 local function framing(self, request, status, given, streams, bytes)
-  local length = bytes and #bytes or 0
+  local length = bytes and #bytes or 0 ---@type integer|false|nil
   if status == 204 then
     return ""
   elseif status == 205 then
@@ -332,7 +332,7 @@ end
 function methods:respond_ok(request, body, own)
   local bytes, kind = encode_body(body, "http")
   if #bytes > SMALL_BODY then
-    return self:respond(request, bytes, 200, { ["Content-Type"] = kind })
+    return self:respond(request, bytes, 200, { ["Content-Type"] = kind --[[@as string]] })
   end
   local message = STATUS_LINES[200] .. own .. date_line() .. TYPE_LINES[kind] .. LENGTH_LINES[#bytes] .. "\r\n" .. bytes
   if not self.reader.stream.conn:write(message) then

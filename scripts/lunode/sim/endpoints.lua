@@ -172,7 +172,8 @@ observers["lunode.node.custom.link"] = function(self, node, module)
   local new, run = module.new, self.world.net.stream_run
   function module.new(connection, ...)
     local conn, callbacks = connection.conn, self.links[node] and self.links[node].callbacks or {}
-    local socket = type(conn) == "userdata" and node.loop.system.files[conn:stats().fd] -- not the link to itself
+    local is_remote = type(conn) == "userdata" -- the link to the member itself is a table
+    local socket = is_remote and node.loop.system.files[conn:stats().fd]
     if socket and (callbacks.on_read or callbacks.on_writable) then
       add(self, socket, { node = node, is_link = true, has_on_writable = callbacks.on_writable ~= nil })
       if run and run.watermarks and callbacks.on_writable then
