@@ -1,4 +1,4 @@
--- What lua-language-server tells a user who has configured it as docs/guide/embedding.md says.
+-- What lua-language-server tells a user who has configured it as docs/guide/scripts.md says.
 
 local json = require "lunode.json"
 local lunode = require "spec.support.lunode"
