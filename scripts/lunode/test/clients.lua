@@ -143,7 +143,7 @@ end
 -- ---------------------------------------------------------------- waiting
 
 ---Whether a task is waiting within a function of the spec.
----@param tasks table<lunode.task.task, any>
+---@param tasks table<table, any>  the `live` of a scheduler
 ---@param source string  of that function
 ---@return boolean
 function M.has_waiting_task(tasks, source)
