@@ -252,7 +252,7 @@ function M.new(reader, limits, is_client, protocol)
     is_client = is_client, inbox = {}, read = 0, written = 0, unread = 0, receiver = false, heard = true,
     timer = loop.timer(limits.ping_interval, function() on_timer(self) end),
   }
-  socket[STATE] = self
+  rawset(socket, STATE, self)
   local high = math.min(limits.max_queue // 4, 256 << 10)
   stream:set { low = high // 2, high = high, cap = limits.max_queue }
   stream.buffer:append(reader.parser:take_input() .. streams.poll(stream, stream.buffer.size))

@@ -22,20 +22,24 @@ local ENTRY = require("lunode.raft.driver.requests").ENTRY
 ---@field bytes integer  of the pending proposals
 ---@field done integer  bytes of those that have ended
 
+---@alias lunode.raft.propose fun(payload: any, fn: function?, context: any, prefix: string?): any, any, any
+
 ---@class lunode.raft.backlog
----@field private driver lunode.raft.driver
+---@field private submit lunode.raft.propose
+---@field private term fun(): integer
 ---@field private queue lunode.raft.backlog_queue?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.raft.backlog" }
 
----@param driver lunode.raft.driver
+---@param submit lunode.raft.propose
+---@param term fun(): integer
 ---@return lunode.raft.backlog
-function M.new(driver)
-  return setmetatable({ driver = driver, queue = nil }, metatable)
+function M.new(submit, term)
+  return setmetatable({ submit = submit, term = term, queue = nil }, metatable)
 end
 
 local function current_queue(self)
-  local term = self.driver:term()
+  local term = self.term()
   if not self.queue or self.queue.term ~= term then
     self.queue = { term = term, congestion = congestion.new(DELAY), pending = 0, bytes = 0, done = 0 }
   end
@@ -51,7 +55,7 @@ function methods:propose(payload, context, prefix)
   local current = scheduler.current()
   local deadline = current and current.scope and current.scope.deadline or math.huge
   if deadline == math.huge then
-    return self.driver:propose(payload, nil, context, prefix)
+    return self.submit(payload, nil, context, prefix)
   end
   scheduler.check_wait()
   local queue = current_queue(self)
@@ -60,7 +64,7 @@ function methods:propose(payload, context, prefix)
     return nil, errors.definite("EBUSY", ("%d proposals are waiting, so this one would time out"):format(queue.pending))
   end
   local event, bytes = task.event(), 0
-  self.driver:propose(payload, function(result, err, code)
+  self.submit(payload, function(result, err, code)
     queue.pending, queue.bytes, queue.done = queue.pending - 1, queue.bytes - bytes, queue.done + bytes
     event:resolve(result, err, code)
   end, context, prefix)

@@ -39,7 +39,7 @@ function M.new(driver, owned, refuse_read)
     change = function(_, change, fn) return driver:change(change, owned(fn)) end,
     transfer = function(_, to, fn) return driver:transfer(to, owned(fn)) end,
   } or {}
-  local backlog = backlogs.new(driver)
+  local backlog = backlogs.new(function(...) return driver:propose(...) end, function() return driver:term() end)
   function facade.propose(_, payload, fn, context, prefix)
     prompt_writes.announce() -- not in the driver, because lunode's own callers must not be suspended
     if not fn then
