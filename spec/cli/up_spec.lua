@@ -95,6 +95,22 @@ describe("lunode up", function()
     here.start("site.lua", "--", "--is-fixed")
   end)
 
+  it("lets a request finish within the members' --shutdown-grace", function()
+    local here = workspace()
+    tmp.write(here.dir .. "/slow.lua", ([[return require("lunode.node").define { name = "slow", start = function()
+      assert(require("lunode.http").listen("%s:9000", { ["GET /"] = function()
+        io.stderr:write "has begun\n"
+        require("lunode.task").sleep(13) -- longer than `up` waits without the option
+        return "complete"
+      end }))
+    end }]]):format(here.host))
+    local up = here.start("slow.lua", "--members", "1", "--", "--shutdown-grace", "600")
+    local curl = process.start { "curl", "-s", "--noproxy", "*", ("http://%s:9000/"):format(here.host) }
+    wait.till(function() return up:stderr():find "has begun" end, 120)
+    up:kill "TERM"
+    assert.same({ 0, 0, "complete" }, { up:wait(120), curl:wait(120), curl:stdout() })
+  end)
+
   it("restarts with the same options after a reload has removed a setting", function()
     local here = workspace()
     local script = 'return require("lunode.service").define { name = "shop", settings = { vat = 19, %s } }'
