@@ -47,7 +47,7 @@ end
 
 local function start_kv(script, ...)
   world, told = sim.new(), ""
-  node = cli.start(world, "a", { "kv", "--load=./app.lua", "--data=/data", "--http=0.0.0.0:8000", ... }, {
+  node = cli.start(world, "a", { "kv", "--load=./app.lua", "--data=/a", "--http=0.0.0.0:8000", ... }, {
     files = { ["./app.lua"] = HEAD .. script },
     notify = notify,
   })
@@ -57,6 +57,13 @@ end
 local function reload(script)
   node.disk.files["./app.lua"] = script
   node:signal "HUP"
+  world:run(3)
+end
+
+-- SIGHUP does not reload the --load files.
+local function reload_kv(script)
+  node.disk.files["./app.lua"] = HEAD .. script
+  cli.start(world, "admin" .. world.now, { "reload", "/a" }, { files = {} })
   world:run(3)
 end
 
@@ -145,6 +152,55 @@ for kind, script in pairs { ["a service"] = SERVICE, ["a custom node"] = CUSTOM 
   end)
 end
 
+for kind, case in pairs {
+  ["a service"] = { script = SERVICE, start = start, reload = reload },
+  ["a custom node"] = { script = CUSTOM, start = start, reload = reload },
+  kv = { script = "%s", start = start_kv, reload = reload_kv },
+} do
+  describe(kind .. ", while new code holds,", function()
+    local function replace(code)
+      case.reload(case.script:format(code))
+    end
+
+    before_each(function()
+      case.start(case.script:format 'assert(http.listen("0.0.0.0:80", { ["GET /1"] = function() return "old" end }))',
+        "--shutdown-grace=5")
+    end)
+
+    it("serves with its old listeners until their ports are taken", function()
+      replace "listen_after(40)"
+      for _ = 1, 3 do
+        assert.same({ "ok\n", "old" }, { readyz(), request "80/1"() })
+        world:run(11)
+      end
+      world:run(5)
+      assert.same({ "ok\n", "." }, { readyz(), request "80/1"() })
+      assert.is_true(stop() < 1)
+    end)
+
+    it("keeps its old listeners through further reloads, also refused ones", function()
+      replace "listen_after(40)"
+      replace 'listen() error "a bug"'
+      replace "listen_after(10)"
+      assert.same({ "ok\n", "old" }, { readyz(), request "80/1"() })
+      world:run(10)
+      assert.equal(".", request "80/1"())
+    end)
+
+    it("closes an old port that the new code does not open", function()
+      replace 'local hold = readiness.hold "no keys" task.spawn(function() task.sleep(10) hold:close() end)'
+      assert.equal("old", request "80/1"())
+      world:run(10)
+      assert.same({ "ok\n", "failed" }, { readyz(), request "80/1"() })
+    end)
+
+    it("closes its old listeners at SIGTERM", function()
+      replace "listen_after(40)"
+      assert.is_true(stop() < 1)
+    end)
+  end)
+end
+
 describe("kv", function()
   it("is ready once the holds of its --load files have ended", function()
     start_kv "listen_after(10)"
@@ -182,15 +238,6 @@ it("a plain script can finish its requests at SIGTERM, as the guide shows", func
 end)
 
 describe("a service", function()
-  it("serves with its old listeners while new code holds", function()
-    start(SERVICE:format "listen()")
-    reload(SERVICE:format "listen_after(40)")
-    for _ = 1, 5 do
-      assert.same({ "ok\n", "." }, { readyz(), request "80/1"() })
-      world:run(10)
-    end
-  end)
-
   it("is not ready while its serve raises, however late", function()
     start(SERVICE:format 'error "a bug"')
     world:run(20)

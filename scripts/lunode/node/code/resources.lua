@@ -9,6 +9,7 @@ local collections = require "lunode.collections"
 local file_io = require "lunode.file_io"
 local global_changes = require "lunode.node.code.global_changes"
 local hash = require "lunode.hash"
+local holds = require "lunode.readiness.holds"
 local listeners = require "lunode.node.code.listeners"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -27,6 +28,7 @@ local WEAK_KEYS, WEAK_VALUES = { __mode = "k" }, { __mode = "v" }
 local ENDED = { done = true, failed = true, cancelled = true }
 local MIN_PRUNED = 64
 local POLL, SLOW_POLL = 0.01, 0.5 -- seconds
+local HOLD_POLL = 0.1 -- seconds; see `close_predecessors`
 local MAX_NOTED = 256 -- files
 local MAX_NAMED = 10 -- requests in a line of the log
 
@@ -56,7 +58,9 @@ local MAX_NAMED = 10 -- requests in a line of the log
 ---@field is_whole boolean?  it also has what other tasks open with its `require`, and only the tasks that it spawns
 ---  while loading are cancelled without a grace period; for custom nodes, whose requests run in tasks of their own
 ---@field listeners table<string, lunode.node.listener>  by address; not those on port 0
----@field predecessors lunode.node.resources[]  sets whose listening sockets it takes over
+---@field predecessors lunode.node.resources[]  sets whose listening sockets it takes over, newest first
+---@field ending { seconds: number?, last: fun()? }?  how it will be closed, once a successor has taken over
+---@field watched { has_handlers: fun(): boolean, requests: table[] }?  since that moment
 ---@field is_rehearsal boolean  it is closed before the loop runs again, so it must not take or connect to anything
 ---@field has_run boolean?  its code has been in service, and not only tried
 ---@field globals lunode.node.global_changes  that its code has made while it loaded
@@ -86,6 +90,16 @@ function M.new(related)
     is_closed = false, borrowers = 0, on_take_over = {}, versions = related and related.versions or {},
     routes = setmetatable({}, WEAK_KEYS), served = setmetatable({}, WEAK_KEYS), globals = global_changes.new(),
   }, metatable)
+end
+
+---A set for the code of a custom node, or for the --load files of kv, which is about to be loaded.
+---@param running? lunode.node.resources  of the code that it would replace
+---@return lunode.node.resources
+function M.new_whole(running)
+  local set = M.new(running)
+  set.is_loading, set.is_whole = true, true
+  set.predecessors = running and { running, table.unpack(running.predecessors) } or {}
+  return set
 end
 
 -- What is stopped with this function or with `cancel` stays while its holder runs.
@@ -256,13 +270,15 @@ local function stop_all(self, kept, seconds)
 end
 
 ---Stops what `close` stops at once, except for the TCP listeners, which serve until a successor takes their sockets.
-function methods:retire()
+---@param seconds? number  as for `close`
+function methods:retire(seconds)
   local kept = {}
   for _, listener in listeners.each(self) do
-    kept[listener.object] = not listener.address:find "^udp "
+    local is_custom_port = self.is_whole and listener.switch -- it is taken in `start` or never
+    kept[listener.object] = not (is_custom_port or listener.address:find "^udp ")
     self.listeners[listener.address] = kept[listener.object] and listener or nil
   end
-  stop_all(self, kept)
+  stop_all(self, kept, seconds)
 end
 
 ---Whether a successor has taken all of its listening sockets.
@@ -283,7 +299,7 @@ function methods:affects_readiness()
   if self.is_retired then
     return false
   elseif self.has_run then
-    return true
+    return not self.predecessors[1]
   end
   local old = self.predecessors[1]
   return not (self.name or self.is_loading or old and next(old.listeners))
@@ -299,7 +315,7 @@ local function watch_handlers(self)
       requests[#requests + 1], owners[ctx] = ctx, owners[ctx] or self
     end
   end
-  return function()
+  local function has_handlers()
     while requests[1] and not is_running(requests[#requests]) do
       requests[#requests] = nil
     end
@@ -309,7 +325,8 @@ local function watch_handlers(self)
       end
     end
     return requests[1] ~= nil
-  end, requests
+  end
+  return { has_handlers = has_handlers, requests = requests }
 end
 
 local function log_cut_off(self, requests, seconds, event)
@@ -400,7 +417,12 @@ end
 ---@return lunode.task  ends when all is closed
 function methods:close(seconds, last, is_replaced)
   seconds = is_replaced and M.reload_grace or seconds or M.GRACE
-  local has_handlers, requests = watch_handlers(self)
+  for _, old in ipairs(self.has_run and self.predecessors or {}) do
+    old.is_shutting_down = self.is_shutting_down
+    old:close(seconds, old.ending.last)
+  end
+  local watched = self.watched or watch_handlers(self)
+  local has_handlers, requests = watched.has_handlers, watched.requests
   local event = is_replaced and "reload" or self.is_shutting_down and "shutdown"
   if event and has_handlers() then
     expect_cut_off(self, requests, seconds, event) -- before the servers' own timers
@@ -434,7 +456,34 @@ function methods:shut_down(last)
   return self:close(M.shutdown_grace, last)
 end
 
----The set's code has started: it keeps the listeners that it has taken, and its predecessor closes.
+-- A port that the set has opened after it has taken over is its own for good.
+local function commit_late_listeners(self)
+  if self.taken[1] then
+    listeners.commit(self, M.reload_grace or M.GRACE)
+  end
+end
+
+-- Code with a hold of lunode.readiness may listen later, so the old listeners serve until then.
+local function close_predecessors(self)
+  commit_late_listeners(self)
+  local serving = {}
+  for _, old in ipairs(self.predecessors) do
+    if not old.is_retired and holds.is_held_by(self) then
+      old:retire(M.reload_grace or old.ending.seconds)
+    end
+    if holds.is_held_by(self) and not old:is_replaced() then
+      serving[#serving + 1] = old
+    else
+      old:close(old.ending.seconds, old.ending.last, true)
+    end
+  end
+  self.predecessors = serving
+  if serving[1] then
+    loop.timer(HOLD_POLL, function() close_predecessors(self) end)
+  end
+end
+
+---The set's code has started: it keeps the listeners that it has taken, and its predecessors close.
 ---@param seconds? number  as for `close`
 ---@param last? fun()
 function methods:take_over(seconds, last)
@@ -442,12 +491,14 @@ function methods:take_over(seconds, last)
   for _, fn in ipairs(self.on_take_over) do
     fn()
   end
-  self.predecessors, self.on_take_over, self.has_run = {}, {}, true
+  self.on_take_over, self.has_run = {}, true
   self.versions.running = self.is_whole and self or self.versions.running
-  listeners.commit(self, M.reload_grace or M.GRACE)
   if old then
-    old:close(seconds, last, true)
+    commit_late_listeners(old)
+    old.predecessors, old.ending, old.watched = {}, { seconds = seconds, last = last }, watch_handlers(old)
   end
+  listeners.commit(self, M.reload_grace or M.GRACE)
+  close_predecessors(self)
 end
 
 ---Runs a script's `stop` hook as a task of the set, and waits for it for the grace period. It logs the hook's errors.
