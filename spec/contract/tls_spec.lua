@@ -247,6 +247,33 @@ kit.describe("starting TLS on an open connection", function(world)
     assert.same({ "one", "secured", "xxxxxxxxxx", "closed nil" }, events)
   end)
 
+  it("sends what its callback writes to another connection only after the next before_sleep hooks", function()
+    local port = listen()
+    local _, other = connect(port, "one\n", error)
+    local committed, early, is_secure = 0, 0, false
+    local hook = world.loop.before_sleep(function()
+      early = early + math.max(0, other:stats().bytes_written - committed)
+      if not is_secure then
+        other:write "\n" -- its send follows the handshake's step in each iteration
+      end
+      committed = other:stats().bytes_written + other:stats().queued
+    end)
+    cleanup.add(function()
+      hook:close()
+    end)
+    local lines = connect(port, "STARTTLS\n", function(conn)
+      conn:start_tls({ ca = certificate }, function()
+        is_secure = true
+        other:write "OK\n"
+        conn:write "last\n"
+      end)
+    end)
+    kit.till(world, function()
+      return lines[3]
+    end, "the echo")
+    assert.equal(0, early)
+  end)
+
   it("closes the connection if plaintext follows the command", function()
     local port, events = listen()
     connect(port, "STARTTLS\ninjected\n", function(conn)
