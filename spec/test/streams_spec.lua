@@ -278,3 +278,34 @@ describe("observing the sockets", function()
       "server.lua:1: bad argument #2 to 'connect'", "0 passed")
   end)
 end)
+
+describe("the report of a timeout", function()
+  local CRASH = 'world:fault { kind = "crash", nodes = { "n1" } }'
+
+  local function report(options, fault)
+    tmp.write(kit.dir .. "/server.lua", listen "")
+    local code, out = kit.run(([[sim_it("a", { seeds = 1 }, function(world)
+      world:node("n1", "server.lua")
+      world:run(1)
+      world:node("client", function() require("lunode.tcp_client").connect("n1", 7000, { %s }) end)
+      world:run(1)
+      %s
+      world:eventually("done", function() end)
+    end)]]):format(options, fault))
+    assert.equal(1, code, out)
+    kit.has('eventually "done" did not hold', out)
+    return out
+  end
+
+  it("lists the half-open connections, clients first, with the time that keepalive takes", function()
+    local out = report("keepalive = 2", 'world:fault { kind = "half_open", nodes = { "n1" } }')
+    assert.matches("client to n1, with a keepalive that takes up to 677 s\n +n1 to client, without keepalive\n", out)
+    kit.has("set read_timeout", out)
+    kit.has("client to n1, without keepalive", report("", CRASH))
+  end)
+
+  it("lists no connection that works, or whose end was noticed", function()
+    assert.not_matches("half%-open", report("", ""))
+    assert.not_matches("half%-open", report("keepalive = { idle = 1, interval = 1, count = 3 }", CRASH))
+  end)
+end)

@@ -194,16 +194,30 @@ function methods:is_tested(endpoint)
   return not endpoint.is_of_spec or self.covers_spec or plan ~= nil and plan.targets[endpoint.node] ~= nil
 end
 
----Returns the endpoint of a socket, if it is tested.
+---Whether a socket came from a script's listener.
+---@param socket lunode.sim.socket
+---@return boolean
+function methods:is_accepted(socket)
+  return self.known[key_of(socket.host.name, "listen", socket.local_port)] ~= nil
+end
+
+---Returns the endpoint of a socket, unless it carries one of lunode's protocols.
 ---@param socket lunode.sim.socket
 ---@return lunode.sim.endpoint?
-function methods:of(socket)
+function methods:find(socket)
   local known, name = self.known, socket.host.name
   if known[socket] == nil then
     known[socket] = known[key_of(name, "listen", socket.local_port)]
       or known[key_of(name, "connect", socket.remote_port)] or false
   end
-  local endpoint = known[socket]
+  return known[socket] or nil
+end
+
+---Returns the endpoint of a socket, if it is tested.
+---@param socket lunode.sim.socket
+---@return lunode.sim.endpoint?
+function methods:of(socket)
+  local endpoint = self:find(socket)
   return endpoint and self:is_tested(endpoint) and endpoint or nil
 end
 

@@ -6,6 +6,7 @@ local collections = require "lunode.collections"
 local decoded = require "lunode.sim.decoded"
 local exits = require "lunode.test.exits"
 local fault_list = require "lunode.test.fault_list"
+local half_open = require "lunode.test.half_open"
 local highlights = require "lunode.sim.highlights"
 local layout = require "lunode.test.layout"
 local options_of_run = require "lunode.test.options"
@@ -256,6 +257,7 @@ function M.failure(failure, name, shrinking, directed)
   end
   if failure.late or world.timed_out_at == world.now and not M.violated_at(failure) then
     report:add(stopped_nodes(world))
+    report:add(half_open.section(world))
     report:add(waiting_tasks(world))
   end
   local reads = stream_reads.lines(world, M.violated_at(failure), CONNECTIONS)
