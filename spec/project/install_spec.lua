@@ -31,6 +31,7 @@ describe("an installation", function()
   it("has each thing in its place", function()
     installed("/bin/lunode", "/share/lua/5.4/lunode/cli.lua", "/share/lua/5.4/lunode/cli/kv.lua",
       "/share/lua/5.4/lunode/page/index.html", "/share/lua/5.4/lunode_bytecode/cli.kv.luac")
+    installed "/share/lua/5.4/lunode/cli/deploy.lua" -- that of an earlier installation would hide a deploy/init.lua
     installed("/lib/lua/5.4/lunode.so", "/include/lunode/loop.h", "/share/man/man1/lunode.1")
     installed("/share/doc/lunode/LICENSE", "/share/doc/lunode/examples/echo_server.lua")
   end)
