@@ -327,9 +327,14 @@ describe("a run of specs", function()
       end)
       it("is unchecked", function() h:ok(h:invoke(1, "read", "x"), 5) end)
       it("is examined", function() h:ok(h:invoke(1, "read", "x"), 5) assert.equal(5, h.operations[1].result) end)
+      it("is edited", function()
+        h:ok(h:invoke(1, "read", "x"))
+        h.operations = { h.operations[1] }
+        assert(h:check "register")
+      end)
       it("is checked", function() h:ok(h:invoke(1, "read", "x")) assert(h:check "register") end)]]
-    assert.matches("were empty.*did not fail the test.*never checked", kit.passes(text, "6 passed"))
-    kit.fails(text, "a strict test has warnings: 1 of 1 histories were empty", "4 passed, 2 failed", { "--strict" })
+    assert.matches("were empty.*did not fail the test.*never checked", kit.passes(text, "7 passed"))
+    kit.fails(text, "a strict test has warnings: 1 of 1 histories were empty", "5 passed, 2 failed", { "--strict" })
   end)
 
   it("lets a real node of describe_both read the project's files, without its stores", function()

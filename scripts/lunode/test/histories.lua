@@ -17,10 +17,11 @@ local function watch_operations(history)
   if not operations then
     return
   end
+  local rest = setmetatable({}, base) -- `base` is an earlier one of these if the test has replaced the field
   history.operations = nil
   setmetatable(history, { __name = base.__name, __index = function(_, key)
     if key ~= "operations" then
-      return base.__index[key]
+      return rest[key]
     elseif unchecked and clients.is_of_spec(debug.getinfo(2, "S").source) then
       unchecked[history] = nil
     end
