@@ -8,6 +8,7 @@ local suggest = require "lunode.options.suggest"
 local M = {}
 
 local MAX_LEVELS = 40 -- between the message handler and the script's frame
+local MAX_KEPT = 64 -- messages
 local MAX_VALUES = 255 -- Lua's limit for one frame
 
 -- The headings of the reference, as in functions["lunode.conn"].write = "conn:write(data)".
@@ -131,11 +132,7 @@ local function for_argument(position, name, fault, called, loaded)
   return signature and "the call is " .. signature .. encode
 end
 
----@param message string
----@param thread thread  that has raised it, and whose stack is not yet unwound
----@param loaded table<string, any>  the script's package.loaded
----@return string? hint
-function M.hint(message, thread, loaded)
+local function find(message, thread, loaded)
   if not modules[1] then
     read_headings()
   end
@@ -163,6 +160,26 @@ function M.hint(message, thread, loaded)
     return for_data(frame)
   end
   return nil
+end
+
+-- A search takes milliseconds, and a handler may repeat its mistake for each request. The hints are kept by `loaded`,
+-- so that no simulated node gets those of another.
+local kept = setmetatable({}, { __mode = "k" }) ---@type table<table, { count: integer, hints: table }>
+
+---@param message string
+---@param thread thread  that has raised it, and whose stack is not yet unwound
+---@param loaded table<string, any>  the script's package.loaded
+---@return string? hint
+function M.hint(message, thread, loaded)
+  if not kept[loaded] or kept[loaded].count >= MAX_KEPT then
+    kept[loaded] = { count = 0, hints = {} }
+  end
+  local own = kept[loaded]
+  if own.hints[message] == nil then
+    own.hints[message] = find(message, thread, loaded) or false
+    own.count = own.count + 1
+  end
+  return own.hints[message] or nil
 end
 
 return M

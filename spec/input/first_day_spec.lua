@@ -211,6 +211,16 @@ sim_it("names the handler in a simulated node too", { seeds = 1 }, function(worl
   assert.matches("in the handler of 'ask' at .*first_day_spec.lua:%d+; it has one parameter too few", reported)
 end)
 
+it("searches only once for the hint to an error that repeats", function()
+  local suggest, tracebacks = require "lunode.options.suggest", require "lunode.traceback"
+  local json, meant = require "lunode.json", spy.on(suggest, "meant")
+  finally(function() meant:revert() end)
+  for _ = 1, 3 do
+    assert.matches("hint: lunode has json.encode", select(2, xpcall(function() json.encod() end, tracebacks.add)))
+  end
+  assert.spy(meant).was_called(1)
+end)
+
 it("leaves a correct script alone", function()
   local process = script([[
     local server = tcp_server.listen("127.0.0.1", 0, { on_read = function(conn, data)
