@@ -96,6 +96,15 @@ local IN_BOTH = {
 }
 
 local SIMULATED = {
+  { "returned true, and later nothing", "", "list[1] = 1", [[pair(world, chatty) local list = {}
+      world:always("x", function()
+        if world.now < 0.1 then return true end
+        for _, n in ipairs(list) do assert(n > 0) end
+      end) world:run(0.2) %s world:run(0.1)]] },
+  { "no call of the client at", "", 'world:sometimes("it fails", counts.err)',
+    [[local counts = count_calls(world, "server:8", "add") world:run(10) %s]] },
+  { "no call of the client at", "", 'require "lunode.test.expect" (nil, 0)',
+    [[world.clients = 1 count_calls(world, "server:8", "add") world:run(10) %s]] },
   { "returned true, and later nothing", "", "return", [[pair(world, chatty)
       world:always("x", function()
         if world.now < 0.1 then return true end
@@ -191,6 +200,18 @@ describe("an empty test", function()
 
   it("warns in the simulator, and fails under --strict", function()
     check({ IN_BOTH, SIMULATED }, {})
+  end)
+
+  it("does not lose the verdict of the call that examines an invariant", function()
+    kit.fails(PRELUDE .. [[sim_it("queue", { seeds = 1 }, function(world)
+      local queue = {}
+      world:always("positive", function()
+        local n = table.remove(queue, 1)
+        if not n then return true elseif n > 0 then return end
+        return false, "it is negative"
+      end)
+      pair(world, chatty) queue = { 1, -1 } world:run(0.1)
+    end)]], "it is negative", "0 passed, 1 failed")
   end)
 
   it("warns on real processes, and fails under --real --strict", function()

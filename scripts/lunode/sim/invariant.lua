@@ -12,10 +12,11 @@ local STALE = "always %q read the state of an ended process of %s; call cluster:
 ---An invariant of a world.
 ---@class lunode.sim.invariant
 ---@field name string
----@field has_asserted boolean  in the current call
+---@field has_asserted boolean  in any call so far
 ---@field got table<string, boolean>  the members that the current call has asked for, and whether each was running
 ---@field private world lunode.sim.world
 ---@field private fn function
+---@field private warning_key string
 ---@field private was_true boolean  the result of the previous call
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.invariant" }
@@ -25,15 +26,17 @@ local metatable = { __index = methods, __name = "lunode.sim.invariant" }
 ---@param fn function
 ---@return lunode.sim.invariant
 function M.new(world, name, fn)
-  return setmetatable({ world = world, name = name, fn = fn, has_asserted = false, got = {}, was_true = false },
-    metatable)
+  return setmetatable({
+    world = world, name = name, fn = fn, has_asserted = false, got = {}, was_true = false,
+    warning_key = "verdict " .. name,
+  }, metatable)
 end
 
 -- ---------------------------------------------------------------- ended processes
 
 -- An invariant that also asks for the member compares its lives on purpose.
 local function note_stale_read(world, id)
-  local invariant = world.invariant
+  local invariant = world.running_invariant
   if invariant and invariant.got[id] == nil then
     world.warnings["stale " .. invariant.name] = STALE:format(invariant.name, id)
   end
@@ -58,8 +61,8 @@ end
 ---@param id string
 ---@param member table?
 function M.note_get(world, id, member)
-  if world.invariant then
-    world.invariant.got[id] = member ~= nil
+  if world.running_invariant then
+    world.running_invariant.got[id] = member ~= nil
   elseif member then
     world:get(id).lent_self = member
   end
@@ -89,40 +92,47 @@ end
 
 -- ---------------------------------------------------------------- verdicts
 
--- Calls the function again, to tell the end of its body from a bare `return`, which skips a check on purpose.
-local function reaches_its_end(fn)
-  local thread, is_at_end = coroutine.create(fn), false
+-- No result is a verdict in an invariant that asserts, and there may be none while a member is down.
+---@private
+function methods:owes_verdict()
+  for _, is_running in pairs(self.got) do
+    if not is_running then
+      return false
+    end
+  end
+  return self.was_true and not self.has_asserted
+end
+
+-- Calls the function again, to tell the end of its body from a bare `return`, which skips a check on purpose. It may
+-- have a memory, so this call's verdict counts too. Returns as `pcall` does.
+---@private
+function methods:call_again()
+  local thread, is_at_end = coroutine.create(self.fn), false
   debug.sethook(thread, function()
     local frame = debug.getinfo(2, "Sl")
     is_at_end = frame.currentline == frame.lastlinedefined
   end, "r")
-  return select("#", coroutine.resume(thread)) == 1 and is_at_end
-end
-
--- No result is a verdict after an assertion, and there may be none while a member is down.
----@private
-function methods:check_silence()
-  for _, is_running in pairs(self.got) do
-    if not is_running then
-      return
-    end
+  local results = table.pack(coroutine.resume(thread))
+  if results.n == 1 and is_at_end then
+    self.world.warnings[self.warning_key] = NO_VERDICT:format(self.name)
   end
-  self.was_true = false
-  if not self.has_asserted and reaches_its_end(self.fn) then
-    self.world.warnings["verdict " .. self.name] = NO_VERDICT:format(self.name)
-  end
+  return table.unpack(results, 1, results.n)
 end
 
 ---@private
 function methods:judge(ok, ...)
   local is_silent = ok and select("#", ...) == 0
-  if is_silent and self.was_true then
-    self:check_silence()
+  if is_silent and self:owes_verdict() then
+    self.was_true = false
+    return self:judge(self:call_again())
   elseif ... == true then
     self.was_true = true
   end
+  if self.has_asserted then -- earlier calls may have looped over an empty list
+    self.world.warnings[self.warning_key] = nil
+  end
   check_upvalues(self.world, self.fn)
-  self.world.invariant = nil
+  self.world.running_invariant = nil
   if ok and not is_silent then
     return ...
   end
@@ -133,7 +143,7 @@ end
 ---@return any holds
 ---@return any why  its reason or its error
 function methods:call()
-  self.world.invariant, self.has_asserted = self, false
+  self.world.running_invariant = self
   self.got = next(self.got) and {} or self.got
   return self:judge(pcall(self.fn))
 end

@@ -148,7 +148,7 @@ function methods:sometimes(name, condition)
     error(("world:sometimes: expected a name, got a %s"):format(type(name)), 2)
   end
   local is_function = type(condition) == "function"
-  self.spec_checks = self.spec_checks + 1
+  self.spec_checks, self.has_awaited = self.spec_checks + 1, true
   reach(self, name, not is_function and condition)
   if is_function then
     add_check(self, "sometimes", name, function() return self.reached[name] or reach(self, name, condition()) end)

@@ -51,12 +51,12 @@ local M = {}
 ---@field steps integer  events so far
 ---@field drives integer  how often it has been run; the test's body runs in between
 ---@field breach lunode.sim.breach?  of the latest `always` or `eventually` that has failed
----@field invariant lunode.sim.invariant?  the one that is being called
+---@field running_invariant lunode.sim.invariant?
 ---@field ended_states table<table, lunode.sim.node>  see lunode.sim.invariant
 ---@field spec_checks integer  the assertions and properties of the spec so far
 ---@field has_invariant boolean?
 ---@field has_awaited boolean?  the test's body has required that something happens
----@field clients table<lunode.sim.node, lunode.test.client>
+---@field watched_clients table<lunode.sim.node, lunode.test.client>
 ---@field counts {faults: integer, calls: integer, returns: integer, succeeded: integer, checks: integer}  the faults
 ---  that were injected, the operations of histories that have begun, ended and succeeded, and their checks
 ---@field effects lunode.sim.effects  what the faults have done
@@ -155,7 +155,7 @@ function M.new(options)
     reached = {}, -- the conditions of `sometimes`, by name
     spec_checks = 0,
     ended_states = {},
-    clients = {},
+    watched_clients = {},
     exercised = {},
     warnings = {},
     oversights = {},

@@ -68,7 +68,7 @@ local function is_disturbed(world)
 end
 
 local function client_of(node)
-  local clients = node.world.clients
+  local clients = node.world.watched_clients
   clients[node] = clients[node] or { calls = {} }
   return clients[node]
 end
@@ -130,12 +130,12 @@ end
 ---@param world lunode.sim.world
 ---@param ... any  its arguments
 function M.note_assertion(world, ...)
-  if world.invariant then
-    world.invariant.has_asserted = true
+  if world.running_invariant then
+    world.running_invariant.has_asserted = true
     return
   end
   world.spec_checks = world.spec_checks + 1
-  for _, client in pairs(are_empty(...) and {} or world.clients) do
+  for _, client in pairs(are_empty(...) and {} or world.watched_clients) do
     client.is_noticed = client.has_failed or client.has_dialed and not client.has_connected
   end
 end
@@ -188,11 +188,11 @@ function M.judge(world)
     if runs_spec(node) and node.state == "up" and not M.has_checked(world) and is_waiting(world, node) then
       world.oversights[WAITING:format(place_of(node))] = true
     end
-    local client = world.clients[node]
+    local client = world.watched_clients[node]
     if client and (client.has_dialed or client.has_connected) and not (client.has_listened or is_server(node)) then
       local warning = UNANSWERED:format(place_of(node))
       local is_answered = client.has_answer or client.has_connected and not client.has_failed
-      local may_await_failure = world.has_awaited and not world.has_invariant
+      local may_await_failure = (world.has_awaited or has_helper_checked) and not world.has_invariant
       local is_excused = client.is_noticed or may_await_failure or false
       world.exercised[warning] = world.exercised[warning] or is_answered or is_excused
     end

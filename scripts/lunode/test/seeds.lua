@@ -181,7 +181,7 @@ local function report_assertions(world, is_body)
   end)
   observe_calls(luassert, world and function()
     if clients.is_of_spec(debug.getinfo(3, "S").source) then
-      world.has_awaited = world.has_awaited or not world.invariant
+      world.has_awaited = world.has_awaited or not world.running_invariant
       clients.note_assertion(world)
     end
   end)
