@@ -68,6 +68,21 @@ describe("a proposal of replaced code", function()
     assert.same(APPLIED, propose_across(function() deploy(second) end))
   end)
 
+  it("is applied after a forward deploy that follows a rollback of stopped members", function()
+    local name = run.runtimes[members[1].node].releases.store.name
+    deploy(second)
+    run:cut_power()
+    for _, member in ipairs(members) do
+      assert.equal(0, (run:deploy_on(member, nil, name)))
+    end
+    run:start_all()
+    assert(world:run_until(function()
+      local driver = run.runtimes[members[1].node].driver
+      return driver and not driver.closed and (driver:committed_config().release or {}).name == name
+    end, 60))
+    assert.same(APPLIED, propose_across(function() deploy(second) end))
+  end)
+
   it("is applied or refused as the leader decides, whichever member asks for the commit", function()
     local asked = {}
     for _, member in ipairs(members) do

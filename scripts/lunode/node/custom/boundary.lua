@@ -119,14 +119,17 @@ function methods:accepts(origin)
 end
 
 ---Whether a release that this member, which leads, is about to log may get the commands of the one that it replaces.
----A leader that the command has not reached cannot tell a deploy from a rollback, and so assumes a rollback.
+---A leader that the command has not reached cannot tell a deploy from a rollback, and so assumes a rollback. Without a
+---boundary, as after a deploy to stopped members, it assumes that only if the log returns to its predecessor.
 ---@param name string
 ---@param has_boundary boolean?
 ---@return boolean
 function methods:takes_earlier_commands(name, has_boundary)
-  local staged = self.member.staged
-  local is_forward = staged ~= nil and staged.name == name and not staged.is_rollback and name ~= releases.FILES
-  return is_forward or not has_boundary
+  local staged, logged = self.member.staged, self.driver:config().release
+  if staged and staged.name == name then
+    return not has_boundary or not staged.is_rollback and name ~= releases.FILES
+  end
+  return not (has_boundary or logged and logged.predecessor == name)
 end
 
 ---Whether this member, which leads, keeps proposals out of the log until that names the new release.
