@@ -546,10 +546,11 @@ static const luaL_Reg log_functions[] = {{"open", log_open}, {"check", log_check
 
 static int open_module(lua_State *L, const luaL_Reg *functions) {
     lua_settop(L, 1);
-    luaL_newmetatable(L, LOG_TYPE);
-    luaL_setfuncs(L, log_meta, 0);
-    luaL_newlib(L, log_methods);
-    lua_setfield(L, -2, "__index");
+    if (luaL_newmetatable(L, LOG_TYPE)) { // once, because node/code/origins.lua wraps a method
+        luaL_setfuncs(L, log_meta, 0);
+        luaL_newlib(L, log_methods);
+        lua_setfield(L, -2, "__index");
+    }
     luaL_newmetatable(L, ENTRIES_TYPE);
     luaL_setfuncs(L, entries_meta, 0);
     (void)ln_process_open(L);

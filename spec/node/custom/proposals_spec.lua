@@ -141,6 +141,21 @@ function ways.hook(_, fn)
   task.sleep(0.8)
   hook = loop.before_sleep(function() hook:close() fn() end)
 end
+self.state.log = self.state.log or assert(require("lunode.log").open "journal")
+self.state.rows = self.state.rows or assert(require("lunode.store").open "rows")
+function ways.sync(_, fn) task.sleep(0.8) self.state.log:sync(fn) end
+function ways.flush(_, fn) task.sleep(0.8) self.state.rows:flush(fn) end
+function ways.clock(_, fn) require("lunode.wall_clock").at(loop.time() + 0.8, fn) end
+function ways.hangup(_, fn)
+  local stream = assert(task.connect("client", 7000))
+  task.sleep(0.8)
+  stream:on_hangup(fn)
+  stream:shutdown()
+end
+function ways.chain(ctx, fn) -- each step is started by the one before
+  local function spawn() task.spawn(function() raft:read(fn) end) end
+  ways.sync(ctx, function() loop.timer(0, function() loop.defer(spawn) end) end)
+end
 function methods.later(ctx, way)
   local done = task.event()
   ways[way](ctx, function()
@@ -148,14 +163,30 @@ function methods.later(ctx, way)
   end)
   return done:wait()
 end
+function methods.misuse() return select(2, pcall(function() self.state.log:sync(3) end)) end
+local function put() task.spawn(raft.propose, raft, msgpack.encode { "put", "b", "late" }) end
+function methods.put_by_clock() require("lunode.wall_clock").at(loop.time() + 5, put) end
+function methods.put_by_connection(ctx) ctx.conn:call("wait", {}, { timeout = 10, callback = put }) end
+self.state.shared = self.state.shared or {}
+self.state.shared.back = put
+local link = rpc.peer("client:7000", { methods = self.state.shared })
+function methods.put_by_shared_method() link:call("call_back", {}, { timeout = 10 }) end
+function methods.share()
+  task.sleep(0.8)
+  rpc.peer("client:7000", { methods = self.state.shared })
+end
 rpc.serve("0.0.0.0:7002", methods) ]]
   local task, rpc
 
-  before_each(function()
-    start()
+  local function deploy_with_callbacks()
     local files = apps.files(run.kind, run:new_app())
     files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("self:serve", LATER .. "%0")
     assert.equal(0, (finish(begin_deploy(files))))
+  end
+
+  before_each(function()
+    start()
+    deploy_with_callbacks()
     task, rpc = run.client:require "lunode.task", run.client:require "lunode.rpc"
   end)
 
@@ -184,7 +215,9 @@ rpc.serve("0.0.0.0:7002", methods) ]]
     end
     task.spawn(rpc.serve, "0.0.0.0:7000", served)
     for _, address in ipairs { "n1:7000", "n1:7002" } do
-      for _, way in ipairs { "task", "timer", "read", "peer", "connection", "method", "hook" } do
+      for _, way in ipairs {
+        "task", "timer", "read", "peer", "connection", "method", "hook", "sync", "flush", "clock", "hangup", "chain",
+      } do
         expected[address .. " " .. way] = "ECANCELED"
         task.spawn(function()
           outcomes[address .. " " .. way] = rpc.peer(address, { methods = served }):call("later", { way })
@@ -196,6 +229,35 @@ rpc.serve("0.0.0.0:7002", methods) ]]
     assert.same({}, outcomes)
     world:run(2)
     assert.same(expected, outcomes)
+  end)
+
+  it("leaves the error of a bad callback at the script's line", function()
+    local message
+    task.spawn(function() message = rpc.peer "n1:7000":call("misuse", {}) end)
+    assert(world:run_until(function() return message end))
+    assert.equal(apps.SCRIPT:match "[^/]*$", message:match "([^/]*):%d+: bad argument #1 to 'sync'")
+  end)
+
+  for _, way in ipairs { "clock", "connection" } do
+    it("is applied after a forward deploy, also in a task that begins when the old code has ended: " .. way, function()
+      local served = { wait = function() task.sleep(5) end }
+      task.spawn(function() rpc.peer("n1:7000", { methods = served }):call("put_by_" .. way, {}) end)
+      world:run(0.05)
+      deploy(run:new_app())
+      world:run(6)
+      assert.equal("late", run:ask("get")[members[1]])
+    end)
+  end
+
+  it("is applied in a method of a peer, also if code that has ended gave another peer the same methods", function()
+    task.spawn(rpc.serve, "0.0.0.0:7000", { call_back = function(ctx) ctx.conn:call("back", {}) end })
+    task.spawn(function() rpc.peer "n1:7000":call("share", {}) end)
+    world:run(0.05)
+    deploy_with_callbacks()
+    world:run(2)
+    task.spawn(function() rpc.peer "n1:7000":call("put_by_shared_method", {}) end)
+    world:run(1)
+    assert.equal("late", run:ask("get")[members[1]])
   end)
 end)
 

@@ -2,6 +2,7 @@
 -- the version that has defined the calling function, because an object in `self.state` keeps its methods, and their
 -- modules, through a reload.
 
+local origins = require "lunode.node.code.origins"
 local rpc_handlers = require "lunode.rpc.handlers"
 local scheduler = require "lunode.task.scheduler"
 
@@ -10,8 +11,11 @@ local M = {}
 ---The sets of tasks, of the RPC requests that were running at a reload, and of timers that have changed sets.
 M.owners = setmetatable({}, { __mode = "k" }) ---@type table<any, lunode.node.resources>
 
----The set that has last given a table of methods to an RPC server or to `rpc.peer`.
-M.method_owners = setmetatable({}, { __mode = "kv" }) ---@type table<table, lunode.node.resources>
+---The set that has made an `rpc.peer`, by the `settings` of its connections. Several peers may have the same methods.
+M.peer_owners = setmetatable({}, { __mode = "kv" }) ---@type table<table, lunode.node.resources>
+
+-- The set that has last given a table of methods to an RPC server.
+local method_owners = setmetatable({}, { __mode = "kv" }) ---@type table<table, lunode.node.resources>
 
 -- The set whose bound function is running, by task; under false outside of tasks.
 local calling = setmetatable({}, { __mode = "k" }) ---@type table<lunode.task|false, lunode.node.resources>
@@ -48,6 +52,7 @@ end
 ---@param fn any  a value other than a function is returned as it is
 ---@return any handler  of the set
 function M.bind(set, fn)
+  fn = origins.pass_on(fn)
   return type(fn) == "function" and function(...)
     return M.call(set, fn, ...)
   end or fn
@@ -57,7 +62,7 @@ end
 ---@param set lunode.node.resources
 ---@param methods table  of that server
 function M.serve(set, methods)
-  set.served[methods], M.method_owners[methods] = true, set
+  set.served[methods], method_owners[methods] = true, set
 end
 
 ---The owner of what is opened now. The callbacks of listeners are not bound, because that would slow down each message,
@@ -70,8 +75,11 @@ function M.find(set)
   if known or caller and not set.is_whole then
     return known
   end
-  local served = caller and caller.conn and caller.conn.methods -- old code keeps its RPC connections for a while
-  return not running.served[served] and M.method_owners[served] or running
+  local conn = caller and caller.conn -- old code keeps its RPC connections for a while
+  if not conn then
+    return running
+  end
+  return M.peer_owners[conn.settings] or not running.served[conn.methods] and method_owners[conn.methods] or running
 end
 
 return M

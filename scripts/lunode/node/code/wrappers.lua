@@ -7,6 +7,7 @@ local collectors = require "lunode.node.code.collectors"
 local file_io = require "lunode.file_io"
 local listeners = require "lunode.node.code.listeners"
 local node_tls = require "lunode.node.tls"
+local origins = require "lunode.node.code.origins"
 local ownership = require "lunode.node.code.ownership"
 local release_files = require "lunode.node.release.files"
 local resources = require "lunode.node.code.resources"
@@ -109,7 +110,7 @@ local function with_grace(set, handler)
   return type(handler) == "function" and function(stream)
     streams[task.current()] = stream
     set:adopt(task.current(), cancel_idle)
-    return handler(stream)
+    return handler(origins.keep_in("on_hangup", set, stream))
   end or handler
 end
 
@@ -156,12 +157,22 @@ local function own_callbacks(set, object, ...)
   return object, ...
 end
 
----The same for the calls that a script makes on the connections of an RPC server.
+---Gives the callbacks of the calls that a script makes on the connections of an RPC server their release. They are not
+---bound, because such a connection can outlive the code, and a closed set would cancel what they start.
 ---@param set lunode.node.resources  of any version of the script
 ---@param server any  with the `settings` of its connections
 ---@return any server, any ...
 function M.own_connections(set, server, ...)
-  own_callbacks(set, server and server.settings)
+  if server then
+    function server.settings.own(given)
+      if type(given) ~= "table" or getmetatable(given) or not given.callback then
+        return given
+      end
+      local options = collections.merge({}, given)
+      options.callback = origins.keep(set:for_caller(), given.callback)
+      return options
+    end
+  end
   return server, ...
 end
 
@@ -188,6 +199,7 @@ end
 -- Closing a timer is not enough, because `again` restarts it, and because its callback may set the next one.
 local function timer(set, fn, delay, on_time, ...)
   local holder = ownership.caller()
+  on_time = origins.pass_on(on_time)
   local object = callback(set, fn, delay, type(on_time) == "function" and function(own)
     if set.is_closed or set.is_retired and not resources.is_running(holder) then
       return own:close()
@@ -212,6 +224,7 @@ local function timer(set, fn, delay, on_time, ...)
 end
 
 local function defer(set, fn, deferred)
+  deferred = origins.pass_on(deferred)
   return fn(type(deferred) == "function" and function()
     return not set.is_closed and ownership.call(set, deferred)
   end or deferred)
@@ -337,12 +350,14 @@ local WRAPPERS = {
   ["lunode.file"] = { read = read_file, list = list_directory, write = outside },
   ["lunode.process"] = { run = outside, start = outside },
   ["lunode.etcd"] = { connect = owning_client },
+  ["lunode.log"] = { open = function(set, open, ...) return origins.keep_in("sync", set, open(...)) end },
   ["lunode.loop"] = { timer = timer, defer = defer, before_sleep = hook, signal = signal },
   ["lunode.metrics"] = { collect = collectors.add },
   ["lunode.readiness"] = { hold = hold_readiness },
   ["lunode.redis"] = { connect = owning_client },
   ["lunode.service"] = { connect = client, shards = client },
   ["lunode.socket"] = { tcp = client },
+  ["lunode.store"] = { open = function(set, open, ...) return origins.keep_in("flush", set, open(...)) end },
   ["lunode.tcp_client"] = {
     connect = function(set, fn, host, port, options)
       if set.is_closed then -- without its callbacks, because `on_close` would connect again
@@ -374,11 +389,10 @@ local WRAPPERS = {
     end,
   },
   ["lunode.rpc"] = {
-    peer = function(set, fn, address, options, ...)
-      if type(options) == "table" and type(options.methods) == "table" then
-        ownership.method_owners[options.methods] = set
-      end
-      return owning_client(set, fn, address, options, ...)
+    peer = function(set, ...)
+      local peer = owning_client(set, ...)
+      ownership.peer_owners[peer.settings] = set
+      return peer
     end,
     serve = function(set, fn, address, served, options)
       ownership.serve(set, served or set)
@@ -387,12 +401,14 @@ local WRAPPERS = {
     end,
   },
   ["lunode.task"] = {
-    connect = client,
+    connect = function(set, ...)
+      return origins.keep_in("on_hangup", set, client(set, ...))
+    end,
     handler = function(set, fn, handler, ...)
       return fn(in_set(set, handler, nil, true), ...)
     end,
-    spawn = function(set, fn, ...)
-      return set:adopt(fn(...), (set.is_loading or not set.is_whole) and cancel or nil)
+    spawn = function(set, fn, body, ...)
+      return set:adopt(fn(origins.pass_on(body), ...), (set.is_loading or not set.is_whole) and cancel or nil)
     end,
     listen = function(set, fn, host, port, options, handler)
       return listen_on_port(set, "", fn, host, port, options, set.is_whole and with_grace(set, handler)
@@ -414,6 +430,7 @@ local WRAPPERS = {
     end,
   },
   ["lunode.udp"] = { bind = bind },
+  ["lunode.wall_clock"] = { at = function(set, fn, time, on_time) return fn(time, origins.keep(set, on_time)) end },
 }
 
 ---One of lunode's modules, as a script gets it.
