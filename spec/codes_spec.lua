@@ -10,8 +10,8 @@ local WORDS = "ECHO ENCODING ENTRIESADDED ENTRIESREAD EQUAL ERR ERROR ERRORS EVA
 
 -- They explain the errors of Lua itself or of a test, which are strings without a code.
 local READ_LUA_ERRORS = {
-  "^blame%.lua", "^repl/", "^test/", "^sim/", "^service/state/legacy/", "^service/state/rows%.lua",
-  "^service/protocols/redis_clients%.lua", "^cli/deploy/check%.lua",
+  "^advice%.lua", "^blame%.lua", "^traceback%.lua", "^repl/", "^test/", "^sim/", "^service/state/legacy/",
+  "^service/state/rows%.lua", "^service/protocols/redis_clients%.lua", "^cli/deploy/check%.lua",
 }
 
 local MESSAGES = { err = true, message = true, reason = true, failure = true, why = true, fault = true }
