@@ -257,7 +257,7 @@ static int fail_locked(struct dir *d) {
     if (pid == getpid())
         return ln_detail_set(
             d->detail, LN_ELOCKED,
-            "data directory %s is in use by process %ld, which is this one; share the open store, or close it first",
+            "data directory %s is in use by process %ld, which is this one; share the open store, or give another directory",
             d->path, pid);
     if (pid > 0)
         return ln_detail_set(d->detail, LN_ELOCKED,

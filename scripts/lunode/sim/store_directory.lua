@@ -18,7 +18,8 @@ end
 ---@param dir string
 ---@return string err, string code
 function M.in_use(node, dir)
-  local text = "data directory %s is in use by process %d, which is this one; share the open store, or close it first"
+  local text = "data directory %s is in use by process %d, which is this one; share the open store, or give "
+    .. "another directory"
   return text:format(dir, node.number), "ELOCKED"
 end
 
