@@ -136,6 +136,29 @@ local SIMULATED = {
   { "no call of the client at", 'world:always("x", function() return true end)', "",
     [[local counts = count_calls(world, "server:8", "add") %s
       world:eventually("it ends", function() return counts.err end)]] },
+  { "no call of the client at", "put", "add",
+    [[world:node("server", function()
+        assert(require("lunode.rpc").serve("0.0.0.0:7", { add = function() end, die = function() os.exit(0) end }))
+      end)
+      world:node("client", function()
+        local peer = require("lunode.rpc").peer "server:7"
+        require("lunode.task").spawn(function() peer:call("%s", {}) peer:call("die", {}) end)
+      end)
+      world:always("x", function() return true end) world:run(1)]] },
+  { "no call of the client at", "", 'require("lunode.task").spawn(add)',
+    [[count_calls(world, "server:7", "add")
+      world:node("idle", function()
+        local peer = require("lunode.rpc").peer "server:7"
+        local function add() peer:call("add", {}) end
+        %s
+      end)
+      world:always("x", function() return true end) world:run(1)]] },
+  { 'always "x" returned only tables', "wrong", "#wrong == 0, wrong",
+    [[pair(world, chatty) world:always("x", function() local wrong = {} return %s end) world:run(1)]] },
+  { 'always "x" returned only tables', "{}, true", "kept",
+    [[local kept = {} pair(world, chatty) world:always("x", function() return %s end) world:run(1)]] },
+  { 'always "x" returned only tables', "{}", "world.now < 0.5 or {}",
+    [[pair(world, chatty) world:always("x", function() return %s end) world:run(1)]] },
   { "ignores the option loss; the options of latency are", '"latency", latency = 0.01', '"udp"',
     [[pair(world, chatty) world:fault { kind = %s, nodes = "a", loss = 1 } world:run(1)]] },
   { "the world did not run after any fault", "", "world:run(1)", [[pair(world, idle) world:crash "a" %s]] },

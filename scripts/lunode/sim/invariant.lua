@@ -7,6 +7,8 @@ local M = {}
 
 local NO_VERDICT = "always %q returned true, and later nothing, which also passes; end it with `return false`, or with "
   .. "`return true` if it holds there"
+local ONLY_TABLES = "always %q returned only tables, which count as true even if they are empty; return the verdict "
+  .. "first, as in `return #list == 0, list`"
 local STALE = "always %q read the state of an ended process of %s; call cluster:get inside the invariant"
 
 ---An invariant of a world.
@@ -18,6 +20,7 @@ local STALE = "always %q read the state of an ended process of %s; call cluster:
 ---@field private fn function
 ---@field private warning_key string
 ---@field private was_true boolean  the result of the previous call
+---@field private last_table table|false?  the previous result; false once any was no table
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.invariant" }
 
@@ -119,8 +122,24 @@ function methods:call_again()
   return table.unpack(results, 1, results.n)
 end
 
+-- A stored table may stand for true. An empty one that the call has just made is rather a list of what is wrong.
+---@private
+function methods:check_table(result)
+  local warning, exercised = ONLY_TABLES:format(self.name), self.world.exercised
+  if type(result) ~= "table" then
+    self.last_table, exercised[warning] = false, true
+    return
+  elseif self.last_table and not rawequal(result, self.last_table) and next(result) == nil then
+    exercised[warning] = exercised[warning] or false
+  end
+  self.last_table = result
+end
+
 ---@private
 function methods:judge(ok, ...)
+  if self.last_table ~= false then
+    self:check_table((...))
+  end
   local is_silent = ok and select("#", ...) == 0
   if is_silent and self:owes_verdict() then
     self.was_true = false

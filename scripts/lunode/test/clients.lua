@@ -9,12 +9,16 @@ local M = {}
 local LIBRARY = debug.getinfo(1, "S").source:match "^(.*/)test/clients%.lua$" or "\0"
 -- Any other error is an answer, which a handler may give on purpose.
 local NO_ANSWER = fields.set "ECONNREFUSED ENOMETHOD ENOTFOUND ETIMEDOUT EUNAVAILABLE"
+-- A lost connection is no answer, nor a sign of a wrong call: faults cause it, and a server may close on purpose.
+local LOST = fields.set "ECONNRESET EHOSTDOWN ENOTCONN EPIPE"
 local UNANSWERED = "no call of the client at %s was answered"
 local WAITING = "the test ended while the client at %s was still waiting, and no check had run"
 
 ---What the calls of a client have come to.
 ---@class lunode.test.client
 ---@field calls table<lunode.rpc.call, true>  those in progress
+---@field has_peer boolean?  of `rpc.peer`, which connects at its first call
+---@field has_tried boolean?  to connect
 ---@field has_connected boolean?
 ---@field has_dialed boolean?  while nothing explained a failure
 ---@field has_failed boolean?  a call, in the same way
@@ -81,7 +85,7 @@ local function watch_calls(node, calls)
     return call
   end
   function calls.complete(call, result, err, now)
-    if client.calls[call] and not call.done then
+    if client.calls[call] and not call.done and not (err and LOST[err.code]) then
       if not (err and NO_ANSWER[err.code]) then
         client.has_answer = true
       elseif err.code == "ENOMETHOD" or not is_disturbed(node.world) then
@@ -93,12 +97,22 @@ local function watch_calls(node, calls)
   end
 end
 
+local function watch_peers(node, peers)
+  local new = peers.new
+  function peers.new(...)
+    client_of(node).has_peer = true
+    return new(...)
+  end
+end
+
 ---Starts to watch the clients of a simulated world.
 ---@param world lunode.sim.world
 function M.attach(world)
   world:on_load(function(node, name, module)
     if name == "lunode.rpc.calls" and runs_spec(node) then
       watch_calls(node, module)
+    elseif name == "lunode.rpc.peer" and runs_spec(node) then
+      watch_peers(node, module)
     end
   end)
   function world.net.on_dial(node, is_connected)
@@ -106,6 +120,7 @@ function M.attach(world)
       return
     end
     local client = client_of(node)
+    client.has_tried = true
     client.has_listened = client.has_listened or is_server(node) ~= nil
     if is_connected then
       client.has_connected = true
@@ -181,6 +196,11 @@ function M.has_checked(world)
   return world.spec_checks > 0 or has_helper_checked or decide.counts.histories > 0
 end
 
+-- An invariant also passes if its client has a peer and never calls it, as when its task was not spawned.
+local function should_have_answer(world, client)
+  return client.has_dialed or client.has_connected or world.has_invariant and client.has_peer and not client.has_tried
+end
+
 ---Adds the warnings about the clients of a test that has ended.
 ---@param world lunode.sim.world
 function M.judge(world)
@@ -189,7 +209,7 @@ function M.judge(world)
       world.oversights[WAITING:format(place_of(node))] = true
     end
     local client = world.watched_clients[node]
-    if client and (client.has_dialed or client.has_connected) and not (client.has_listened or is_server(node)) then
+    if client and should_have_answer(world, client) and not (client.has_listened or is_server(node)) then
       local warning = UNANSWERED:format(place_of(node))
       local is_answered = client.has_answer or client.has_connected and not client.has_failed
       local may_await_failure = (world.has_awaited or has_helper_checked) and not world.has_invariant
