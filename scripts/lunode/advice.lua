@@ -27,10 +27,14 @@ local function read_headings()
   end
 end
 
+local function name_of(value)
+  local meta = debug.getmetatable(value)
+  return meta and rawget(meta, "__name")
+end
+
 -- The name of a value's type, if the reference has it.
 local function type_of(value)
-  local meta = debug.getmetatable(value)
-  local name = meta and rawget(meta, "__name")
+  local name = name_of(value)
   return functions[name] and name or nil
 end
 
@@ -76,8 +80,11 @@ end
 -- The call's temporaries are the missing method, which is nil, and then its object.
 local function for_method(name, frame)
   for i = #frame.names - 1, 1, -1 do
-    local class = frame.names[i] == "(temporary)" and frame.values[i] == nil and type_of(frame.values[i + 1])
-    if class == "lunode.conn" and string[name] then
+    local object = frame.names[i] == "(temporary)" and frame.values[i] == nil and frame.values[i + 1]
+    local class = type_of(object)
+    if name_of(object) == "lunode.service.addresses" then
+      return "service.simulate returns a list of addresses, as for world:workload(addresses, model)"
+    elseif class == "lunode.conn" and string[name] then
       return CONN_FIRST
     elseif class then
       return ("%s has no method '%s'%s"):format(class, name, suggest.hint(name, suggest.names(functions[class])))
@@ -133,7 +140,9 @@ local function for_argument(position, name, fault, called, loaded)
 end
 
 local function find(message, thread, loaded)
-  if not modules[1] then
+  if message:find "port %d+: Address already in use$" then
+    return "another socket has that port, perhaps of an earlier run; stop its program, or choose another port"
+  elseif not modules[1] then
     read_headings()
   end
   local module = message:match "^[^\n]-module '([^']*)' not found"

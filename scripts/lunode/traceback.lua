@@ -8,7 +8,7 @@ local function hint(...)
   return require("lunode.advice").hint(...)
 end
 
----Adds a hint to an error that Lua itself has raised, and removes the address of a wrong argument.
+---Adds a hint to an error that Lua itself has raised or to a port in use, and removes the address of a wrong argument.
 ---@param message string
 ---@param thread? thread  that has failed; without it, the caller must be a message handler
 ---@param loaded? table<string, any>  the script's modules (default: package.loaded)
@@ -18,7 +18,7 @@ function M.advise(message, thread, loaded)
     message = message:gsub(", got ([%w_.]+): 0x%x+", ", got a %1")
   end
   if not (message:find(": attempt to ", 1, true) or message:find("bad argument #", 1, true)
-    or message:find("' not found", 1, true)) then
+    or message:find("' not found", 1, true) or message:find("already in use", 1, true)) then
     return message
   end
   local ok, text = pcall(hint, message, thread or coroutine.running(), loaded or package.loaded)

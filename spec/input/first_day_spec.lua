@@ -80,7 +80,7 @@ end
 local DB = 'local db = store.open "data"; '
 
 -- The name, the way to run it, the source, and the cause and the remedy in the output. `place` is the text that names
--- the script, where that is not its line. `lacks` marks a message that is incomplete.
+-- the script, where that is not its line.
 local MISTAKES = {
   { "on_writeable", server, "on_writeable = print", "unknown option", "did you mean on_writable" },
   { "on_read with a decoder", server, 'decoder = "line", on_read = print', "not called", "use on_message" },
@@ -91,7 +91,7 @@ local MISTAKES = {
   { "sleep in a callback", server, 'on_read = function() require("lunode.task").sleep(1) end',
     "outside of a task", "task.spawn" },
   { "a port in use", script, 'local _, port = tcp_server.listen("127.0.0.1", 0, {}):sock(); '
-    .. 'assert(tcp_server.listen("127.0.0.1", port, {}))', "cannot listen on 127.0.0.1 port", "already in use" },
+    .. 'assert(tcp_server.listen("127.0.0.1", port, {}))', "already in use", "choose another port" },
   { "no return before node.define", node_of, 'require("lunode.node").define { name = "n", start = print }',
     "returns no node", "end it with `return node.define", place = "user.lua" },
   { "an unknown member", handler, 'function() self.peers:call("n9", "put", {}) end', "no member n9", "the ids are n1" },
@@ -134,14 +134,14 @@ local MISTAKES = {
 
   { "an assertion in a callback that nothing waits for", spec,
     'it("t", function() require("lunode.loop").timer(60, function() assert.equal(1, 2) end) end)',
-    "the test left this active", lacks = "remedy" },
-  { "busted's old done", spec, 'it("t", function(done) done() end)', "nil value (local 'done')", lacks = "remedy" },
+    "the test left this active", "wait for its callback with test.till" },
+  { "busted's old done", spec, 'it("t", function(done) done() end)', "nil value (local 'done')", "in place of `done`" },
   { "a simulated server on 127.0.0.1", simulation,
     'world:node("a", function() require("lunode.tcp_server").listen("127.0.0.1", 7000, {}) end); world:node("b", '
     .. 'function() require("lunode.tcp_client").connect("a", 7000, { on_connect = function(_, err) assert(not err, '
-    .. "err) end }) end); world:run(2)", "Connection refused", lacks = "remedy" },
+    .. "err) end }) end); world:run(2)", "Connection refused", "a listens only on 127.0.0.1; listen on 0.0.0.0" },
   { "a world that never runs", simulation, 'world:node("a", function() assert.equal(1, 2) end)', "node a never ran",
-    place = "user_spec.lua: t", lacks = "line" },
+    "call world:run" },
 }
 
 -- More mistakes with the same causes.
@@ -173,11 +173,22 @@ local SIBLINGS = {
     .. "world:run(2)", "task.sleep(" },
   { "an option of http.get", script, 'require("lunode.http").get("http://127.0.0.1/", { redirect = 3 })',
     "did you mean redirects" },
+  { "a port in use by UDP", script, 'local udp = require "lunode.udp"; local _, port = udp.bind("127.0.0.1", 0, {})'
+    .. ':sock(); assert(udp.bind("127.0.0.1", port, {}))', "choose another port" },
+  { "a world in a plain it", spec, 'it("t", function(world) world:run(1) end)', "use sim_it" },
+  { "a simulated client of 127.0.0.1", simulation,
+    'world:node("a", function() require("lunode.tcp_server").listen("0.0.0.0", 7000, {}) end); world:node("b", '
+    .. 'function() require("lunode.tcp_client").connect("127.0.0.1", 7000, { on_connect = function(_, err) assert(not '
+    .. "err, err) end }) end); world:run(2)", 'to reach a, connect to "a"' },
+  { "a wrong method of the world", simulation, 'world:partiton { isolate = "a" }', "did you mean partition" },
+  { "the workload of a simulated service", simulation,
+    'require("lunode.service").simulate(world, require("lunode.test.tmp").write("s.lua", '
+    .. '"return require(\'lunode.service\').define { name = \'s\' }")):workload "register"', "world:workload(" },
 }
 
 for _, list in ipairs { MISTAKES, SIBLINGS } do
   for _, mistake in ipairs(list) do
-    it((mistake.lacks and "reports, without a %s, " or "explains "):format(mistake.lacks) .. mistake[1], function()
+    it("explains " .. mistake[1], function()
       local process = mistake[2](mistake[3])
       local function missing()
         local text = output(process)

@@ -21,6 +21,7 @@ local methods = {}
 M.methods = methods
 
 local EVENTUALLY = 60 -- virtual seconds
+local NEVER_RAN = "node %s never ran; call world:run (%s)"
 local MATCH = fields.set "kind node from to text message after before"
 local IS_COMPARED = fields.set "kind node from to"
 local KINDS = fields.set("accept boot clock close connect crash deliver disk error exit failed fault invoke kill lost "
@@ -227,13 +228,14 @@ end
 
 ---Raises the error of a node that no run has raised, and adds what the test has left idle to `world.exercised`.
 ---@param world lunode.sim.world
-function M.finish(world)
+---@param place string  of the test
+function M.finish(world, place)
   local failure, exercised = world.failure, world.exercised
   if failure then
     error(("node %s, virtual time %.6f s: %s"):format(failure.node, failure.t, failure.text), 0)
   end
   for _, node in ipairs(world.nodes) do
-    exercised[("node %s never ran"):format(node.name)] = node.boot > 1 or node.waiting ~= "start"
+    exercised[NEVER_RAN:format(node.name, place)] = node.boot > 1 or node.waiting ~= "start"
     exercised[("node %s had exited with an error at the end"):format(node.name)] = (node.exit_code or 0) == 0
   end
   if world.planned_at then

@@ -250,6 +250,8 @@ function M.failure(failure, name, shrinking, directed)
   world.log.shows_unread = true
   M.add_error(report, failure)
   report:add(breach and breach.explanation)
+  local refusal = not world.is_real and world.net.refusal_hint
+  report:add(refusal and "a connection was refused: " .. refusal or nil)
   fault_list.add(report, world, M.applied(failure), #M.applied { world = original.world },
     M.violated_at(failure) and world.violation.ends or world.now)
   if shrinking and shrinking.is_out_of_time then

@@ -25,7 +25,8 @@ end
 local function add_left(who)
   local left = handles.left()
   if left then
-    local remedy = "close it, or pass a function that does to test.cleanup of lunode.test"
+    local remedy = "close it, or pass a function that does to test.cleanup of lunode.test, or wait for its "
+      .. "callback with test.till"
     errors[#errors + 1] = ("%s left this active (%s):\n%s"):format(who, remedy, left)
   end
 end

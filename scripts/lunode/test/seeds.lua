@@ -37,6 +37,7 @@ local streams = require "lunode.test.streams"
 local tallies = require "lunode.test.tally"
 local text_file = require "lunode.text_file"
 local tmp = require "lunode.test.tmp"
+local tracebacks = require "lunode.traceback"
 
 local M = {}
 
@@ -107,7 +108,7 @@ local function in_words(err)
   if is_failure or text:find("stack traceback:", 1, true) then
     return text
   end
-  return text .. "\nstack traceback:\n" .. body.traceback()
+  return tracebacks.advise(text) .. "\nstack traceback:\n" .. body.traceback()
 end
 
 -- A task that nothing can wake is garbage, but the report of a hang must show it.
@@ -134,14 +135,19 @@ local function prepare()
   harness.run_hooks "before_each"
 end
 
+local function place_of(self)
+  local info = debug.getinfo(self.fn, "S")
+  return ("%s:%d"):format(info.short_src, info.linedefined)
+end
+
 -- A test that leaves out one of these steps would pass whatever its nodes do.
-local function check_finished(world)
+local function check_finished(self, world)
   if world.is_unchecked then
     error("the test has not checked its workload; call workload:check(), or give the option check = false", 0)
   elseif world.calm_at and world.steps == 0 then
     error("world:explore only plans faults, and the world has not run; call world:run(seconds) after it", 0)
   end
-  properties.finish(world)
+  properties.finish(world, place_of(self))
   clients.judge(world)
 end
 
@@ -234,12 +240,13 @@ local function check_warnings(self, warnings, only)
   end
   if left[1] then
     local remedy = ("if that is intended, give the test the option allow = { %q }"):format(pattern_of(left[1]))
-    require("busted").fail(("a strict test has warnings: %s\n%s"):format(table.concat(left, "\n"), remedy), 0)
+    local text = ("%s: a strict test has warnings: %s\n%s"):format(place_of(self), table.concat(left, "\n"), remedy)
+    require("busted").fail(text, 0)
   end
 end
 
 local function check_seed(self, result)
-  check_finished(result.world)
+  check_finished(self, result.world)
   if result.world.net.stream_run then -- the seeds show whether the test checks enough
     return
   end

@@ -81,6 +81,21 @@ local function new_server_side(host, client_side, link)
   return socket
 end
 
+-- Each node has a loopback interface of its own, unlike processes on one machine.
+local function loopback_hint(socket, target)
+  local port = socket.remote_port
+  if socket.remote_host ~= "127.0.0.1" then
+    local listener = (target.listeners[port] or {})[1]
+    return listener and listener.local_host == "127.0.0.1"
+      and ("at port %d, %s listens only on 127.0.0.1; listen on 0.0.0.0"):format(port, target.name)
+  end
+  for _, host in ipairs(target.net.hosts) do
+    if host ~= target and host.listeners[port] then
+      return ("for %s, 127.0.0.1 is itself; to reach %s, connect to %q"):format(target.name, host.name, host.name)
+    end
+  end
+end
+
 local function answer(client_side, host)
   local world, back = host.net.world, host.net:link(host, client_side.host)
   local arrival = world.now + back:delay()
@@ -88,6 +103,7 @@ local function answer(client_side, host)
   if not server_side or server_side.dead then -- else our answer was lost
     local listener = host:find_listener(client_side)
     if not listener then
+      host.net.refusal_hint = host.net.refusal_hint or loopback_hint(client_side, host)
       world:at(arrival, on_refusal, client_side, back)
       return
     elseif listener:is_full() then
