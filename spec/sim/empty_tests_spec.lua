@@ -89,6 +89,10 @@ local IN_BOTH = {
     [[world:node("a", function()
         require("lunode.task").spawn(function() %s print "x" require("lunode.task").sleep(600) end)
       end) world:run_until(function() return world:get("a"):output() ~= "" end) world:run(0.2)]] },
+  { "was still waiting, and no check had run", "", 'require("lunode.tcp_server").listen("0.0.0.0", 7, {})',
+    [[local a = world:node("a", function()
+        require("lunode.task").spawn(function() %s print "x" require("lunode.task").sleep(600) end)
+      end) world:run_until(function() return a:output() ~= "" end) world:run(0.2)]] },
   { 'always "x" returned true, and later nothing', "", "assert.truthy(true)",
     [[local is_early = true
       world:always("x", function() if is_early then return true end %s end)

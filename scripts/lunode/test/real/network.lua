@@ -185,14 +185,14 @@ function methods:signal(name)
   return count
 end
 
----@param port integer  of TCP or UDP
+---@param port integer?  of TCP or UDP; nil for any
 ---@return boolean is_reachable  a socket is bound to the host's address, or to all addresses
 ---@return boolean is_bound  to any address, such as 127.0.0.1
 function methods:listens(port)
-  local is_bound = false
+  local is_bound, hex_port = false, port and ("%04X"):format(port) or "%x+"
   for file, state in pairs(LISTENING) do
     local sockets = tmp.read(("/proc/%d/net/%s"):format(self.holder.pid, file)) or ""
-    for address in sockets:gmatch((" (%%x+):%04X 0+:0000 %s"):format(port, state)) do
+    for address in sockets:gmatch((" (%%x+):%s 0+:0000 %s"):format(hex_port, state)) do
       if address:find "^0+$" or address:sub(-8) == self.hex_address then -- an IPv6 socket can have an IPv4 address
         return true, true
       end

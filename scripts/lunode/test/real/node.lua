@@ -20,6 +20,7 @@ local M = {}
 
 local SHARED = fields.set "note output where"
 local FOREGROUND = "a server must stay in the foreground, and not run as a daemon"
+local LISTENERS = fields.set "lunode.server lunode.udp_socket"
 local MAX_PAUSE = 0.5 -- seconds between looks at a port
 
 ---A node of a test on real processes.
@@ -327,13 +328,27 @@ function methods:raft_state()
   return state and state.term and state or nil
 end
 
----@return boolean  whether a task is waiting in its function
+local function has_listener(self)
+  if not self.runs_here then
+    return self.host ~= nil and select(2, self.host:listens(nil))
+  end
+  for _, handle in ipairs(loop.handles()) do
+    if LISTENERS[getmetatable(handle).__name] then
+      return true
+    end
+  end
+  return false
+end
+
+---@return boolean  whether it is a client, and a task is waiting in its function
 function methods:is_waiting()
-  if self.runs_here then
+  if has_listener(self) then
+    return false
+  elseif self.runs_here then
     return clients.has_waiting_task(scheduler.live, debug.getinfo(self.source --[[@as function]], "S").source)
   end
   local event = self.program and self.program.seen.waiting
-  return event ~= nil and event.is_true and not self.port
+  return event ~= nil and event.is_true
 end
 
 -- ---------------------------------------------------------------- faults
