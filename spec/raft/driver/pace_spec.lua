@@ -62,7 +62,7 @@ it("a slow leader hands over, and is reported until it has recovered", function(
   assert.is_false(is_replaced(25))
   assert.same({ "no", 0 }, { row_of(first).slow, gauge_of(first) })
   assert.equal(1, select(2, world:get(first):output():gsub("is slow: its syncs take", "")))
-  assert.matches("no longer slow", world:get(first):output())
+  assert.matches("no longer finds this member slow", world:get(first):output())
 end)
 
 it("replace_slow_leader = false only reports a slow leader", function()
@@ -196,4 +196,61 @@ it("a slow leader does not hand over to a member that the others find slow", fun
   slow_link(second)
   assert(world:run_until(function() return (c:leader() or first) ~= first end, 25))
   assert.not_equal(second, (c:leader()))
+end)
+
+-- The voters would take a handover to the slow member for an operator's choice.
+describe("the slow member does not take over", function()
+  local slow, fast
+
+  local function start_with_slow_follower()
+    c = clusters.start { kind = "machine" }
+    world, first = c.world, c:leader()
+    slow, fast = table.unpack(c:others(first))
+    slow_link(slow)
+    world:run(12)
+  end
+
+  local function next_leader()
+    assert(world:run_until(function() return (c:leader() or first) ~= first end, 10))
+    return (c:leader())
+  end
+
+  local function reboot(id)
+    world:fault { kind = "terminate", nodes = id, duration = 22 }
+    world:run(22)
+  end
+
+  it("in a rolling restart, after the other follower was down for long", function()
+    start_with_slow_follower()
+    reboot(fast)
+    world:run(1.5)
+    world:fault { kind = "terminate", nodes = first }
+    assert.equal(fast, next_leader())
+  end)
+
+  it("in a rolling restart, a few seconds after its own reboot", function()
+    start_with_slow_follower()
+    reboot(slow)
+    world:run(5)
+    world:fault { kind = "terminate", nodes = first }
+    assert.equal(fast, next_leader())
+  end)
+
+  it("from a leader whose disk is full", function()
+    start_with_slow_follower()
+    c:client("client", { first })
+    world:fault { kind = "disk_enospc", nodes = first }
+    assert.equal(fast, next_leader())
+  end)
+end)
+
+it("a link that was slow before the members started is found", function()
+  start()
+  slow_link(first)
+  for _, id in ipairs(c.ids) do
+    world:crash(id)
+    world:restart(id)
+  end
+  world:run(25)
+  assert.equal(1, gauge_of(first))
 end)

@@ -56,3 +56,12 @@ it("a slow disk is forgotten sooner if it is fast than if it is unused", functio
     assert.near(expected, samples(peers), 1)
   end
 end)
+
+it("a slow voter is forgotten without a majority to compare it with only if it is fast", function()
+  local peers = { peer { sync = 1 }, peer() }
+  assert.equal(8, samples(peers))
+  peers[2].trip = math.huge
+  assert.is_nil(samples(peers))
+  peers[1].sync = 0.001
+  assert.equal(16, samples(peers))
+end)

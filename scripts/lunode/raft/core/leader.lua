@@ -224,10 +224,16 @@ local function transfer_if_ready(self, p)
   end
 end
 
-local function is_ahead(self, p, other)
-  local slow = self.health.slow_peers
-  if slow and slow[p.id] ~= slow[other.id] then
-    return not slow[p.id]
+---Compares two equally sound voters. Any suspicion counts, because the voters take a transfer to a member that may be
+---slow for an operator's choice, and never replace that leader.
+---@param p lunode.raft.progress
+---@param other lunode.raft.progress
+---@return boolean
+function M:is_better_successor(p, other)
+  local suspicion = self.health.suspicion or {}
+  local difference = (suspicion[p.id] or 0) - (suspicion[other.id] or 0)
+  if difference ~= 0 then
+    return difference < 0
   end
   -- In an idle cluster, a member that has just failed differs from the others only in its missed heartbeats.
   return p.match > other.match or p.match == other.match and p.heard > other.heard + self.options.heartbeat
@@ -241,8 +247,8 @@ function M:successor(max_handicap)
   for _, p in ipairs(self.peer_list) do
     local can_catch_up = not self.health.is_wrong or p.match + 1 >= self.log.first -- wrong data make no snapshot
     if p.voter and p.handicap and p.handicap <= max_handicap and self.now - p.heard < 2 * self.options.election_timeout
-      and can_catch_up
-      and (not best or p.handicap < best.handicap or p.handicap == best.handicap and is_ahead(self, p, best)) then
+      and can_catch_up and (not best or p.handicap < best.handicap
+        or p.handicap == best.handicap and self:is_better_successor(p, best)) then
       best = p
     end
   end

@@ -104,13 +104,17 @@ local function doubt(self)
   self.doubts_until = loop.now() + ALERT
 end
 
----Looks for a gap, or a change of the transit time. The time itself means nothing, because the clocks differ.
+---Looks for a gap, or a change of the transit time. The clocks differ, so the time itself has a meaning only for a
+---response, where it is the round trip.
 ---@param message table  a heartbeat or a response to one
 function methods:note_heartbeat(message)
   local peer, now = self.peers[message.from] or peer_of(self, message.from), loop.now()
   local beat, transit = peer.beat, now - (tonumber(message.sent) or 0)
   if not beat or beat.term ~= message.term then
     peer.beat = { term = message.term, transit = transit, at = now }
+    if message.type == "heartbeat_response" and transit > FLOOR then -- a link that stays slow will show no change
+      doubt(self)
+    end
     return
   elseif transit > beat.transit + FLOOR or transit < beat.transit - FLOOR
     or now > beat.at + 2 * self.control.options.heartbeat + FLOOR then
@@ -292,13 +296,14 @@ local function is_named(id, voters)
 end
 
 local function inform_health(self, core, voters)
-  local findings, slow_peers = {}, {}
+  local findings, slow_peers, suspicion = {}, {}, {}
   for _, peer in ipairs(voters) do
     findings[#findings + 1] = peer.opinion and peer.opinion.slow[core.id]
+    slow_peers[peer.id] = peer.is_suspect or nil
     -- A leader needs the others' opinions to choose a successor, because its own slowness hides theirs.
-    slow_peers[peer.id] = peer.is_suspect or core.role == "leader" and is_named(peer.id, voters) or nil
+    suspicion[peer.id] = is_named(peer.id, voters) and math.huge or peer.points
   end
-  self.health:set_slow(findings[core.config.quorum], slow_peers)
+  self.health:set_slow(findings[core.config.quorum], slow_peers, suspicion)
 end
 
 local function is_leader_outvoted(core, voters, opinion)
@@ -372,7 +377,7 @@ function methods:tick()
     compare(self, core, now)
   elseif was_active then
     self.chosen, self.cpu = nil, nil
-    self.health:set_slow(nil, {})
+    self.health:set_slow(nil, {}, {})
   end
 end
 

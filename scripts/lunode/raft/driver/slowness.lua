@@ -65,6 +65,8 @@ function M.judge(peers, quorum, own_sync)
     local finding, change = examine(peer, trip, sync), FAST
     if finding then
       peer.finding, change = finding, 1
+    elseif trip == math.huge and examine(peer, 0, 0) then
+      change = 0 -- there is no majority to compare it with, which does not show that it has recovered
     elseif peer.finding and peer.finding.what == "syncs" and not peer.has_synced then
       change = UNUSED
     end

@@ -182,15 +182,15 @@ function methods:room(bytes, frees)
   return ok and true or nil, err, code
 end
 
--- The most up-to-date voter with free disk space, if a majority has some. Otherwise a new leader would refuse writes
--- too, and might not even commit the entry that it needs to serve reads.
+-- The best voter with free disk space, if a majority has some. Otherwise a new leader would refuse writes too,
+-- and might not even commit the entry that it needs to serve reads.
 local function successor(core)
   local best, count = nil, 0
   for _, peer in ipairs(core.peer_list) do
     if peer.voter and not peer.full then
       count = count + 1
       best = peer.state == "replicate" and (peer.handicap or 0) == 0
-        and (not best or peer.match > best.match) and peer or best
+        and (not best or core:is_better_successor(peer, best)) and peer or best
     end
   end
   return count >= core.config.quorum and best or nil
