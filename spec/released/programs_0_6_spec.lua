@@ -11,4 +11,8 @@ local FILES = programs.OLD_GUIDES .. programs.OLD_TUTORIALS .. [[
   node/custom node/custom_store node/forwarding node/replicated_log service/tables test/both test/helpers
 ]]
 
-programs.describe { commit = "ea1a502e", files = FILES, exceptions = { [programs.ECHO_CLIENT] = programs.PEER } }
+programs.describe { commit = "ea1a502e", files = FILES, exceptions = {
+  [programs.ECHO_CLIENT] = programs.PEER,
+  [programs.FAILED_TASK] = programs.ADDRESS,
+  [programs.FAILED_TASK_WITH_GC] = programs.ADDRESS,
+} }

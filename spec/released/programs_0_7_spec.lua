@@ -12,4 +12,8 @@ local FILES = programs.OLD_GUIDES .. programs.OLD_TUTORIALS .. [[
   service/tables test/both test/helpers
 ]]
 
-programs.describe { commit = "b1f2c090", files = FILES, exceptions = { [programs.ECHO_CLIENT] = programs.PEER } }
+programs.describe { commit = "b1f2c090", files = FILES, exceptions = {
+  [programs.ECHO_CLIENT] = programs.PEER,
+  [programs.FAILED_TASK] = programs.ADDRESS,
+  [programs.FAILED_TASK_WITH_GC] = programs.ADDRESS,
+} }
