@@ -14,5 +14,4 @@ local FILES = programs.OLD_GUIDES .. programs.OLD_TUTORIALS .. [[
 programs.describe { commit = "ea1a502e", files = FILES, exceptions = {
   [programs.ECHO_CLIENT] = programs.PEER,
   [programs.FAILED_TASK] = programs.ADDRESS,
-  [programs.FAILED_TASK_WITH_GC] = programs.ADDRESS,
 } }

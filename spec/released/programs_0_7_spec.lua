@@ -15,5 +15,4 @@ local FILES = programs.OLD_GUIDES .. programs.OLD_TUTORIALS .. [[
 programs.describe { commit = "b1f2c090", files = FILES, exceptions = {
   [programs.ECHO_CLIENT] = programs.PEER,
   [programs.FAILED_TASK] = programs.ADDRESS,
-  [programs.FAILED_TASK_WITH_GC] = programs.ADDRESS,
 } }

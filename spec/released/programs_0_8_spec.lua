@@ -18,6 +18,5 @@ local FILES = [[
 programs.describe { commit = "ba864f04", files = FILES, exceptions = {
   [programs.ECHO_CLIENT] = programs.PEER,
   [programs.FAILED_TASK] = programs.ADDRESS,
-  [programs.FAILED_TASK_WITH_GC] = programs.ADDRESS,
   ["in the simulator, echo_client tells why it cannot connect, and that it lost its server"] = programs.PEER,
 } }
