@@ -270,7 +270,7 @@ describe("an empty test", function()
     local _, out = kit.run [[real_it("a", function(world)
       world:node("a", { "sleep", 600 }) world:run(0)
       world:partition { isolate = "a" }
-      assert(require("lunode.task").connect("a", 1, { connect_timeout = 0.05 }))
+      assert(require("lunode.task").connect(world:get("a").address, 1, { connect_timeout = 0.05 }))
     end)]]
     kit.has("isolate (a)\n", out)
   end)
