@@ -1,53 +1,9 @@
 # shellcheck shell=sh disable=SC2034,SC2154 # it is a part of bench/run
 # What bench/run http does: a hello route and a JSON echo beside nginx with its Lua module, through wrk; and the memory
-# of idle WebSockets. bench/run json does the same with a handler that processes an order of 2 KB. Sourced.
+# of idle WebSockets. Sourced.
 
 http_document='{"id":1234,"name":"Ada Lovelace","active":true,"score":98.5,"tags":["math","engines"],"address":{"city":"London","zip":"W1"}}'
 idle_sockets=10000
-
-nginx_config() { # one process, so that its CPU time is that of the whole server
-  cat <<END
-load_module /usr/lib/nginx/modules/ndk_http_module.so;
-load_module /usr/lib/nginx/modules/ngx_http_lua_module.so;
-daemon off;
-master_process off;
-pid nginx.pid;
-events { worker_connections 1024; }
-http {
-  access_log off;
-  keepalive_requests 1000000000;
-  client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
-  init_by_lua_block { package.loaded.order = dofile "$PWD/bench/http_order.lua" }
-  server {
-    listen 127.0.0.1:$port;
-    location = /hello {
-      default_type text/plain;
-      content_by_lua_block { ngx.header.content_length = 6; ngx.print("hello\n") }
-    }
-    location = /echo {
-      default_type application/json;
-      content_by_lua_block {
-        local cjson = require "cjson"
-        ngx.req.read_body()
-        local body = cjson.encode(cjson.decode(ngx.req.get_body_data()))
-        ngx.header.content_length = #body
-        ngx.print(body)
-      }
-    }
-    location = /order {
-      default_type application/json;
-      content_by_lua_block {
-        local cjson, handle = require "cjson", require "order"
-        ngx.req.read_body()
-        local body = cjson.encode(handle(cjson.decode(ngx.req.get_body_data())))
-        ngx.header.content_length = #body
-        ngx.print(body)
-      }
-    }
-  }
-}
-END
-}
 
 start_http() {
   free_port
@@ -55,18 +11,16 @@ start_http() {
   case $1 in
     lunode) launch "$1" "$lunode" run bench/http_lunode.lua "127.0.0.1:$port" ;;
     nginx)
-      nginx_config >"$work/$1/data/nginx.conf"
+      sed "s|@ROOT@|$PWD|; s|@ADDRESS@|127.0.0.1:$port|" bench/http_nginx.conf >"$work/$1/data/nginx.conf"
       launch "$1" "$(PATH=$PATH:/usr/sbin command -v nginx)" -p "$work/$1/data" -c nginx.conf -e stderr
       ;;
   esac
   await "$1" curl -sf -o /dev/null "http://127.0.0.1:$port/hello"
   curl -sf -d "$http_document" "http://127.0.0.1:$port/echo" | grep -q '"city":"London"' || lost "$1"
-  curl -sf -d @bench/http_order.json "http://127.0.0.1:$port/order" | grep -q '"total":"512.53 EUR"' || lost "$1"
 }
 
 measure_http() { # NAME ROUTE -> requests, then as measure_echo
   body=$http_document
-  [ "$2" != order ] || body=$(cat bench/http_order.json)
   {
     [ "$2" = hello ] || echo "wrk.method, wrk.body, wrk.headers['Content-Type'] = 'POST', '$body', 'application/json'"
     cat <<'END'
@@ -96,23 +50,17 @@ measure_idle_sockets() { # in a new server, whose heap has no free space from th
     lost sockets
 }
 
-compare_http() { # ROUTE...
+bench_http() {
   { command -v wrk && command -v curl; } >/dev/null || die "wrk or curl is missing (apt-get install wrk curl)"
   contenders="lunode nginx"
   start_all start_http
   for rep in $(seq "$reps"); do
-    for route in "$@"; do
+    for route in hello echo; do
       for name in $running; do
         fields=$(measure_http "$name" "$route") || lost "$name"
         record "$route" "$name" "${fields%% *}" "${fields#* }"
       done
     done
   done
-}
-
-bench_http() {
-  compare_http hello echo
   case $running in *lunode*) measure_idle_sockets ;; esac
 }
-
-bench_json() { compare_http order; }

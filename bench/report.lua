@@ -15,16 +15,8 @@ local benchmarks = {
     title = "10,000 counters, connections x calls in flight; of three members, the CPU of the leader",
     names = { lunode = "lunode", tarantool = "Tarantool", resp = "lunode, RESP", leader = "leader of three" },
   },
-  tables = {
-    title = "a table with a unique and a composite index, connections x calls in flight",
-    names = { lunode = "lunode", tarantool = "Tarantool", other = "other lunode", cached = "--cache 384mb" },
-  },
   http = {
     title = "a route that returns 6 B, and one that decodes and encodes 125 B of JSON; wrk, 50 connections",
-    names = { lunode = "lunode", nginx = "nginx, LuaJIT" },
-  },
-  json = {
-    title = "a route that decodes an order of 2 KB, prices it and encodes a receipt; wrk, 50 connections",
     names = { lunode = "lunode", nginx = "nginx, LuaJIT" },
   },
   rpc = {

@@ -1,7 +1,10 @@
 -- service_tarantool.lua HOST:PORT DIRECTORY: the same operations as procedures of Tarantool, synced before each reply.
 -- luacheck: globals box add get login pay
 ---@diagnostic disable: undefined-global, lowercase-global
-box.cfg { listen = arg[1], work_dir = arg[2], wal_mode = "fsync", log_level = 3, checkpoint_interval = 0 }
+box.cfg {
+  listen = arg[1], work_dir = arg[2], wal_mode = "fsync", log_level = 3, checkpoint_interval = 0,
+  feedback_enabled = false,
+}
 local counters = box.schema.space.create("counters", { if_not_exists = true })
 counters:create_index("key", { parts = { 1, "string" }, if_not_exists = true })
 box.schema.user.grant("guest", "read,write,execute", "universe", nil, { if_not_exists = true })

@@ -3,6 +3,7 @@
 ---@diagnostic disable: undefined-global, lowercase-global
 box.cfg {
   listen = arg[1], work_dir = arg[2], wal_mode = "fsync", log_level = 3, checkpoint_interval = 0, memtx_memory = 2 ^ 30,
+  feedback_enabled = false,
 }
 local contacts = box.schema.space.create("contacts", {
   format = { { "id", "string" }, { "email", "string" }, { "team", "string" }, { "age", "integer" } },
