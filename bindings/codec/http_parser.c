@@ -444,7 +444,7 @@ static void push_request(lua_State *L, struct parser *p, const char *body_key) {
     lua_setfield(L, -2, "path");
     if (mark) {
         lua_pushlstring(L, mark + 1, p->line - path_len - 1);
-        lua_setfield(L, -2, body_key ? "raw_query" : "query_text");
+        lua_setfield(L, -2, body_key ? "(query)" : "query_text");
     }
     push_fields(L, p);
     lua_setfield(L, -2, "headers");

@@ -186,7 +186,7 @@ describe_both("an HTTP server", function(world)
         assert.is_nil(request[name], name)
         request[name] = 0
       end
-      request.read, request.chunks = true, 0
+      request.read, request.chunks, request.raw_query = true, 0, "redacted"
       return proceed()
     end
     local reported = with_server({

@@ -11,13 +11,14 @@ local multipart = require "lunode.http.multipart"
 local urls = require "lunode.http.url"
 local wire = require "lunode.http.wire"
 
-local rawset, refuse = rawset, exchanges.refuse
+local rawget, rawset, refuse = rawget, rawset, exchanges.refuse
 
 local M = {}
 
 -- Scripts keep their own fields in a request, so its private keys are not Lua names.
 local EXCHANGE <const> = "(exchange)"
 local UNREAD <const> = "(unread)" -- a body that came with the head, until it is read
+local QUERY <const> = "(query)" -- not decoded
 local CONTENT <const> = "(content)" -- the result of `body`
 M.EXCHANGE, M.UNREAD = EXCHANGE, UNREAD
 
@@ -39,7 +40,7 @@ local LARGE_JSON = 1 << 20 -- bytes up to which a body cannot reach any limit of
 local methods = {}
 
 local function decode_query(self, name)
-  local query, lists = urls.decode_query(self.raw_query)
+  local query, lists = urls.decode_query(rawget(self, QUERY) or "")
   rawset(self, "query", query)
   rawset(self, "query_lists", lists)
   return self[name]
@@ -49,8 +50,8 @@ end
 local LAZY = {
   query = decode_query,
   query_lists = decode_query,
-  raw_query = function()
-    return ""
+  raw_query = function(self)
+    return rawget(self, QUERY) or ""
   end,
   max_body = function(self)
     return self[EXCHANGE].max_body
@@ -102,7 +103,7 @@ function M.new(exchange, head)
   headers.host = authority or headers.host -- RFC 9112, section 3.2.2
   local path, query = (target or head.target):match "^([^?#]*)%??([^#]*)"
   return setmetatable({
-    method = head.method, path = path == "" and "/" or path, raw_query = query, headers = headers,
+    method = head.method, path = path == "" and "/" or path, [QUERY] = query, headers = headers,
     [EXCHANGE] = exchange,
   }, M.metatable)
 end
