@@ -18,8 +18,6 @@ local FILES = [[
 
 programs.describe { commit = "7bbc7216", files = FILES, exceptions = {
   [programs.FAILED_TASK] = programs.ADDRESS,
-  ["docs/guide/replication.md does what it says"] = "its client ends if a deposit is in flight at the rollback, which "
-    .. "now fails with ECANCELED so that older code gets no newer command",
   ["answers a conditional GET with the ETag and the Vary of its 200"] = "it expects a POST to run although its "
     .. "If-None-Match has the current ETag, which the handler now gets in the form that it has returned",
 } }

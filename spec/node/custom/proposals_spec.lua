@@ -127,6 +127,117 @@ describe("a proposal of replaced code", function()
   end)
 end)
 
+describe("a call that has not started at a rollback", function()
+  local task, rpc
+
+  before_each(function()
+    start()
+    deploy(run:new_app())
+    task, rpc = run.client:require "lunode.task", run.client:require "lunode.rpc"
+  end)
+
+  -- Runs `fn` while a task for each member repeats `step`.
+  local function under_load(step, fn)
+    local is_over = false
+    for _, member in ipairs(members) do
+      task.spawn(function()
+        while not is_over do
+          step(member.host .. ":7000")
+          task.sleep(0.002)
+        end
+      end)
+    end
+    fn()
+    is_over = true
+    world:run(2)
+  end
+
+  it("is served by the older code, after each way back to it", function()
+    local outcomes = {}
+    local function append(address)
+      local peer <close> = rpc.peer(address)
+      local _, err = peer:call("append", { "other", " " })
+      outcomes[err and err.code or "applied"] = true
+    end
+    for _, words in ipairs { { nil, "--rollback" }, { first }, { nil, "--plain-files" } } do
+      under_load(append, function() deploy(words[1], words[2]) end)
+      deploy(run:new_app())
+    end
+    assert.same({ applied = true }, outcomes)
+  end)
+
+  it("gets the older handler, if it was queued behind other calls", function()
+    local outcomes = {}
+    task.spawn(function()
+      local peer = rpc.peer "n1:7000"
+      for _ = 1, 70 do
+        task.spawn(function()
+          local _, err = peer:call("append", { "other", " ", 0.8 })
+          local outcome = err and err.code or "applied"
+          outcomes[outcome] = (outcomes[outcome] or 0) + 1
+        end)
+      end
+    end)
+    world:run(0.05)
+    deploy(nil, "--rollback")
+    world:run(3)
+    assert.same({ ECANCELED = 64, applied = 6 }, outcomes)
+  end)
+
+  local function deploy_with(text)
+    local files = apps.files(run.kind, run:new_app())
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("self:serve", text .. " %0")
+    assert.equal(0, (finish(begin_deploy(files))))
+  end
+
+  it("is refused if the older code lacks its method", function()
+    local outcomes = {}
+    deploy_with "methods.add = methods.append"
+    under_load(function(address)
+      local peer <close> = rpc.peer(address)
+      local _, err = peer:call("add", { "other", " " })
+      outcomes[err and err.code or "applied"] = true
+    end, function() deploy(nil, "--rollback") end)
+    assert.same({ applied = true, ENOMETHOD = true }, outcomes)
+  end)
+
+  it("runs if it is a notification whose sender has left", function()
+    local COUNTER = [[
+      function methods.count() self.state.count = (self.state.count or 0) + 1 end
+      function methods.counted() return self.state.count end]]
+    local sent, counted = 0, 0
+    deploy_with(COUNTER)
+    deploy_with(COUNTER)
+    under_load(function(address)
+      local peer <close> = rpc.peer(address)
+      peer:call "counted" -- opens the connection
+      assert(peer:notify "count")
+      sent = sent + 1
+    end, function() deploy(nil, "--rollback") end)
+    for _, member in ipairs(members) do
+      task.spawn(function()
+        local count = rpc.peer(member.host .. ":7000"):call "counted"
+        counted = counted + count
+      end)
+    end
+    world:run(1)
+    assert.equal(sent, counted)
+  end)
+
+  it("waits for at most a second, if the rollback stalls", function()
+    local command, outcome = begin_deploy(nil, "--rollback"), nil
+    local runtime = run.runtimes[members[3].node]
+    assert(world:run_until(function() return (runtime.releases.staged or {}).holds_until end))
+    world:pause(command)
+    task.spawn(function()
+      local _, err = rpc.peer("n3:7000", { timeout = 1.1 }):call("get", { "absent" })
+      outcome = err and err.code or "read"
+    end)
+    assert(world:run_until(function() return outcome end))
+    assert.equal("read", outcome)
+  end)
+end)
+
 describe("a proposal outside of a handler of self:serve", function()
   local LATER = [[
 local task, loop, rpc = require "lunode.task", require "lunode.loop", require "lunode.rpc"

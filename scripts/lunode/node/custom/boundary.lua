@@ -21,6 +21,7 @@ local task = require "lunode.task"
 local M = {}
 
 local HOLD = 4 -- seconds for which a leader holds proposals, unless the command asks again
+local POSTPONE = 1 -- seconds for which calls wait for the code of a rollback
 local MIN_POLL, MAX_POLL = 0.001, 0.05 -- seconds
 
 local is_newer, name_of = stores.is_newer, stores.name_of
@@ -147,6 +148,18 @@ function methods:holds_proposals()
     self.unlogged = { generation = store.generation, deadline = loop.now() + HOLD }
   end
   return loop.now() < self.unlogged.deadline
+end
+
+---Before a rollback, new calls wait for the older code, because the proposals of the running code would be refused.
+---@param staged lunode.node.staged_release
+function methods:postpone_calls(staged)
+  local name, logged = assert(staged.name), self.driver:config().release
+  local is_rollback = not self:takes_earlier_commands(name, true) or logged and logged.predecessor == name
+  if is_rollback and self.member:running() ~= name then
+    for _, port in ipairs(self.member.node:clients()) do
+      port:postpone_calls(POSTPONE)
+    end
+  end
 end
 
 ---Holds proposals for a few seconds from now, while this member leads.

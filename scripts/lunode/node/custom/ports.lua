@@ -5,6 +5,7 @@ local client_memory = require "lunode.node.client_memory"
 local collections = require "lunode.collections"
 local listeners = require "lunode.node.code.listeners"
 local logger = require "lunode.logger"
+local loop = require "lunode.loop"
 local node_tls = require "lunode.node.tls"
 local rpc_options = require "lunode.rpc.options"
 local rpc_server = require "lunode.rpc.server"
@@ -19,6 +20,7 @@ local M = {}
 ---@field conns? table<lunode.conn, true>
 ---@field server? lunode.rpc.server
 ---@field handlers? table<string, function>  that `server` calls
+---@field resumption? lunode.timer  see `postpone_calls`
 ---@field name? string  of the setting that has its number; nil for the port of --listen
 ---@field address string
 local methods = {}
@@ -69,6 +71,9 @@ end
 function M.switch(port, given)
   if port.handlers then
     M.refill(port.handlers, given)
+    if port.resumption then
+      port.resumption:again(0)
+    end
   else
     local err = given.tls and node_tls.renew()
     if err then
@@ -173,6 +178,18 @@ end
 function methods:set_tls(tls)
   self.object:set_tls(node_tls.combine(tls, self.callbacks.tls))
   watch_tls(self, tls)
+end
+
+---Lets the new calls of an RPC port wait for the handlers of the next code.
+---@param seconds number  at most
+function methods:postpone_calls(seconds)
+  if self.server and not self.resumption then
+    rpc_server.suspend(self.server, true)
+    self.resumption = loop.timer(seconds, function()
+      self.resumption = nil
+      rpc_server.suspend(self.server, false)
+    end)
+  end
 end
 
 ---Stops accepting clients.
