@@ -480,6 +480,23 @@ describe("a handler", function()
     assert.equal(0, server:stats().active)
   end)
 
+  it("is the one that its request has found on arrival, also after a wait in the queue", function()
+    local methods, released, tasks = {}, task.event(), {}
+    function methods.work() return released:wait() end
+    local _, address = kit.serve(methods, { concurrency = 1 })
+    local peer = kit.peer(address)
+    for i = 1, 3 do
+      tasks[i] = task.spawn(peer.call, peer, "work")
+    end
+    task.yield()
+    assert.equal("ENOMETHOD", select(2, peer:call "unknown").code) -- so the other requests have arrived
+    methods.work = nil
+    released:resolve "done"
+    for _, one in ipairs(tasks) do
+      assert.equal("done", one:join())
+    end
+  end)
+
   it("is one of so many of all connections, which take turns", function()
     local now, most, order = 0, 0, {}
     local _, address = kit.serve({

@@ -224,17 +224,32 @@ describe("a call that has not started at a rollback", function()
     assert.equal(sent, counted)
   end)
 
-  it("waits for at most a second, if the rollback stalls", function()
-    local command, outcome = begin_deploy(nil, "--rollback"), nil
+  -- Runs `interrupt` once the members hold writes, and then reads from the member that would switch last.
+  local function read_after(interrupt, timeout, count)
+    local command, outcomes = begin_deploy(nil, "--rollback"), {}
     local runtime = run.runtimes[members[3].node]
     assert(world:run_until(function() return (runtime.releases.staged or {}).holds_until end))
-    world:pause(command)
+    interrupt(world, command)
     task.spawn(function()
-      local _, err = rpc.peer("n3:7000", { timeout = 1.1 }):call("get", { "absent" })
-      outcome = err and err.code or "read"
+      local peer = rpc.peer("n3:7000", { timeout = timeout, max_in_flight = count })
+      for _ = 1, count do
+        peer:call("get", { "absent" }, { callback = function(_, err) outcomes[err and err.code or "read"] = true end })
+      end
     end)
-    assert(world:run_until(function() return outcome end))
-    assert.equal("read", outcome)
+    world:run(timeout + 0.1)
+    return outcomes
+  end
+
+  it("waits for at most a second, if the rollback stalls", function()
+    assert.same({ read = true }, read_after(world.pause, 1.1, 1))
+  end)
+
+  it("runs at once, if the rollback is abandoned", function()
+    assert.same({ read = true }, read_after(world.kill, 0.2, 1))
+  end)
+
+  it("runs at once, if its queue is full", function()
+    assert.same({ read = true }, read_after(world.pause, 0.5, 1100))
   end)
 end)
 

@@ -162,6 +162,13 @@ function methods:postpone_calls(staged)
   end
 end
 
+---The deploy has ended, perhaps without a switch.
+function methods:resume_calls()
+  for _, port in ipairs(self.member.node:clients()) do
+    port:resume_calls()
+  end
+end
+
 ---Holds proposals for a few seconds from now, while this member leads.
 ---@param staged lunode.node.staged_release
 ---@return integer? index  of the last entry, if this member leads

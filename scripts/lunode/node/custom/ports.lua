@@ -2,11 +2,10 @@
 -- share them (node/code/listeners), so a reload keeps their connections and replaces only the callbacks.
 
 local client_memory = require "lunode.node.client_memory"
-local collections = require "lunode.collections"
 local listeners = require "lunode.node.code.listeners"
 local logger = require "lunode.logger"
-local loop = require "lunode.loop"
 local node_tls = require "lunode.node.tls"
+local rpc_handlers = require "lunode.rpc.handlers"
 local rpc_options = require "lunode.rpc.options"
 local rpc_server = require "lunode.rpc.server"
 local suggest = require "lunode.options.suggest"
@@ -55,25 +54,13 @@ function M.forward(holder)
   return options
 end
 
----Replaces the contents of a table that a server refers to.
----@param target table
----@param source table?
-function M.refill(target, source)
-  for name in pairs(target) do -- only removes
-    target[name] = nil
-  end
-  collections.merge(target, source)
-end
-
 ---Gives a port the callbacks or handlers of new code.
 ---@param port lunode.node.custom.port
 ---@param given table
 function M.switch(port, given)
   if port.handlers then
-    M.refill(port.handlers, given)
-    if port.resumption then
-      port.resumption:again(0)
-    end
+    rpc_handlers.replace(port.handlers, given)
+    port:resume_calls()
   else
     local err = given.tls and node_tls.renew()
     if err then
@@ -183,12 +170,16 @@ end
 ---Lets the new calls of an RPC port wait for the handlers of the next code.
 ---@param seconds number  at most
 function methods:postpone_calls(seconds)
-  if self.server and not self.resumption then
-    rpc_server.suspend(self.server, true)
-    self.resumption = loop.timer(seconds, function()
-      self.resumption = nil
-      rpc_server.suspend(self.server, false)
-    end)
+  if self.resumption then
+    self.resumption:close()
+  end
+  self.resumption = self.server and rpc_server.suspend(self.server, seconds)
+end
+
+---Ends that wait, in a later callback.
+function methods:resume_calls()
+  if self.resumption and self.resumption:is_active() then
+    self.resumption:again(0)
   end
 end
 
