@@ -51,3 +51,38 @@ it("a client leaves a follower whose link to the leader is slow", function()
   c.world:fault { kind = "latency", nodes = { ids[1], ids[3] }, latency = 0.1 }
   assert(latency_after(15) < 0.05)
 end)
+
+it("a client with stale reads keeps a nearby follower that is far from the leader, but leaves a slow link", function()
+  local node, slowest = c.world:node("reader", function() require("lunode.loop").timer(100, function() end) end), 0
+  for i = 2, 3 do
+    c.world:fault { kind = "latency", nodes = { ids[1], ids[i] }, latency = 0.19 }
+  end
+  local far = {
+    c.world:fault { kind = "latency", nodes = { "reader", ids[2] }, latency = 0.19 },
+    c.world:fault { kind = "latency", nodes = { "reader", ids[3] }, latency = 0.19 },
+  }
+  c.world:run(0.1)
+  local task = node:require "lunode.task"
+  task.spawn(function()
+    local client = node:require("lunode.service").connect { ids[1] .. ":7000", ids[2] .. ":7000", ids[3] .. ":7000" }
+    while true do
+      task.spawn(client.set, client, "a", "b")
+      task.sleep(0.125)
+      local began = c.world.now
+      client:call("get", { "absent" }, { stale = true })
+      slowest = math.max(slowest, c.world.now - began)
+      task.sleep(0.125)
+    end
+  end)
+  c.world:run(20)
+  assert.near(0, slowest, 0.05)
+
+  for _, fault in ipairs(far) do
+    fault:stop()
+  end
+  c.world:fault { kind = "latency", nodes = { "reader", ids[1] }, latency = 0.1 }
+  c.world:run(6)
+  slowest = 0
+  c.world:run(2)
+  assert.near(0, slowest, 0.05)
+end)

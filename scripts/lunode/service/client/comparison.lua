@@ -11,6 +11,7 @@ local SLOW = 0.1 -- seconds of a call or a ping
 local FACTOR = 10 -- by which another member's ping must be faster
 local PINGS, PING_TIMEOUT = 3, 0.4 -- all must be slow; seconds
 local MIN_REST, MAX_REST = 1, 60 -- seconds between two comparisons; each move doubles them
+local STALE_MEMORY = 60 -- seconds after a stale read
 local POLL = 0.005 -- seconds
 
 ---@class lunode.service.comparison
@@ -24,6 +25,7 @@ local POLL = 0.005 -- seconds
 ---@field private due number
 ---@field private rest number
 ---@field private moved_at number
+---@field stale_read_at number  when the client last began a stale read
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.comparison" }
 
@@ -34,6 +36,7 @@ function M.new(target, ask)
   return setmetatable({
     target = target, ask = ask, sampled = nil, due = target.peers[2] and 0 or math.huge, rest = MIN_REST,
     moved_at = -math.huge, in_flight = 0, deadline = 0, turnstile = task.semaphore(1), drained = nil,
+    stale_read_at = -math.huge,
   }, metatable)
 end
 
@@ -55,10 +58,12 @@ end
 
 local function find_faster(self, at)
   local seconds, own = ping(self, at, SLOW)
-  if seconds < SLOW and not own.slow then
+  -- A slow follower answers stale reads by itself, and is probably the nearest member.
+  local is_member_slow = own.slow and loop.clock() > self.stale_read_at + STALE_MEMORY
+  if seconds < SLOW and not is_member_slow then
     return nil
   end
-  local count, limit = #self.target.peers, own.slow and PING_TIMEOUT or seconds / FACTOR
+  local count, limit = #self.target.peers, is_member_slow and PING_TIMEOUT or seconds / FACTOR
   for step = 1, count - 1 do
     local other = (at + step - 1) % count + 1
     local other_seconds, progress = ping(self, other, limit)
