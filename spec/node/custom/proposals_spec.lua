@@ -228,7 +228,10 @@ describe("a call that has not started at a rollback", function()
   local function read_after(interrupt, timeout, count)
     local command, outcomes = begin_deploy(nil, "--rollback"), {}
     local runtime = run.runtimes[members[3].node]
-    assert(world:run_until(function() return (runtime.releases.staged or {}).holds_until end))
+    assert(world:run_until(function()
+      local staged = runtime.releases.staged
+      return staged and staged.is_rollback and staged.holds_until
+    end))
     interrupt(world, command)
     task.spawn(function()
       local peer = rpc.peer("n3:7000", { timeout = timeout, max_in_flight = count })
@@ -246,6 +249,13 @@ describe("a call that has not started at a rollback", function()
 
   it("runs at once, if the rollback is abandoned", function()
     assert.same({ read = true }, read_after(world.kill, 0.2, 1))
+  end)
+
+  it("is answered, if its member is told to stop", function()
+    assert.same({ read = true }, read_after(function(_, command)
+      world:pause(command)
+      run.client:require("lunode.loop").timer(0.2, function() members[3].node:signal "TERM" end)
+    end, 1.5, 1))
   end)
 
   it("runs at once, if its queue is full", function()

@@ -176,11 +176,21 @@ function methods:postpone_calls(seconds)
   self.resumption = self.server and rpc_server.suspend(self.server, seconds)
 end
 
+local function is_postponing(self)
+  return self.resumption and self.resumption:is_active()
+end
+
 ---Ends that wait, in a later callback.
 function methods:resume_calls()
-  if self.resumption and self.resumption:is_active() then
+  if is_postponing(self) then
     self.resumption:again(0)
   end
+end
+
+---Whether an RPC handler is running, or calls may be postponed.
+---@return boolean?
+function methods:is_busy()
+  return self.server and (self.server:is_busy() or is_postponing(self))
 end
 
 ---Stops accepting clients.

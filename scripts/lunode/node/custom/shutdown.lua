@@ -34,7 +34,7 @@ function M.run(self)
   for set in pairs(self.draining) do -- the order does not show
     set:cut_short()
   end
-  wait_while(self, deadline, function(port) return port.server and port.server:is_busy() end)
+  wait_while(self, deadline, function(port) return port:is_busy() end)
   for _, port in pairs(self.ports) do -- `stop` can still use them; the order does not show
     code.resources:forget(port)
   end
