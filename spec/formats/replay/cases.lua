@@ -1,5 +1,5 @@
--- The commands whose outcomes differ between keys formats. Every release runs all cases, so a case covers both sides
--- of its difference. After a change here, run record.lua.
+-- The commands whose outcomes differ between keys formats. Every release runs all cases that do not skip its format,
+-- so a case covers both sides of its difference. After a change here, run record.lua.
 --
 -- A line is a command as spec.support.commands_fixed reads it, with these additions:
 --
@@ -10,9 +10,11 @@
 --   <text*n>        the text n times, with each # replaced by its position
 --   $RELEASE        the commit of the release
 --
--- node.lua defines the custom commands RUN, KEYLESS, REFUSE, UNDO and MOVEROW.
+-- node.lua defines the custom commands RUN, KEYLESS, REFUSE, UNDO and MOVEROW, and the built-in command TAKEUSER. On a
+-- standalone node, it also replaces SUBSTR.
 
 local bytes = require "lunode.rdb_bytes"
+local collections = require "lunode.collections"
 local commands = require "spec.formats.commands"
 
 local M = {}
@@ -43,7 +45,8 @@ end
 -- The lines of a case, for a release.
 function M.lines(case, commit)
   local lines = {}
-  for line in (case.text .. RESET):gsub("%$RELEASE", commit):gmatch "%S[^\n]*" do
+  local text = case.keeps_state and case.text or case.text .. RESET
+  for line in text:gsub("%$RELEASE", commit):gmatch "%S[^\n]*" do
     lines[#lines + 1] = line
   end
   return lines
@@ -67,12 +70,18 @@ end
 
 -- A standalone node does not log a command that is undone. In early releases such a command leaves traces in the rows,
 -- which their own replay lacks too.
-local function member_case(name, text)
-  all[#all + 1] = { name = name, text = text }
+local function member_case(name, text, options)
+  options = options or {}
+  all[#all + 1] = {
+    name = name,
+    text = text,
+    keeps_state = options.keeps_state, -- RESET does not follow it
+    skipped_formats = collections.set_of(options.skipped_formats), -- the releases with these formats do not run it
+  }
 end
 
-local function case(name, text)
-  member_case(name, text)
+local function case(name, text, options)
+  member_case(name, text, options)
   logged_alike[#logged_alike + 1] = all[#all]
 end
 
@@ -84,6 +93,11 @@ local function payload(body)
     return ("\\x%02x"):format(char:byte())
   end) .. '"'
 end
+
+-- The first script after a change of the format. The last case has loaded it, in the previous release.
+case("a function that an interpreter of the previous format has compiled", [[
+  FCALL version 0
+]])
 
 -- ---- changed by format 3
 
@@ -193,6 +207,10 @@ case("the permissions of a script's SORT and ONCE", [[
   app: SCRIPT: ONCE j$RELEASE INCR app:n
 ]])
 
+case("a custom command that replaces a built-in one", [[
+  SUBSTR n INCR n
+]])
+
 case("the steps that commands cost a script", [[
   SET a <x*32000>
   LUA: burn(99) for _ = 1, 150 do redis.call('GETRANGE', 'a', 0, 0) end return 1
@@ -258,11 +276,25 @@ member_case("a list that begins with a long element", [[
   LUA: return redis.call('RPUSH', 'c', ('x'):rep(9000))
 ]])
 
+-- These scripts write their expired keys themselves, so that the background expiry cannot delete them first.
 case("a script's call that fails after it has deleted an expired key", [[
-  SET text v ;; SET a v PX 1 ;; SET b v PX 1
-  PAUSE
-  SCRIPT: DBSIZE + SUNIONSTORE o a text + UNDO b GET b + DBSIZE
+  SET text v
+  SCRIPT: SET a v PXAT 1 + SET b v PXAT 1 + DBSIZE + SUNIONSTORE o a text + UNDO b GET b + DBSIZE
 ]])
+
+-- The cost of a call deletes an expired key, and the call fails. The releases before format 8 undo that deletion if the
+-- set is not in their cache, which the log does not show. An entry of formats 5 to 7 has the outcome of a cached set on
+-- every member. RENAME takes the set out of the cache, and SCARD, which is not logged, brings it back.
+case("the cost of a script's failing call, with a set that is not cached", [[
+  SET text v ;; SADD large <m# *130> ;; RENAME large s
+  SCRIPT: SET a v PXAT 1 + SUNIONSTORE o a s text + DBSIZE
+]], { skipped_formats = { 5, 6, 7 } })
+
+case("the cost of a script's failing call, with a set that only the release has cached", [[
+  SET text v ;; SADD large <m# *130> ;; RENAME large s
+  SCARD s
+  SCRIPT: SET a v PXAT 1 + SUNIONSTORE o a s text + DBSIZE
+]], { skipped_formats = { 3, 4 } })
 
 -- ---- changed by format 6
 
@@ -295,6 +327,11 @@ case("ONCE of a command that writes and fails", [[
 case("ACL rules for a custom command", [[
   ACL SETUSER app on nopass ~* +@all -run
   ACL SETUSER app +get +get
+]])
+
+case("a user of another shard with rules for unknown commands", [[
+  TAKEUSER app "on nopass ~* +@all -unknown -vadd"
+  ACL SETUSER app off
 ]])
 
 -- A transaction stores whether its watch has held.
@@ -338,6 +375,7 @@ case("commands of Redis 8", [[
   app: AUTH app any
   app: SCRIPT: HSET h c 3 + HGETDEL h FIELDS 1 c
   ACL SETUSER app reset -@all +@hash -hgetdel -hgetex -hsetex
+  ACL SETUSER app reset -hgetdel
 ]])
 
 -- ---- changed by format 8
@@ -429,5 +467,15 @@ case("errors in a script that writes", VALUES .. [[
 ]])
 
 case("every command that writes", commands.every_write)
+
+-- ---- for the first case of the next release
+
+local VERSION = "local has_server = pcall(function() return server.REDIS_VERSION end) "
+  .. "return redis.call('RPUSH', 'versions', tostring(redis.REDIS_VERSION), tostring(has_server))"
+
+case("a function that stays loaded", ([[
+  FUNCTION LOAD "#!lua name=kept\nredis.register_function('version', function() %s end)"
+  FCALL version 0
+]]):format(VERSION), { keeps_state = true })
 
 return M

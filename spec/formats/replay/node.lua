@@ -1,5 +1,6 @@
 -- Starts the node whose log is recorded or replayed. Every release can load this file.
 
+local command = require "lunode.kv.command"
 local kv = require "lunode.kv"
 local resp = require "lunode.resp"
 
@@ -41,6 +42,16 @@ local function define_commands()
     ctx.db:remove(row, value)
     return #value
   end)
+  -- A built-in command, so that each replay runs it. A shard copies the users of another shard in this way.
+  command.command("TAKEUSER", { arity = 3, flags = { "write" }, run = function(ctx, name, rules)
+    ctx.node.acl:take(name, rules)
+    return resp.OK
+  end })
+end
+
+-- Not for members: there a replacement would keep all scripts from using the short forms of commands.
+local function replace_command()
+  kv.command("SUBSTR", { arity = 4, variadic = true, flags = { "write" }, replace = true, run = call_all })
 end
 
 -- `kind` is "standalone", "member", or "plain-member", which has no custom commands. A member listens at `address`.
@@ -52,6 +63,9 @@ function M.start(kind, dir, address)
   end
   if kind ~= "plain-member" then
     define_commands()
+  end
+  if kind == "standalone" then
+    replace_command()
   end
   return assert(kv.start(options))
 end

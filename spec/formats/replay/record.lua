@@ -2,7 +2,7 @@
 --
 --   lunode test --timeout 1200 spec/formats/replay/record.lua
 --
--- The releases take turns on one data directory, and each runs all cases. The first run builds them under build/.
+-- The releases take turns on one data directory, and each runs the cases. The first run builds them under build/.
 -- An archive has `data`, with the store from before the first case and the whole log, and `steps`, with the replies
 -- and the changed rows of each line. This checkout's code only sends the commands.
 
@@ -102,7 +102,9 @@ for _, kind in ipairs { "standalone", "member", "plain-member" } do
       if release.format >= first_format then
         local node = start(release, kind, dir, address)
         for _, case in ipairs(cases.of(kind)) do
-          record_case(node, release, case, steps)
+          if not case.skipped_formats[release.format] then
+            record_case(node, release, case, steps)
+          end
         end
         stop(node)
         data.sh("cp -r --sparse=always %s %s", dir .. "/log", kept .. "/data")
