@@ -5,11 +5,12 @@ local sim = require "lunode.sim"
 describe("interleave", function()
   local CONNECTIONS = { a = {}, b = {}, c = { has_left = true }, d = { has_ended = true } }
 
-  -- A letter is a connection, h an HTTP request, and i an internal job.
+  -- A letter is a connection, h an HTTP request, s one that must stay behind the others, and i an internal job.
   local function add(queue, names)
     for name, letter in names:gmatch "((%a)%d)" do
       queue[#queue + 1] = {
-        name = name, request = letter ~= "i" or nil, conn = CONNECTIONS[letter], invoked_at = letter == "h" or nil,
+        name = name, request = letter ~= "i" or nil, conn = CONNECTIONS[letter],
+        invoked_at = letter == "h" or letter == "s" or nil, stays_behind = letter == "s" or nil,
       }
     end
     return queue
@@ -21,6 +22,7 @@ describe("interleave", function()
     ["a1 a2 i1 b1"] = "a1 b1 a2 i1",
     ["a1 a2 a3 c1 c2 b1"] = "a1 c1 a2 c2 b1 a3",
     ["d1 d2 b1"] = "d1 d2 b1",
+    ["a1 a2 a3 s1 h1"] = "a1 a2 a3 s1 h1",
   } do
     it(arrived, function()
       local queue = add({}, arrived)
@@ -111,18 +113,20 @@ it("the turns continue after the member was descheduled while it sorted its queu
   end, pause_once)
 end)
 
-for _, role in ipairs { "leader", "follower" } do
-  it("a client that closes without waiting finds its order on a new connection to a " .. role, function()
+for _, case in ipairs { { "leader", "new" }, { "follower", "new" }, { "leader", "used" }, { "follower", "used" } } do
+  local role, which = table.unpack(case)
+  it(("a client that closes without waiting finds its order on a %s connection to a %s"):format(which, role), function()
     run(function(connect, task)
-      local peer = connect(role)
+      local peer, other = connect(role), connect(role)
       assert(peer:call("write", { 0 }))
+      local first = assert((which == "used" and other or peer):call("write", { 0 }))
       for _ = 1, 50 do
         assert(peer:notify("write", { 0.02 }))
       end
       task.sleep(0.01)
       peer:close()
       task.sleep(0.01)
-      assert.equal(52, (connect(role):call("write", { 0 })))
+      assert.equal(first + 51, (other:call("write", { 0 })))
     end)
   end)
 end

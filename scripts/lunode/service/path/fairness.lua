@@ -43,7 +43,7 @@ function M.interleave(queue, head, before)
       round = math.max(before[job] or previous + 1, previous, job.stays_behind and highest or least)
       latest[source] = round
     end
-    if job.request and M.is_barrier(job) then
+    if job.stays_behind or job.request and M.is_barrier(job) then
       least = round
     end
     if not lists[round] then
