@@ -224,6 +224,17 @@ describe("a call that has not started at a rollback", function()
     assert.equal(sent, counted)
   end)
 
+  it("is answered if its client has half-closed the connection", function()
+    local request, outcomes = require("lunode.msgpack").encode { 0, 1, "label", { "a" } }, {}
+    under_load(function(address)
+      local stream <close> = assert(task.connect(address:match "[^:]+", 7000))
+      stream:write(request)
+      stream:shutdown()
+      outcomes[stream:read() and "answered" or "dropped"] = true
+    end, function() deploy(nil, "--rollback") end)
+    assert.same({ answered = true }, outcomes)
+  end)
+
   -- Runs `interrupt` once the members hold writes, and then reads from the member that would switch last.
   local function read_after(interrupt, timeout, count)
     local command, outcomes = begin_deploy(nil, "--rollback"), {}

@@ -114,6 +114,7 @@ function M.open(what, given, host, number, tls)
   if what == "serve" then
     port.handlers = {}
     port.server, port.callbacks = rpc_server.adopt(nil, port.handlers)
+    port.callbacks.on_end = rpc_server.on_end
   end
   local listen = what == "bind" and require("lunode.udp").bind or tcp_server.listen ---@type function
   local object, err, code = listen(host, number, what == "bind" and M.forward(port) or tcp_options(port, tls))
