@@ -695,11 +695,14 @@ describe("lunode deploy on a cluster of lunode up", function()
     local dir = project {
       ["s.lua"] = SERVICE:format "", ["back.lua"] = SERVICE:format "version = 2,",
       ["stuck.lua"] = SERVICE:format 'version = 2, migrate_row = { [2] = function() error "odd" end },',
+      ["next.lua"] = SERVICE:format "version = 3, migrate_row = { [2] = function() end },",
     }
     local run, host = up(dir, "s.lua", "--members", "1", "--", "--watch")
     assert.equal("0 true\n", run("repl", "-e", ('peer("%s:7000"):put()'):format(host)))
     assert.matches("^5 .*To roll back, deploy the old code with version 2", run("deploy", "stuck.lua", "cluster"))
-    assert.matches("^0 .*the migration has finished", run("deploy", "back.lua", "cluster"))
+    assert.matches("^1 .*migration", run("deploy", "next.lua", "cluster"))
+    assert.matches("^0 .*gives up the migration to version 2", run("deploy", "back.lua", "cluster"))
+    assert.matches("^0 .*version 3 runs", run("deploy", "next.lua", "cluster"))
   end)
 
   it("is what the status advises for a member that lacks the release, until its own files are the release", function()
