@@ -4,7 +4,7 @@ local crypto = require "lunode.crypto"
 local misuse = require "spec.support.misuse"
 local sim = require "lunode.sim"
 
-local URL = "http://127.0.0.1:80/keys"
+local URL = "http://127.0.0.1:80/keys?api_key=unlogged"
 
 local function jwk(kid, is_private)
   local public, private = crypto.keypair(crypto.sha256(kid))
@@ -83,6 +83,7 @@ describe("a key set from a URL", function()
       assert.matches("^EAGAIN .*within 10 s.*" .. case[3], code .. " " .. err)
       local log = node:require("lunode.logger").recent()
       assert.matches("cannot fetch the key set http://127.0.0.1:80/keys: ", log[1].text)
+      assert.not_matches("unlogged", log[1].text)
       task.sleep(700)
       set = nil
       collectgarbage()

@@ -107,7 +107,7 @@ local function fetch(self)
   if not failure then
     provider.fetched_at, provider.succeeded = provider.tried_at, provider.attempts
   elseif failure ~= provider.failure then
-    logger.warn("cannot fetch the key set %s: %s", urls.redact(self.url), failure)
+    logger.warn("cannot fetch the key set %s: %s", self.url:match "^[^?#]*", failure) -- a query may have an API key
   end
   provider.failure = failure
 end
