@@ -262,7 +262,7 @@ describe("a call that has not started at a rollback", function()
     assert.same({ read = true }, read_after(world.kill, 0.2, 1))
   end)
 
-  it("is answered, if its member is told to stop", function()
+  it("is answered, if its member gets SIGTERM", function()
     assert.same({ read = true }, read_after(function(_, command)
       world:pause(command)
       run.client:require("lunode.loop").timer(0.2, function() members[3].node:signal "TERM" end)
