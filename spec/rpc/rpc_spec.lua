@@ -497,6 +497,22 @@ describe("a handler", function()
     end
   end)
 
+  it("does not run for a queued request, if a reload has removed its method", function()
+    local methods, released = {}, task.event()
+    function methods.work() return released:wait() end
+    local _, address = kit.serve(methods, { concurrency = 1 })
+    local peer = kit.peer(address)
+    local running = task.spawn(peer.call, peer, "work")
+    local queued = task.spawn(peer.call, peer, "work")
+    task.yield()
+    assert.equal("ENOMETHOD", select(2, peer:call "unknown").code) -- so the other requests have arrived
+    require("lunode.rpc.handlers").replace(methods, {})
+    released:resolve "done"
+    assert.equal("done", running:join())
+    local _, err = queued:join()
+    assert.same({ "ENOMETHOD", true }, { err.code, err.definite })
+  end)
+
   it("is one of so many of all connections, which take turns", function()
     local now, most, order = 0, 0, {}
     local _, address = kit.serve({
