@@ -58,6 +58,14 @@ describe_both("a world", function(world)
     world:till(function() return node:output():find "still serving" end)
   end)
 
+  it("has a node print a line in one step, so that no kill can cut it", function()
+    local node = world:node("n", tmp.write(tmp.dir() .. "/prints.lua", [[
+      local value = setmetatable({}, { __tostring = function() print "first" return "value" end })
+      print("second", value, nil)]]))
+    world:till(function() return node:output():find "nil" end)
+    assert.equal("first\nsecond\tvalue\tnil\n", node:output())
+  end)
+
   it("runs a function as a node", function()
     world:node("server", function(at)
       local server = require("lunode.tcp_server").listen("127.1.0.1", at, {

@@ -76,6 +76,21 @@ local function watch_raft()
   end)
 end
 
+-- Without a buffer, Lua's `print` writes each value and the newline separately. A test could then see half a line, or
+-- kill the node in the middle of one, which cannot happen in the simulator.
+local function print_whole_lines()
+  local stdout, to_text = io.stdout, tostring -- a script may replace both
+  stdout:setvbuf "no"
+  rawset(_G, "print", function(...)
+    local words = table.pack(...)
+    for i = 1, words.n do
+      words[i] = to_text(words[i])
+    end
+    stdout:write(table.concat(words, "\t") .. "\n")
+    stdout:flush() -- a script may have asked for a buffer
+  end)
+end
+
 -- As in the simulator, a relative path of code that is not in the node's directory starts at the project's.
 local function load_from(project)
   for _, name in ipairs { "loadfile", "dofile" } do
@@ -102,7 +117,7 @@ function M.main(dir)
   local file <close> = assert(io.open(dir .. "/options", "rb"))
   local options = assert(msgpack.decode(file:read "a"))
   write_event = channel.writer(dir .. "/events")
-  io.stdout:setvbuf "no"
+  print_whole_lines()
   watch_errors()
   load_from(options.project)
   if options.has_world then -- describe_both leaves a script the search paths of `lunode run`, and waits for no node
