@@ -3,6 +3,7 @@
 --
 -- While it is open, what scripts write to the standard output and error comes through here.
 
+local collections = require "lunode.collections"
 local edit = require "lunode.edit"
 local loop = require "lunode.loop"
 
@@ -94,11 +95,7 @@ local function install(self)
     return io.output():write(...)
   end
   function print(...)
-    local words = table.pack(...)
-    for i = 1, words.n do
-      words[i] = tostring(words[i])
-    end
-    io.stdout:write(table.concat(words, "\t", 1, words.n), "\n")
+    io.stdout:write(collections.line_of(tostring, ...))
   end
   self.uninstall = function()
     files.write, io.write, print = write, io_write, plain_print
