@@ -94,18 +94,6 @@ function M.prefix_end(prefix)
   return sub(prefix, 1, n - 1) .. char(byte(prefix, n) + 1)
 end
 
----Joins values into the line that `print` would write.
----@param to_text fun(value: any): string
----@param ... any
----@return string line  with its newline
-function M.line_of(to_text, ...)
-  local words = table.pack(...)
-  for i = 1, words.n do
-    words[i] = to_text(words[i])
-  end
-  return table.concat(words, "\t") .. "\n"
-end
-
 ---The values of a function's upvalues, without its globals and without nil.
 ---@param fn function
 ---@return any[]

@@ -121,6 +121,7 @@ describe("a session", function()
     same({ "error", "prompt:1: unexpected symbol near '*'" }, session:eval "1 + * 2")
     assert.matches("^.-session_spec.lua:%d+: deep\nstack traceback:\n\t.-session_spec.lua:%d+: in [^\n]*$",
       session:eval("bad.fn()").text)
+    assert.not_matches("/lunode/", session:eval("print(setmetatable({}, { __tostring = bad.fn }))").text)
     same({ "error", "\\x1b[2J" }, session:eval "error('\27[2J', 0)")
     same({ "error", "prompt:1: boo" }, session:eval "setmetatable({}, { __tostring = error }); error 'boo'")
   end)

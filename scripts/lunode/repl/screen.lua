@@ -3,7 +3,6 @@
 --
 -- While it is open, what scripts write to the standard output and error comes through here.
 
-local collections = require "lunode.collections"
 local edit = require "lunode.edit"
 local loop = require "lunode.loop"
 
@@ -95,7 +94,11 @@ local function install(self)
     return io.output():write(...)
   end
   function print(...)
-    io.stdout:write(collections.line_of(tostring, ...))
+    local words = table.pack(...)
+    for i = 1, words.n do
+      words[i] = tostring(words[i])
+    end
+    io.stdout:write(table.concat(words, "\t", 1, words.n), "\n")
   end
   self.uninstall = function()
     files.write, io.write, print = write, io_write, plain_print

@@ -1,7 +1,6 @@
 -- What a node prints: print, io.write, io.stdout and io.stderr, line by line into the trace. Nothing reaches the
 -- terminal.
 
-local collections = require "lunode.collections"
 local errors = require "lunode.sim.errors"
 
 local M = {}
@@ -120,7 +119,11 @@ function M.add(node, environment, orders, forbid)
   local stdout, stderr = new_file(node, "print", forbid), new_file(node, "stderr", forbid)
 
   function environment.print(...)
-    take(node, "print", collections.line_of(orders.tostring, ...))
+    local words = table.pack(...)
+    for i = 1, words.n do
+      words[i] = orders.tostring(words[i])
+    end
+    take(node, "print", table.concat(words, "\t") .. "\n")
   end
 
   local warnings = true

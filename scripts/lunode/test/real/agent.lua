@@ -12,7 +12,6 @@
 -- lunode.test.real.program is the other side.
 
 local channel = require "lunode.test.channel"
-local collections = require "lunode.collections"
 local fs = require "lunode.fs"
 local leader = require "lunode.sim.leader"
 local logger = require "lunode.logger"
@@ -83,7 +82,11 @@ local function print_whole_lines()
   local stdout, to_text = io.stdout, tostring -- a script may replace both
   stdout:setvbuf "no"
   rawset(_G, "print", function(...)
-    stdout:write(collections.line_of(to_text, ...))
+    local words = table.pack(...)
+    for i = 1, words.n do
+      words[i] = to_text(words[i])
+    end
+    stdout:write(table.concat(words, "\t") .. "\n")
     stdout:flush() -- a script may have asked for a buffer
   end)
 end
