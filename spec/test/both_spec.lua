@@ -66,6 +66,17 @@ describe_both("a world", function(world)
     assert.equal("first\nsecond\tvalue\tnil\n", node:output())
   end)
 
+  it("lets a node print in its own wrappers of the standard library", function()
+    local node = world:node("n", tmp.write(tmp.dir() .. "/traces.lua", [[
+      for _, name in ipairs { "pack", "concat" } do
+        local original = table[name]
+        table[name] = function(...) print(name) return original(...) end
+      end
+      print(table.concat { "do", "ne" })]]))
+    world:till(function() return node:output():find "done" end)
+    assert.matches("^concat\ndone\n", node:output())
+  end)
+
   it("runs a function as a node", function()
     world:node("server", function(at)
       local server = require("lunode.tcp_server").listen("127.1.0.1", at, {

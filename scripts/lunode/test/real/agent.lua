@@ -79,14 +79,14 @@ end
 -- Without a buffer, Lua's `print` writes each value and the newline separately. A test could then see half a line, or
 -- kill the node in the middle of one, which cannot happen in the simulator.
 local function print_whole_lines()
-  local stdout, to_text = io.stdout, tostring -- a script may replace both
+  local stdout, to_text, pack, concat = io.stdout, tostring, table.pack, table.concat -- a script may replace these
   stdout:setvbuf "no"
   rawset(_G, "print", function(...)
-    local words = table.pack(...)
+    local words = pack(...)
     for i = 1, words.n do
       words[i] = to_text(words[i])
     end
-    stdout:write(table.concat(words, "\t") .. "\n")
+    stdout:write(concat(words, "\t") .. "\n")
     stdout:flush() -- a script may have asked for a buffer
   end)
 end
