@@ -201,7 +201,8 @@ describe("a call that has not started at a rollback", function()
     assert.same({ applied = true, ENOMETHOD = true }, outcomes)
   end)
 
-  it("runs if it is a notification whose sender has left", function()
+  -- Repeats `send`, which calls the method `count`, during a rollback. Each call must have run.
+  local function assert_all_run(send)
     local COUNTER = [[
       function methods.count() self.state.count = (self.state.count or 0) + 1 end
       function methods.counted() return self.state.count end]]
@@ -209,9 +210,7 @@ describe("a call that has not started at a rollback", function()
     deploy_with(COUNTER)
     deploy_with(COUNTER)
     under_load(function(address)
-      local peer <close> = rpc.peer(address)
-      peer:call "counted" -- opens the connection
-      assert(peer:notify "count")
+      send(address)
       sent = sent + 1
     end, function() deploy(nil, "--rollback") end)
     for _, member in ipairs(members) do
@@ -222,6 +221,24 @@ describe("a call that has not started at a rollback", function()
     end
     world:run(1)
     assert.equal(sent, counted)
+  end
+
+  it("runs if it is a notification whose sender has left", function()
+    assert_all_run(function(address)
+      local peer <close> = rpc.peer(address)
+      peer:call "counted" -- opens the connection
+      assert(peer:notify "count")
+    end)
+  end)
+
+  it("runs if its client has reset the connection", function()
+    local encode = require("lunode.msgpack").encode
+    assert_all_run(function(address)
+      local stream = assert(task.connect(address:match "[^:]+", 7000))
+      stream:write(encode { 0, 1, "label", { "a" } } .. encode { 0, 2, "count", {} })
+      task.sleep(0.002) -- a reset discards what the server has not read
+      stream.conn:reset()
+    end)
   end)
 
   it("is answered if its client has half-closed the connection", function()
