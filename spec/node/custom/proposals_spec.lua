@@ -201,11 +201,12 @@ describe("a call that has not started at a rollback", function()
     assert.same({ applied = true, ENOMETHOD = true }, outcomes)
   end)
 
+  local COUNTER = [[
+    function methods.count() self.state.count = (self.state.count or 0) + 1 end
+    function methods.counted() return self.state.count end]]
+
   -- Repeats `send`, which calls the method `count`, during a rollback. Each call must have run.
   local function assert_all_run(send)
-    local COUNTER = [[
-      function methods.count() self.state.count = (self.state.count or 0) + 1 end
-      function methods.counted() return self.state.count end]]
     local sent, counted = 0, 0
     deploy_with(COUNTER)
     deploy_with(COUNTER)
@@ -277,6 +278,32 @@ describe("a call that has not started at a rollback", function()
 
   it("runs at once, if the rollback is abandoned", function()
     assert.same({ read = true }, read_after(world.kill, 0.2, 1))
+  end)
+
+  it("runs, if its connection is reset just before another client ends the wait", function()
+    local request, node, counted = require("lunode.msgpack").encode { 0, 1, "count", {} }, members[3].node, nil
+    deploy_with(COUNTER)
+    deploy_with(COUNTER)
+    read_after(function(_, command)
+      local streams = {}
+      world:pause(command)
+      task.spawn(function()
+        for i = 1, 2 do
+          streams[i] = assert(task.connect("n3", 7000))
+          streams[i]:write(request)
+        end
+      end)
+      world:run(0.1)
+      world:pause(node) -- so that it sees both events in one iteration
+      streams[1].conn:reset()
+      world:run(0.1)
+      streams[2]:close()
+      world:run(0.1)
+      world:resume(node)
+    end, 1, 1)
+    task.spawn(function() counted = rpc.peer("n3:7000"):call "counted" end)
+    world:run(1)
+    assert.equal(2, counted)
   end)
 
   it("is answered, if its member gets SIGTERM", function()
