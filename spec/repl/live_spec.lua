@@ -463,7 +463,10 @@ describe("the live tools, on a script with credentials and a task,", function()
   end)
 
   it("end by their own time limits", function()
-    assert.matches("incomplete after", node.eval "tools.heap(1e-6)")
+    wait.till(function() -- loop.clock() stands still during a short walk, so the heap grows until the walk is longer
+      node.eval 'kept[#kept + 1] = { ("x"):rep(100000):byte(1, -1) }'
+      return node.eval "tools.heap(1e-6)":find "incomplete after"
+    end, 30)
     wait.till(function() return node.eval('trace("none", 1.2)', "--timeout", "1") == "no matching messages\n" end, 30)
   end)
 end)
