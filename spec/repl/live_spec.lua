@@ -369,6 +369,10 @@ describe("the live tools, on a script with credentials and a task,", function()
     end
     local api = { work = handle, greet = greet, keep = function() return tokens, password, found end }
     function api.nap() task.sleep(0.01) return limit end
+    function api.compute() -- too briefly for loop.clock() to advance
+      local ends = loop.time() + 0.005
+      repeat until loop.time() > ends
+    end
     return require("lunode.node").define { name = "app", start = function(self)
       self:serve(api)
       task.spawn(function() for round = 1, math.huge do task.sleep(0.001) end end)
@@ -462,8 +466,23 @@ describe("the live tools, on a script with credentials and a task,", function()
     assert.matches("\nno matching messages\n$", node.during('print "beat"', 'trace("beat", 0.2)'))
   end)
 
+  it("measure a short computation", function()
+    local out = node.during("c:compute()", 'probe("compute", { count = 1, seconds = 60 })')
+    assert.is_true(tonumber(out:match "%(([%d.]+) ms") >= 5, out)
+  end)
+
+  it("give the loop a turn after a short computation", function()
+    assert.equal("true\n", node.eval [[
+      local spawn, compute = task.spawn, api.compute -- first, because the search for variables can wait
+      local pause, has_turned = require("lunode.repl.slices").new(), false
+      spawn(function() has_turned = true end)
+      compute()
+      pause()
+      return has_turned]])
+  end)
+
   it("end by their own time limits", function()
-    wait.till(function() -- loop.clock() stands still during a short walk, so the heap grows until the walk is longer
+    wait.till(function() -- a fast machine finishes a short walk before it sees the limit, so the heap grows
       node.eval 'kept[#kept + 1] = { ("x"):rep(100000):byte(1, -1) }'
       return node.eval "tools.heap(1e-6)":find "incomplete after"
     end, 30)

@@ -11,12 +11,13 @@ local SLICE = 0.002 -- seconds
 ---@param rest? number  seconds between two slices (default: one iteration of the loop)
 ---@return fun()
 function M.new(rest)
-  local ends = loop.clock() + SLICE
+  local began = loop.time() -- loop.clock() stands still for longer than a slice
   return function()
-    local current = loop.clock() >= ends and task.current() --[[@as table]]
+    local is_over = math.abs(loop.time() - began) >= SLICE -- the wall clock can be set back
+    local current = is_over and task.current() --[[@as table]]
     if current and current.thread == coroutine.running() and coroutine.isyieldable() then
       task.sleep(rest or 0)
-      ends = loop.clock() + SLICE
+      began = loop.time()
     end
   end
 end
