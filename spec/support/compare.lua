@@ -231,9 +231,9 @@ local function same_but_times(a, b)
     end
     return value
   end
-  local x, y = plain(resp.decode(a)), plain(resp.decode(b))
-  correct_lags(x, y)
-  return resp.encode(x) == resp.encode(y)
+  local x, y = resp.decode(a), resp.decode(b)
+  correct_lags(x, y) -- first, because `plain` takes a huge lag for a time
+  return resp.encode(plain(x)) == resp.encode(plain(y))
 end
 
 -- The third of four: an id, a consumer, how long it has had that entry, how often it was given.

@@ -116,8 +116,9 @@ describe("the generator and the comparison", function()
       return compare.agree({ "XINFO", "GROUPS", "s" }, resp.encode { { "name", "g", "lag", old } },
         resp.encode { { "name", "g", "lag", new } })
     end
-    assert.same({ true, true }, { agree(5, 2), agree(resp.null, 0) })
+    assert.same({ true, true, true }, { agree(5, 2), agree(resp.null, 0), agree(math.maxinteger, 1) })
     assert.same({ false, false, false }, { agree(2, 5), agree(resp.null, 1), agree(2, resp.null) })
+    assert.is_false(agree(2, math.maxinteger))
   end)
 
   it("excuse times that are near, and nothing else", function()
