@@ -122,7 +122,11 @@ return {
       local option = g.chance:pick { "RANK", "RANK", "COUNT", "COUNT", "MAXLEN", "FOO" }
       command[#command + 1] = g:word(option)
       if g.chance:odds(0.985) then
-        command[#command + 1] = g.chance:odds(0.8) and tostring(g.chance:int(-3, 4)) or g:integer()
+        local value = g.chance:odds(0.8) and tostring(g.chance:int(-3, 4)) or g:integer()
+        if option == "RANK" and value == tostring(math.mininteger) then
+          value = tostring(-math.maxinteger) -- Redis 7.0 overflows when it negates that rank, and Redis 8 refuses it
+        end
+        command[#command + 1] = value
       end
     end
     return command

@@ -19,9 +19,7 @@ function M.is_comparable(words)
   elseif name == "SET" then -- with a time in the past, Redis 8 sends the event "del" instead of "set" and "expire"
     local unit, time = table.concat(words, " "):upper():match "^.* ([EP])XAT (%d+)"
     return not time or tonumber(time) > os.time() * (unit == "P" and 1000 or 1)
-  elseif name == "LPOS" then -- Redis 8 refuses the rank that it cannot negate
-    return not table.concat(words, " "):upper():find(" RANK " .. math.mininteger, 1, true)
-  elseif name == "LREM" then -- and that count
+  elseif name == "LREM" then -- Redis 8 refuses the count that it cannot negate
     return words[3] ~= tostring(math.mininteger)
   elseif name == "LSET" then -- Redis 8 truncates an index to 32 bits, and overwrites an element
     return math.abs((tonumber(words[3]) or 0) + 0.0) < 2 ^ 31

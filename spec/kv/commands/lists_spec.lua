@@ -241,6 +241,7 @@ describe("commands on lists", function()
     assert.same({ 3, 0 }, client("LPOS", "a", "b", "RANK", "-1", "COUNT", "0"))
     assert.same({}, client("LPOS", "a", "3", "COUNT", "1", "MAXLEN", "4"))
     assert.equal(null, client("LPOS", "a", "none"))
+    assert.equal(null, client("LPOS", "a", "b", "RANK", tostring(math.mininteger)))
     assert.matches("^ERR RANK can't be zero", client:err("LPOS", "a", "b", "RANK", "0"))
   end)
 
