@@ -7,6 +7,7 @@ local maps = require "lunode.groups.map"
 local ports = require "lunode.test.ports"
 local resp = require "lunode.resp"
 local table_of = require "lunode.cli.groups_table"
+local terminal = require "spec.support.terminal"
 local till_seldom = require "spec.support.till_seldom"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
@@ -162,6 +163,20 @@ g1 → g3  5461 slots  5462-10922
     assert.equal(resp.null, nodes[1]:client():call("GET", "key"))
     nodes[2]:kill9() -- the map lists it until its lease expires
     assert.equal(0, (lunode.run { "cluster", "verify", "--node", address }))
+  end)
+
+  it("carries out a plan although another group has registered since it was shown", function()
+    local nodes, start = store()
+    start(1)
+    local t = terminal.start { lunode.bin, "cluster", "add-group", "g1", "--node", "127.0.0.1:" .. nodes[1].port }
+    t:wait("slots afterwards: g1 16384\n", 60)
+    start(2)
+    local client = nodes[1]:client()
+    till_seldom(function() return maps.decode(client:call("GROUPS", "MAP")).groups.g2 end, 60)
+    t:run "yes"
+    t:wait("(ended)", 60)
+    assert.equal(0, t:ended(), t:screen())
+    assert.equal(16384, select(2, maps.counts(maps.decode(client:call("GROUPS", "MAP")))).g1)
   end)
 
   it("restores a group, which has the slots that the map gives it now", function()

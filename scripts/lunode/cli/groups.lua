@@ -284,6 +284,18 @@ local function has_other_release(ask, map, name)
   return state ~= nil and state.release_differs
 end
 
+-- What a plan does. The text that is shown cannot be compared, because it also lists a group that has just registered.
+---@param before lunode.groups.map
+---@param after lunode.groups.map
+---@return string
+local function describe_moves(before, after)
+  local lines = {}
+  for i, move in ipairs((shown.new_moves(before, after))) do
+    lines[i] = ("%d-%d %s %s"):format(move.first, move.last, move.from, move.to)
+  end
+  return table.concat(lines, "\n")
+end
+
 local function change(given, ask, words)
   local before, after = plan(given, ask, words)
   if not before then
@@ -300,7 +312,7 @@ local function change(given, ask, words)
   elseif slots > 0 and not files.confirm(given.yes) then
     return files.complain(NOT_CONFIRMED)
   end
-  local changed, err = commit(given, ask, words, before, after, shown.plan)
+  local changed, err = commit(given, ask, words, before, after, describe_moves)
   if not changed then
     return files.complain(err)
   elseif words[1] == "cancel" then
