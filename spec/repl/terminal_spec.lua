@@ -80,6 +80,7 @@ describe("the prompt on a terminal", function()
       return screen:gsub("\n", ""):find("half" .. PROMPT .. long, 1, true)
     end)
     t:key "C-c"
+    wait_last(t, "lunode>")
     t:run "#s"
     t:wait "\n80\n"
   end)
@@ -158,6 +159,7 @@ describe("the prompt on a terminal", function()
     t:key "Tab"
     t:wait "> rawequal"
     t:key "C-c"
+    t:wait "^C\nlunode>" -- Ctrl-C is a signal, so a key could overtake it
     t:key "C-d"
     assert.equal(0, t:ended())
   end)
