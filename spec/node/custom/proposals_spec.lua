@@ -280,8 +280,8 @@ describe("a call that has not started at a rollback", function()
     assert.same({ read = true }, read_after(world.kill, 0.2, 1))
   end)
 
-  it("runs, if its connection is reset just before another client ends the wait", function()
-    local request, node, counted = require("lunode.msgpack").encode { 0, 1, "count", {} }, members[3].node, nil
+  it("runs, if its client leaves while the rollback stalls", function()
+    local request, counted = require("lunode.msgpack").encode { 0, 1, "count", {} }, nil
     deploy_with(COUNTER)
     deploy_with(COUNTER)
     read_after(function(_, command)
@@ -294,12 +294,8 @@ describe("a call that has not started at a rollback", function()
         end
       end)
       world:run(0.1)
-      world:pause(node) -- so that it sees both events in one iteration
       streams[1].conn:reset()
-      world:run(0.1)
       streams[2]:close()
-      world:run(0.1)
-      world:resume(node)
     end, 1, 1)
     task.spawn(function() counted = rpc.peer("n3:7000"):call "counted" end)
     world:run(1)
@@ -313,8 +309,8 @@ describe("a call that has not started at a rollback", function()
     end, 1.5, 1))
   end)
 
-  it("runs at once, if its queue is full", function()
-    assert.same({ read = true }, read_after(world.pause, 0.5, 1100))
+  it("is answered, if more calls wait than the queue holds", function()
+    assert.same({ read = true }, read_after(world.pause, 1.2, 1100))
   end)
 end)
 

@@ -497,11 +497,11 @@ local function renew_holds(self)
   end })
 end
 
-local function try_together(self, members, generation)
-  local index, tasks = hold_proposals(self), {}
+local function ask_together(self, members, step, generation, index)
+  local tasks = {}
   for i, member in ipairs(members) do
     tasks[i] = task.spawn(function()
-      return { ask(member, "try", generation, index) }
+      return { ask(member, step, generation, index) }
     end)
   end
   for _, one in ipairs(tasks) do
@@ -512,7 +512,7 @@ end
 -- The members switch one at a time, so that a faulty `start` stops only one. If it has succeeded there, but so slowly
 -- that the held writes would time out, the rest switch together. That cannot save them if one switch takes as long.
 local function try_at_boundary(self, generation)
-  ask_all(self, "catch_up", generation)
+  ask_together(self, self.members, "catch_up", generation) -- in a rollback, each postpones its calls from then on
   local _ <close> = renew_holds(self)
   local index, held_at = nil, -math.huge
   for i, member in ipairs(self.members) do
@@ -524,7 +524,7 @@ local function try_at_boundary(self, generation)
     require_step(self, member, "try", generation, index)
     local seconds, rest = loop.now() - began, { table.unpack(self.members, i + 1) }
     if seconds < LONG_HOLD and seconds * (1 + #rest) > LONG_HOLD then
-      return try_together(self, rest, generation)
+      return ask_together(self, rest, "try", generation, hold_proposals(self))
     end
   end
 end

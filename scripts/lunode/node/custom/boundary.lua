@@ -22,6 +22,7 @@ local M = {}
 
 local HOLD = 4 -- seconds for which a leader holds proposals, unless the command asks again
 local POSTPONE = 1 -- seconds for which calls wait for the code of a rollback
+local DRAIN = 0.2 -- seconds for which a rollback waits for the calls that have started
 local MIN_POLL, MAX_POLL = 0.001, 0.05 -- seconds
 
 local is_newer, name_of = stores.is_newer, stores.name_of
@@ -150,15 +151,30 @@ function methods:holds_proposals()
   return loop.now() < self.unlogged.deadline
 end
 
----Before a rollback, new calls wait for the older code, because the proposals of the running code would be refused.
+local function has_calls(self)
+  for _, port in ipairs(self.member.node:clients()) do
+    if port:is_serving() then
+      return true
+    end
+  end
+  return self.driver:is_forwarding() -- a handler ends before its proposal if the client leaves
+end
+
+---In a task. A rollback refuses the running code's proposals once it holds them. So before that, new calls are left
+---for the older code, and those that have started get a moment to finish.
 ---@param staged lunode.node.staged_release
 function methods:postpone_calls(staged)
   local name, logged = assert(staged.name), self.driver:config().release
   local is_rollback = not self:takes_earlier_commands(name, true) or logged and logged.predecessor == name
-  if is_rollback and self.member:running() ~= name then
-    for _, port in ipairs(self.member.node:clients()) do
-      port:postpone_calls(POSTPONE)
-    end
+  if not is_rollback or self.member:running() == name then
+    return
+  end
+  for _, port in ipairs(self.member.node:clients()) do
+    port:postpone_calls(POSTPONE)
+  end
+  local deadline = loop.now() + DRAIN
+  while has_calls(self) and loop.now() < deadline do
+    task.sleep(MIN_POLL)
   end
 end
 

@@ -4,6 +4,7 @@
 local client_memory = require "lunode.node.client_memory"
 local listeners = require "lunode.node.code.listeners"
 local logger = require "lunode.logger"
+local loop = require "lunode.loop"
 local node_tls = require "lunode.node.tls"
 local rpc_handlers = require "lunode.rpc.handlers"
 local rpc_options = require "lunode.rpc.options"
@@ -19,7 +20,8 @@ local M = {}
 ---@field conns? table<lunode.conn, true>
 ---@field server? lunode.rpc.server
 ---@field handlers? table<string, function>  that `server` calls
----@field resumption? lunode.timer  see `postpone_calls`
+---@field resumption? lunode.timer  while calls are postponed
+---@field resumed_at? number  when they last were
 ---@field name? string  of the setting that has its number; nil for the port of --listen
 ---@field address string
 local methods = {}
@@ -114,7 +116,6 @@ function M.open(what, given, host, number, tls)
   if what == "serve" then
     port.handlers = {}
     port.server, port.callbacks = rpc_server.adopt(nil, port.handlers)
-    port.callbacks.on_end = rpc_server.on_end
   end
   local listen = what == "bind" and require("lunode.udp").bind or tcp_server.listen ---@type function
   local object, err, code = listen(host, number, what == "bind" and M.forward(port) or tcp_options(port, tls))
@@ -168,30 +169,37 @@ function methods:set_tls(tls)
   watch_tls(self, tls)
 end
 
----Lets the new calls of an RPC port wait for the handlers of the next code.
+---Leaves the new calls of an RPC port unread, for the handlers of the next code.
 ---@param seconds number  at most
 function methods:postpone_calls(seconds)
   if self.resumption then
-    self.resumption:close()
+    self.resumption:again(seconds)
+  elseif self.server then
+    rpc_server.set_paused(self.server, true)
+    self.resumption = loop.timer(seconds, function()
+      self.resumption, self.resumed_at = nil, loop.now()
+      rpc_server.set_paused(self.server, false)
+    end)
   end
-  self.resumption = self.server and rpc_server.suspend(self.server, seconds)
-end
-
-local function is_postponing(self)
-  return self.resumption and self.resumption:is_active()
 end
 
 ---Ends that wait, in a later callback.
 function methods:resume_calls()
-  if is_postponing(self) then
+  if self.resumption then
     self.resumption:again(0)
   end
 end
 
----Whether an RPC handler is running, or calls may be postponed.
+---Whether an RPC handler is running.
 ---@return boolean?
+function methods:is_serving()
+  return self.server and self.server:is_busy()
+end
+
+---The same, or postponed calls may be unread. They are read in the iteration after their wait.
+---@return boolean
 function methods:is_busy()
-  return self.server and (self.server:is_busy() or is_postponing(self))
+  return self:is_serving() or self.resumption ~= nil or self.resumed_at == loop.now()
 end
 
 ---Stops accepting clients.
