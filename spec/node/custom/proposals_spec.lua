@@ -314,6 +314,46 @@ describe("a call that has not started at a rollback", function()
   end)
 end)
 
+describe("a call that has started at a rollback", function()
+  local task, rpc
+
+  before_each(function()
+    start()
+    deploy(run:new_app())
+    task, rpc = run.client:require "lunode.task", run.client:require "lunode.rpc"
+  end)
+
+  it("is applied if it proposes within a moment", function()
+    local length
+    task.spawn(function() length = rpc.peer "n1:7000":call("append", { "other", " ", 0.15 }) end)
+    deploy(nil, "--rollback")
+    assert.is_number(length)
+  end)
+
+  it("delays it for at most a moment, and does not delay a forward deploy", function()
+    local function duration_of(...)
+      local began = world.now
+      task.spawn(function() rpc.peer "n1:7000":call("late_get", { "b", 4 }) end)
+      deploy(...)
+      return world.now - began
+    end
+    assert.near(0.2, duration_of(nil, "--rollback") - duration_of(run:new_app()), 0.05)
+  end)
+
+  it("is applied if its client has left, and its proposal is still on the way to the leader", function()
+    local leader = run.runtimes[members[1].node].driver:leader()
+    local follower = members[leader == "n1" and 2 or 1]
+    world:fault { kind = "hold", from = follower.node, to = members[tonumber(leader:sub(2))].node, duration = 0.1 }
+    task.spawn(function()
+      local peer <close> = rpc.peer(follower.host .. ":7000")
+      peer:call "label"
+      assert(peer:notify("append", { "b", " late" }))
+    end)
+    deploy(nil, "--rollback")
+    assert.matches("late", run:ask("get")[follower])
+  end)
+end)
+
 describe("a proposal outside of a handler of self:serve", function()
   local LATER = [[
 local task, loop, rpc = require "lunode.task", require "lunode.loop", require "lunode.rpc"
