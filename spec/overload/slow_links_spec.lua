@@ -188,6 +188,25 @@ it("a service's calls with a short timeout do not keep failing behind an upload 
   assert(failed <= 10, failed) -- those that begin within one timeout
 end)
 
+it("a service's read does not time out behind a slow commit while the client leaves a distant member", function()
+  local addresses = start(3)
+  world:fault { kind = "disk_latency", nodes = { "n1", "n2", "n3" }, seconds = 1, duration = 100 }
+  local _, failure = run(function(require)
+    local task, client = require "lunode.task", require("lunode.service").connect(addresses)
+    world:at(world.now, function() world.net:between("client", addresses[1]:match "%w+", { latency = 0.06 }) end)
+    assert(client:count())
+    task.spawn(function()
+      while client:count() do end
+    end)
+    for _ = 1, 40 do
+      local _, err = client:call("export", { 1 }, { stale = true, timeout = 0.5 })
+      if err then return err.message end
+      task.sleep(0.05)
+    end
+  end)
+  assert.is_nil(failure)
+end)
+
 it("a link that is too slow for a health check refuses no upload that has time", function()
   local addresses = start(1)
   local _, done = run(function(require)

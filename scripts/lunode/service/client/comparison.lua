@@ -1,6 +1,6 @@
 -- Moves a client's new calls to another member if its own member, or the link to it, is much slower. It sends only
 -- pings, and only after a call has been slow. New calls wait until those in flight have ended, so that they keep their
--- order. On the old link they would have waited behind them too.
+-- order.
 
 local loop = require "lunode.loop"
 local task = require "lunode.task"
@@ -106,8 +106,8 @@ local function is_full(target)
   return connection and connection.full
 end
 
----Lets a move proceed without the calls in flight. After a failed call there is no order left to keep, and further
----calls with a short timeout would all fail behind one with a long timeout.
+---Lets a move proceed without the calls in flight. After a failed call there is no order left to keep, and a call
+---with a short timeout must not fail behind one with a long timeout.
 function methods:end_wait()
   if self.drained then
     self.drained:resolve()
@@ -121,9 +121,11 @@ function methods:await_move(ends)
   if self.turnstile:available() > 0 then
     return true
   end
-  local permit <close> = self.turnstile:acquire(math.max(ends - loop.clock(), 0))
+  local left = math.max(ends - loop.clock(), 0)
+  -- The calls in flight may wait for a commit, and not for the link, so this call need not have waited behind them.
+  local _ <close> = loop.timer(left / 2, function() self:end_wait() end)
+  local permit <close> = self.turnstile:acquire(left)
   if not permit then
-    self:end_wait()
     return false
   end
   -- The calls that have waited come at once. A full send queue would refuse some, and their retries have no order.
