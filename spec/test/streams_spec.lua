@@ -99,8 +99,9 @@ describe("a finding of a stream run", function()
     is_silent(spec(listen [[on_read = function(_, data) assert(not data:find "\n.") end]], { faults = faults }), 4)
   end)
 
-  it("fails if on_writable raises, but not if it or another callback asserts a short write", function()
-    fails(spec(listen(ECHO .. RAISES)), "full")
+  it("fails beside explore if on_writable always raises, but not if a callback asserts a short write", function()
+    fails(spec(listen(ECHO .. RAISES), { faults = EXPLORE:format 'kinds = { "pause" }' }), "full")
+    warns(spec(listen(ECHO .. RAISES)), "write returns false")
     warns(spec(listen(ECHO .. 'on_writable = function(conn) assert(conn:write "more") end')),
       "write returns false, and")
     warns(spec(listen [[on_writable = function() end,
@@ -108,11 +109,16 @@ describe("a finding of a stream run", function()
       "write returns false, as")
   end)
 
-  it("is a warning if on_writable only does not expect a greeting to fill the queue", function()
-    local greets = [[on_connect = function(conn) conn:write "hello\n" end,
-      on_read = function(conn, data) conn.data = {} conn:write(data) end,]]
-    warns(spec(listen(greets .. "on_writable = function(conn) conn.data.is_full = false end")), "write returns false")
-    fails(spec(listen(greets .. RAISES)), "full")
+  it("is a warning if on_writable only does not expect the first replies to fill the queue", function()
+    local parts = { options = 'allow = { "" }', faults = EXPLORE:format 'kinds = { "pause" }' }
+    warns(spec(listen [[decoder = "line", on_connect = function(conn) conn:write "hello\n" end,
+      on_message = function(conn, line) conn.data = line ~= "line 1" and {} or nil return line end,
+      on_writable = function(conn) conn.data.is_full = false end]], parts), "write returns false")
+    parts.start = CLUSTER
+    warns(spec(member [[local sent
+      self.peers:listen { on_connect = function(id) self.peers:write(id, 1) end,
+        on_writable = function() sent.is_full = false end }
+      self:listen { on_read = function() sent = {} self.peers:write("n2", 2) end }]], parts), "write returns false")
   end)
 
   it("is a warning if the spec's own client takes a read for a whole reply after the faults", function()
@@ -136,7 +142,7 @@ describe("a finding of a stream run", function()
 
   it("is not hidden by a test that needs its seeds' faults", function()
     local check = "assert(not world.options.keep)"
-    fails(spec(listen(ECHO .. RAISES), { check = check }), "full")
+    warns(spec(listen(ECHO .. RAISES), { check = check }), "write returns false")
     warns(spec(listen [[on_read = function(_, data) return #data:match "\n" end]], { check = check }), "reads return")
   end)
 end)
@@ -189,17 +195,19 @@ end)
 describe("stream runs cover", function()
   it("tcp_client, and the streams of tasks", function()
     local connect = 'require("lunode.tcp_client").connect("n1", 7000, { %s }):write "hi"'
-    fails(spec(listen "" .. connect:format(RAISES)), "full")
+    fails(spec(listen "" .. connect:format(RAISES), { options = REQUIRED }), "full")
     warns(spec [[require("lunode.task").listen("0.0.0.0", 7000, nil, function(stream)
       assert(stream:read():find "\n$")
     end)]], "reads return pieces")
   end)
 
   it("self:listen, a member's own listener, and peers:write", function()
-    fails(spec(member(("self:listen { %s }"):format(ECHO .. RAISES)), { start = CLUSTER }), "full")
-    fails(spec(member(listen(ECHO .. RAISES)), { start = CLUSTER }), "full")
+    local parts = { start = CLUSTER, faults = EXPLORE:format 'kinds = { "pause" }' }
+    fails(spec(member(("self:listen { %s }"):format(ECHO .. RAISES)), parts), "full")
+    fails(spec(member(listen(ECHO .. RAISES)), parts), "full")
     local peers = "self.peers:listen { on_connect = function(id) self.peers:write(id, 1) end, %s }"
-    fails(spec(member(peers:format(RAISES)), { start = CLUSTER }), "full")
+    fails(spec(member(peers:format(RAISES)), parts), "full")
+    fails(spec(member(peers:format "on_writable = function() end" .. "\n" .. listen(ECHO .. RAISES)), parts), "full")
     is_silent(spec(member(peers:format "on_read = function() end"), { start = CLUSTER }), 3)
   end)
 

@@ -153,8 +153,10 @@ observers["lunode.node.custom.links"] = function(self, node, module)
     self.links[node] = links
     if run and run.watermarks then
       function links.emit(_, name, id, ...)
-        if name == "on_writable" then
-          return run:call_on_writable(links.outgoing[id].connection.conn, emit, links, name, id)
+        local callback = links.callbacks[name]
+        if name == "on_writable" and callback then -- within `emit`, which reports the error
+          local callbacks = { on_writable = run.call_on_writable }
+          return emit({ callbacks = callbacks }, name, run, links.outgoing[id].connection.conn, callback, id)
         end
         return emit(links, name, id, ...)
       end

@@ -52,10 +52,15 @@ local function has_on_writable_raised(failure)
   return run.form.spares_on_writable and run.has_on_writable_raised and failure.world.failures[1] ~= nil
 end
 
--- A connection's first short write cannot fill its queue, so a correct `on_writable` need not expect that.
-local function is_due_to_greeting(trial, position)
-  local result = trial.attempt(stream_run.keep(position, MILD | stream_run.SPARES_GREETING))
-  return not result.failed and result.world.net.stream_run.has_on_writable_returned
+-- A correct `on_writable` need not expect that the short replies before a transfer fill the queue.
+local function does_on_writable_always_raise(trial, position)
+  local result = trial.attempt(stream_run.keep(position, MILD | stream_run.FORGIVING))
+  for _, has_returned in pairs(result.world.net.stream_run.has_returned) do -- in any order
+    if not has_returned then
+      return true
+    end
+  end
+  return false
 end
 
 local function is_finding(trial, position, flags, result)
@@ -101,7 +106,7 @@ function M.run(trial, position)
   elseif is_confined then
     return finding, true
   elseif has_on_writable_raised(finding) then
-    return finding, not is_due_to_greeting(trial, position)
+    return finding, trial.features.explore and does_on_writable_always_raise(trial, position)
   end
   local confined = is_permitted and find(trial, position, CONFINED) -- the finding may precede `explore`
   if confined then

@@ -1,6 +1,7 @@
 -- A stream run: a seed without its drawn faults, in which one condition (kinds/stream.lua) applies to the connections
 -- of scripts. It is a value of the world's option `keep`, so it is replayed like any run, and changes no seed.
 
+local blame = require "lunode.blame"
 local kinds = require "lunode.sim.kinds.stream"
 
 local M = {}
@@ -13,7 +14,7 @@ local KEPT_BYTES = 60 -- of each read, for the report
 M.MILD = 1 -- the mild form of the condition
 M.CONTROL = 2 -- only its delays: each write is read alone and whole
 M.CONFINED = 4 -- only where and while `explore` injects faults
-M.SPARES_GREETING = 8 -- with MILD: `on_writable` is not called before its connection has read anything
+M.FORGIVING = 8 -- with MILD: the errors of `on_writable` are ignored
 
 ---@class lunode.sim.stream_run
 ---@field kind lunode.sim.stream_kind
@@ -22,13 +23,13 @@ M.SPARES_GREETING = 8 -- with MILD: `on_writable` is not called before its conne
 ---@field rng lunode.sim.random
 ---@field watermarks table?  for the connections that have an `on_writable`
 ---@field has_on_writable_raised boolean
----@field has_on_writable_returned boolean?
+---@field has_returned table<string, boolean>  in a forgiving run: for each `on_writable`, by its place in the source
 ---@field reads { at: number, socket: lunode.sim.socket, data: string, size: integer }[]  of the scripts
 ---@field private world lunode.sim.world
 ---@field private hooks table  those of the kind that apply
 ---@field private is_control boolean
 ---@field private is_confined boolean
----@field private spares_greeting boolean
+---@field private is_forgiving boolean
 ---@field private states table<any, table>
 local methods = {}
 local metatable = { __index = methods }
@@ -135,23 +136,24 @@ function methods:read(socket, size)
   return data
 end
 
----Calls a script's `on_writable` through `fn`, which may raise its error or report it.
+---Calls a script's `on_writable`.
 ---@param conn lunode.conn
 ---@param fn function
 ---@param ... any
 function methods:call_on_writable(conn, fn, ...)
-  if self.spares_greeting and conn:stats().bytes_read == 0 then
-    return
-  end
-  local failures, had_raised = #self.world.failures, self.has_on_writable_raised
+  local had_raised = self.has_on_writable_raised
   -- A queue that has just drained has room, so a correct callback may assert a short write.
   if self.form.spares_on_writable then
     conn:set(DEFAULT_WATERMARKS)
   end
   self.has_on_writable_raised = true -- unless it returns
-  fn(...)
-  self.has_on_writable_returned = true
-  self.has_on_writable_raised = had_raised or #self.world.failures > failures
+  if self.is_forgiving then
+    local place = blame.definition(fn)
+    self.has_returned[place] = pcall(fn, ...) or self.has_returned[place] or false
+  else
+    fn(...)
+  end
+  self.has_on_writable_raised = had_raised
   conn:set(self.watermarks)
 end
 
@@ -177,7 +179,7 @@ function M.attach(world, endpoints)
         hooks = is_control and { arrival = kind.arrival } or kind,
         watermarks = not is_control and form.watermarks or nil,
         is_control = is_control, is_confined = flags & M.CONFINED ~= 0, has_on_writable_raised = false,
-        spares_greeting = flags & M.SPARES_GREETING ~= 0, reads = {}, states = {},
+        is_forgiving = flags & M.FORGIVING ~= 0, has_returned = {}, reads = {}, states = {},
       }, metatable)
       world.net.stream_run = self
       if kind.split then
