@@ -191,11 +191,17 @@ local SIMULATED = {
 local REAL = {
   { "a fault (pause) came", 'require("lunode.process").run { "sleep", "1.3" }', "",
     [[pair(world, idle) world:at(world.now, world.pause, world, "a") %s world:run(0.1)]] },
+  { "a fault (kill) came", 'require("lunode.process").run { "sleep", "1.3" }', "",
+    [[pair(world, idle) world:at(world.now, world.restart, world, "a") %s world:run(0.1)
+      local h = require("lunode.sim.history").new { world = world }
+      h:ok(h:invoke("ann", "write", "x", 1)) h:ok(h:invoke("ann", "read", "x"), 1) assert(h:check "register")]] },
   { "the command of a exited and left processes", "sleep 600 &", "true", [[ended(world, { "sh", "-c", "%s" })]] },
 }
 
 local function is_likely_mistake(warning)
-  for _, part in ipairs { "still waiting", "later nothing", "ended process", "no call of the client", "only tables" } do
+  for _, part in ipairs {
+    "still waiting", "later nothing", "ended process", "no call of the client", "only tables", "(kill) came",
+  } do
     if warning:find(part, 1, true) then
       return true
     end

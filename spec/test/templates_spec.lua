@@ -63,7 +63,15 @@ describe("a property that needs the simulator", function()
     local out = kit.passes(SPEC:format("sim_it", "assert.truthy(world)"), "1 passed", { "--real", "--strict" })
     kit.has('always "inside" was skipped on real processes: cluster.get needs the simulator', out)
     assert.not_matches("no seed reached", out)
-    kit.fails(SPEC:format("sim_it", 'error "the rest runs"'), "the rest runs", "0 passed, 1 failed", { "--real" })
+  end)
+
+  it("skips a test whose body then fails, because that may rely on it, but not one with a violation", function()
+    kit.fails(SPEC:format("sim_it", 'error "no leader"'), "no leader", "0 passed, 0 failed, 1 skipped", { "--real" })
+    kit.fails(SPEC:format("sim_it", [[local h = require("lunode.sim.history").new { world = world }
+      h:ok(h:invoke("ann", "read", "x"), 1) assert(h:check "register")]]), "linearizable", "0 passed, 1 failed",
+      { "--real" })
+    kit.fails(SPEC:format("sim_it", 'world:node("a", { "false" }) world:run(30)'), "exited with code 1",
+      "0 passed, 1 failed", { "--real" })
   end)
 
   it("skips a test that has no other check, and fails a real_it", function()

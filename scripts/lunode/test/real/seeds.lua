@@ -35,7 +35,10 @@ local function run_seed(self, name, seed, count)
     harness.skip(world.refusal)
   end
   for subject, refusal in pairs(world.skipped or {}) do
-    if not (result.failed or clients.has_checked(world)) then
+    if result.failed and not result.is_violation then
+      harness.skip(("%s; the body may rely on %s, and has failed without it: %s"):format(refusal, subject,
+        assert(result.text):match "^[^\n]*"))
+    elseif not (result.failed or clients.has_checked(world)) then
       harness.skip(refusal)
     end
     world.warnings[subject] = subject .. strictness.SKIPPED .. refusal

@@ -19,6 +19,7 @@ local kinds = require "lunode.sim.kinds"
 local loop = require "lunode.loop"
 local network = require "lunode.test.real.network"
 local nodes = require "lunode.test.real.node"
+local oversights = require "lunode.sim.oversights"
 local patience = require "lunode.test.patience"
 local properties = require "lunode.sim.properties"
 local scheduler = require "lunode.task.scheduler"
@@ -444,8 +445,12 @@ end
 -- Faults begin only while the world runs. Those of a schedule are no fixed steps, so a busy machine excuses them.
 local function check_delay(self, effect, delay)
   if effect and delay > (effect.fault.id and patience.stretch(LATE) or LATE) then
-    self.warnings.late = ("a fault (%s) came %.1f s late, because the test's body was busy; run a load in a task, and "
-      .. "wait for it with world:run_until"):format(effect.kind.name, delay)
+    table.insert(self.final_checks, function()
+      local has_met_operations = self.counts.succeeded > effect.before.succeeded -- so the test may be correct
+      self.warnings.late = ("a fault (%s) came %.1f s late, because the test's body was busy; run a load in a task, "
+        .. "and wait for it with world:run_until%s"):format(effect.kind.name, delay,
+        has_met_operations and oversights.PEDANTIC or "")
+    end)
   end
 end
 
