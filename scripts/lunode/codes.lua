@@ -25,7 +25,8 @@ M.SECTIONS = {
     { "ENOMEM", "Memory cannot be allocated" },
     { "EMFILE", "The process has too many open files" },
     { "ETIMEDOUT", "A timeout or a deadline has expired" },
-    { "ECANCELED", "The task was cancelled, or the object was closed during the operation" },
+    { "ECANCELED", "The task was cancelled, or the object was closed during the operation. For a proposal: a deploy "
+      .. "has withdrawn the code that made it" },
     { "EINTR", "A signal terminated the program" },
     { "ECALLBACK", "A callback raised an error" },
   },

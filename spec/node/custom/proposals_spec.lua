@@ -114,6 +114,16 @@ describe("a proposal of replaced code", function()
     assert.same(REFUSED, propose_across(function() deploy(nil, "--rollback", "--to=" .. name) end))
   end)
 
+  it("is reported once in the leader's log, if it is refused", function()
+    deploy(second)
+    assert.same(REFUSED, propose_across(function() deploy(nil, "--rollback") end))
+    local logs = ""
+    for _, member in ipairs(members) do
+      logs = logs .. member.node:output "stderr"
+    end
+    assert.equal(1, select(2, logs:gsub("writes of release %x+ fail with ECANCELED, because the cluster runs", "")))
+  end)
+
   it("is refused after two deploys", function()
     assert.same(REFUSED, propose_across(function()
       deploy(second)
@@ -224,6 +234,32 @@ describe("a call that has not started at a rollback", function()
     assert.equal(sent, counted)
   end
 
+  it("is cancelled after the time that its client has stayed", function()
+    local seen = {}
+    for _ = 1, 2 do
+      deploy_with [[function methods.wait(_, name, seconds)
+          require("lunode.task").sleep(seconds)
+          self.state[name] = true
+        end
+        function methods.seen() return { self.state.short, self.state.long or false } end]]
+    end
+    local command, runtime = begin_deploy(nil, "--rollback"), run.runtimes[members[3].node]
+    assert(world:run_until(function() return (runtime.releases.staged or {}).holds_until end))
+    world:pause(command)
+    task.spawn(function()
+      local peer <close> = rpc.peer "n3:7000"
+      peer:notify("wait", { "short", 0.2 })
+      peer:notify("wait", { "long", 0.4 })
+      task.sleep(0.3)
+    end)
+    world:run(1)
+    world:resume(command)
+    world:run(1)
+    task.spawn(function() seen = rpc.peer "n3:7000":call "seen" end)
+    world:run(1)
+    assert.same({ true, false }, seen)
+  end)
+
   it("runs if it is a notification whose sender has left", function()
     assert_all_run(function(address)
       local peer <close> = rpc.peer(address)
@@ -272,8 +308,8 @@ describe("a call that has not started at a rollback", function()
     return outcomes
   end
 
-  it("waits for at most a second, if the rollback stalls", function()
-    assert.same({ read = true }, read_after(world.pause, 1.1, 1))
+  it("waits for at most four seconds, if the rollback stalls", function()
+    assert.same({ read = true }, read_after(world.pause, 4.1, 1))
   end)
 
   it("runs at once, if the rollback is abandoned", function()
@@ -296,7 +332,7 @@ describe("a call that has not started at a rollback", function()
       world:run(0.1)
       streams[1].conn:reset()
       streams[2]:close()
-    end, 1, 1)
+    end, 4.1, 1)
     task.spawn(function() counted = rpc.peer("n3:7000"):call "counted" end)
     world:run(1)
     assert.equal(2, counted)
@@ -310,7 +346,7 @@ describe("a call that has not started at a rollback", function()
   end)
 
   it("is answered, if more calls wait than the queue holds", function()
-    assert.same({ read = true }, read_after(world.pause, 1.2, 1100))
+    assert.same({ read = true }, read_after(world.pause, 4.2, 1100))
   end)
 end)
 

@@ -512,6 +512,7 @@ end
 -- The members switch one at a time, so that a faulty `start` stops only one. If it has succeeded there, but so slowly
 -- that the held writes would time out, the rest switch together. That cannot save them if one switch takes as long.
 local function try_at_boundary(self, generation)
+  ask_all(self, "catch_up", generation, true)
   ask_together(self, self.members, "catch_up", generation) -- in a rollback, each postpones its calls from then on
   local _ <close> = renew_holds(self)
   local index, held_at = nil, -math.huge

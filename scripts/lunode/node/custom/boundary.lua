@@ -21,7 +21,6 @@ local task = require "lunode.task"
 local M = {}
 
 local HOLD = 4 -- seconds for which a leader holds proposals, unless the command asks again
-local POSTPONE = 1 -- seconds for which calls wait for the code of a rollback
 local DRAIN = 0.2 -- seconds for which a rollback waits for the calls that have started
 local MIN_POLL, MAX_POLL = 0.001, 0.05 -- seconds
 
@@ -38,6 +37,7 @@ local is_newer, name_of = stores.is_newer, stores.name_of
 ---@field package offered integer  the index of the last snapshot that a leader has offered
 ---@field package waived integer?  the generation whose commands this member applies with other code; 0: the plain files
 ---@field package rebuilt integer?  the applied index at which it has asked for a snapshot
+---@field package refused string?  the last release whose proposal this member has refused
 ---@field package unlogged { generation: integer, deadline: number }?  see `holds_proposals`
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.custom.boundary" }
@@ -117,7 +117,15 @@ function methods:accepts(origin)
     return true
   end
   -- After a deploy to stopped members or a restore, a release applies entries before the log names it.
-  return origin == store.name and is_newer(store, logged) and not (logged and store.has_boundary)
+  if origin == store.name and is_newer(store, logged) and not (logged and store.has_boundary) then
+    return true
+  end
+  if self.refused ~= origin then -- a client that reads no reply cannot report it
+    self.refused = origin
+    logger.warn("deploy: writes of %s fail with ECANCELED, because the cluster runs %s", messages.label(origin),
+      messages.label(name_of(logged)))
+  end
+  return false
 end
 
 ---Whether a release that this member, which leads, is about to log may get the commands of the one that it replaces.
@@ -151,16 +159,24 @@ function methods:holds_proposals()
   return loop.now() < self.unlogged.deadline
 end
 
-local function has_calls(self)
+local function rpc_ports(self)
+  local list = {}
   for _, port in ipairs(self.member.node:clients()) do
-    if port:is_serving() then
+    list[#list + 1] = port.server and port
+  end
+  return list
+end
+
+local function has_calls(self)
+  for _, port in ipairs(rpc_ports(self)) do
+    if port.server:is_busy() then
       return true
     end
   end
   return self.driver:is_forwarding() -- a handler ends before its proposal if the client leaves
 end
 
----In a task. A rollback refuses the running code's proposals once it holds them. So before that, new calls are left
+---In a task. A rollback refuses the running code's proposals once it holds them. So before that, new calls wait
 ---for the older code, and those that have started get a moment to finish.
 ---@param staged lunode.node.staged_release
 function methods:postpone_calls(staged)
@@ -169,8 +185,8 @@ function methods:postpone_calls(staged)
   if not is_rollback or self.member:running() == name then
     return
   end
-  for _, port in ipairs(self.member.node:clients()) do
-    port:postpone_calls(POSTPONE)
+  for _, port in ipairs(rpc_ports(self)) do
+    port.suspension:begin(HOLD)
   end
   local deadline = loop.now() + DRAIN
   while has_calls(self) and loop.now() < deadline do
@@ -180,8 +196,8 @@ end
 
 ---The deploy has ended, perhaps without a switch.
 function methods:resume_calls()
-  for _, port in ipairs(self.member.node:clients()) do
-    port:resume_calls()
+  for _, port in ipairs(rpc_ports(self)) do
+    port.suspension:finish()
   end
 end
 
@@ -368,7 +384,7 @@ function M.open(member)
   local replicated = member.node.replicated
   replicated.boundary = setmetatable({
     member = member, replicated = replicated, driver = replicated.driver, is_back = false, is_blocked = false,
-    version = 1, is_due = false, offered = 0, waived = nil, rebuilt = nil, unlogged = nil,
+    version = 1, is_due = false, offered = 0, waived = nil, rebuilt = nil, refused = nil, unlogged = nil,
   }, metatable)
   return replicated.boundary
 end

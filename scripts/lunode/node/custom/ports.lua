@@ -4,7 +4,6 @@
 local client_memory = require "lunode.node.client_memory"
 local listeners = require "lunode.node.code.listeners"
 local logger = require "lunode.logger"
-local loop = require "lunode.loop"
 local node_tls = require "lunode.node.tls"
 local rpc_handlers = require "lunode.rpc.handlers"
 local rpc_options = require "lunode.rpc.options"
@@ -20,8 +19,7 @@ local M = {}
 ---@field conns? table<lunode.conn, true>
 ---@field server? lunode.rpc.server
 ---@field handlers? table<string, function>  that `server` calls
----@field resumption? lunode.timer  while calls are postponed
----@field resumed_at? number  when they last were
+---@field suspension? lunode.rpc.suspension  of `server`; in a rollback, its new calls wait for the older code
 ---@field name? string  of the setting that has its number; nil for the port of --listen
 ---@field address string
 local methods = {}
@@ -62,7 +60,7 @@ end
 function M.switch(port, given)
   if port.handlers then
     rpc_handlers.replace(port.handlers, given)
-    port:resume_calls()
+    port.suspension:finish()
   else
     local err = given.tls and node_tls.renew()
     if err then
@@ -116,6 +114,7 @@ function M.open(what, given, host, number, tls)
   if what == "serve" then
     port.handlers = {}
     port.server, port.callbacks = rpc_server.adopt(nil, port.handlers)
+    port.suspension = rpc_server.suspension(port.server, port.callbacks)
   end
   local listen = what == "bind" and require("lunode.udp").bind or tcp_server.listen ---@type function
   local object, err, code = listen(host, number, what == "bind" and M.forward(port) or tcp_options(port, tls))
@@ -169,42 +168,18 @@ function methods:set_tls(tls)
   watch_tls(self, tls)
 end
 
----Leaves the new calls of an RPC port unread, for the handlers of the next code.
----@param seconds number  at most
-function methods:postpone_calls(seconds)
-  if self.resumption then
-    self.resumption:again(seconds)
-  elseif self.server then
-    rpc_server.set_paused(self.server, true)
-    self.resumption = loop.timer(seconds, function()
-      self.resumption, self.resumed_at = nil, loop.now()
-      rpc_server.set_paused(self.server, false)
-    end)
-  end
-end
-
----Ends that wait, in a later callback.
-function methods:resume_calls()
-  if self.resumption then
-    self.resumption:again(0)
-  end
-end
-
----Whether an RPC handler is running.
+---Whether an RPC handler is running, or calls may be postponed.
 ---@return boolean?
-function methods:is_serving()
-  return self.server and self.server:is_busy()
-end
-
----The same, or postponed calls may be unread. They are read in the iteration after their wait.
----@return boolean
 function methods:is_busy()
-  return self:is_serving() or self.resumption ~= nil or self.resumed_at == loop.now()
+  return self.server and (self.server:is_busy() or self.suspension:is_active())
 end
 
 ---Stops accepting clients.
 function methods:stop()
   self.object:close()
+  if self.suspension then -- no other code takes this port over
+    self.suspension:finish()
+  end
 end
 M.stop = methods.stop
 

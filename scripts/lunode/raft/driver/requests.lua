@@ -15,7 +15,8 @@ local CHANGE_HANDS = 2 -- election timeouts in which a transfer must come to an 
 local BACK = 1000 -- milliseconds that a clock may be behind an earlier entry's without a word
 local MAX_WAITING, REQUEST = 16 << 20, 256 -- bytes of the proposals that a leader holds, and of the record of each
 local HEAD, MIN_SEED, MAX_SEED = core.HEAD, math.mininteger, math.maxinteger
-local OTHER_CODE = "the cluster does not run the release that made this proposal, so it was not applied; call again"
+local OTHER_CODE = "the cluster does not run the release that made this proposal, so it was not applied; the client "
+  .. "can call again"
 local pack = string.pack
 
 M.ENTRY = 64 -- bytes that an entry takes in the log beside what is proposed, at most
