@@ -132,7 +132,7 @@ it("a service's client leaves a member whose link is overloaded", function()
 end)
 
 describe("a service's client keeps the order of concurrent writes", function()
-  local function write_concurrently(size, slow_down)
+  local function write_concurrently(size, slow_down, read_timeout)
     local addresses = start(3)
     return select(2, run(function(require)
       local task, tasks = require "lunode.task", {}
@@ -145,6 +145,9 @@ describe("a service's client keeps the order of concurrent writes", function()
       for i = 1, 150 do
         tasks[i] = task.spawn(client.count, client, ("x"):rep(size))
         task.sleep(0.02)
+        if read_timeout and i > 60 then -- by now the client is moving
+          task.spawn(client.call, client, "export", { 1 }, { timeout = read_timeout })
+        end
       end
       for i, each in ipairs(tasks) do
         assert.equal(i, (each:join()))
@@ -158,6 +161,12 @@ describe("a service's client keeps the order of concurrent writes", function()
       world.net:between("client", name, { bandwidth = 200000 })
     end)
     assert(seconds < 10, seconds) -- that link would take 15 s
+  end)
+
+  it("beside calls with a shorter timeout", function()
+    write_concurrently(20000, function(name)
+      world.net:between("client", name, { bandwidth = 200000 })
+    end, 1)
   end)
 
   it("when all of its links are narrow", function()

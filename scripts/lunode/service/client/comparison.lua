@@ -22,6 +22,7 @@ local POLL = 0.005 -- seconds
 ---@field private deadline number  the latest of those calls
 ---@field private turnstile lunode.task.semaphore  a move holds it; then the calls that have waited pass it in order
 ---@field private drained lunode.task.event?  during a move
+---@field private destination integer?  of that move
 ---@field private due number
 ---@field private rest number
 ---@field private moved_at number
@@ -76,7 +77,7 @@ end
 local function move(self, from, to)
   self.turnstile:acquire()
   if self.in_flight > 0 then
-    self.drained = task.event()
+    self.drained, self.destination = task.event(), to
     -- Calls that hang until their deadline must not take the new ones with them.
     self.drained:wait(math.max(self.deadline - loop.clock(), 0) / 2)
     self.drained = nil
@@ -106,33 +107,30 @@ local function is_full(target)
   return connection and connection.full
 end
 
----Lets a move proceed without the calls in flight. After a failed call there is no order left to keep, and a call
----with a short timeout must not fail behind one with a long timeout.
+---Lets a move proceed without the calls in flight. After a failed call there is no order left to keep.
 function methods:end_wait()
   if self.drained then
     self.drained:resolve()
   end
 end
 
----Waits for the end of a move.
+---Waits for the end of a move, for up to half of the call's time. The calls in flight may wait for a commit, and not
+---for the link, so the call then goes ahead alone, and the others keep their order.
 ---@param ends number  the call's deadline
----@return boolean  false: the deadline has come first
+---@return integer? at  the member to ask; nil if the deadline has come first
 function methods:await_move(ends)
   if self.turnstile:available() > 0 then
-    return true
+    return self.target.at
   end
-  local left = math.max(ends - loop.clock(), 0)
-  -- The calls in flight may wait for a commit, and not for the link, so this call need not have waited behind them.
-  local _ <close> = loop.timer(left / 2, function() self:end_wait() end)
-  local permit <close> = self.turnstile:acquire(left)
-  if not permit then
-    return false
+  local permit <close> = self.turnstile:acquire(math.max(ends - loop.clock(), 0) / 2)
+  if not permit and self.drained then
+    return loop.clock() < ends and self.destination or nil
   end
   -- The calls that have waited come at once. A full send queue would refuse some, and their retries have no order.
   while is_full(self.target) and loop.clock() < ends do
     task.sleep(POLL)
   end
-  return loop.clock() < ends
+  return loop.clock() < ends and self.target.at or nil
 end
 
 ---A call begins that does not wait on purpose.
