@@ -43,6 +43,8 @@ end
 local ECHO = "on_read = function(conn, data) conn:write(data) end,"
 local WHOLE = [[on_read = function(_, data) assert(data:find "\n$", "half a line") end,]]
 local RAISES = 'on_writable = function() error "planted" end'
+local HISTORY = [[local h = require("lunode.sim.history").new { world = world }
+  h:ok(h:invoke("ann", "read", "x")) assert(h:check "register")]]
 local REQUIRED, CLUSTER = "streams = true", 'world:cluster("server.lua", 2)'
 -- In a seed, the script's errors do not count, so that only a stream run can fail.
 local ONLY_STREAMS = ' world.errors = world.net.stream_run and "raise" or "record"'
@@ -99,9 +101,10 @@ describe("a finding of a stream run", function()
     is_silent(spec(listen [[on_read = function(_, data) assert(not data:find "\n.") end]], { faults = faults }), 4)
   end)
 
-  it("fails beside explore if on_writable always raises, but not if a callback asserts a short write", function()
-    fails(spec(listen(ECHO .. RAISES), { faults = EXPLORE:format 'kinds = { "pause" }' }), "full")
-    warns(spec(listen(ECHO .. RAISES)), "write returns false")
+  it("fails beside a history if on_writable always raises, but not if a callback asserts a short write", function()
+    fails(spec(listen(ECHO .. RAISES), { faults = HISTORY }), "full")
+    warns(spec(listen(ECHO .. RAISES), { options = 'allow = { "" }', faults = EXPLORE:format 'kinds = { "pause" }' }),
+      "write returns false")
     warns(spec(listen(ECHO .. 'on_writable = function(conn) assert(conn:write "more") end')),
       "write returns false, and")
     warns(spec(listen [[on_writable = function() end,
@@ -110,7 +113,7 @@ describe("a finding of a stream run", function()
   end)
 
   it("is a warning if on_writable only does not expect the first replies to fill the queue", function()
-    local parts = { options = 'allow = { "" }', faults = EXPLORE:format 'kinds = { "pause" }' }
+    local parts = { faults = HISTORY }
     warns(spec(listen [[decoder = "line", on_connect = function(conn) conn:write "hello\n" end,
       on_message = function(conn, line) conn.data = line ~= "line 1" and {} or nil return line end,
       on_writable = function(conn) conn.data.is_full = false end]], parts), "write returns false")
@@ -202,7 +205,7 @@ describe("stream runs cover", function()
   end)
 
   it("self:listen, a member's own listener, and peers:write", function()
-    local parts = { start = CLUSTER, faults = EXPLORE:format 'kinds = { "pause" }' }
+    local parts = { start = CLUSTER, faults = HISTORY }
     fails(spec(member(("self:listen { %s }"):format(ECHO .. RAISES)), parts), "full")
     fails(spec(member(listen(ECHO .. RAISES)), parts), "full")
     local peers = "self.peers:listen { on_connect = function(id) self.peers:write(id, 1) end, %s }"

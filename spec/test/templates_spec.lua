@@ -65,8 +65,10 @@ describe("a property that needs the simulator", function()
     assert.not_matches("no seed reached", out)
   end)
 
-  it("skips a test whose body then fails, because that may rely on it, but not one with a violation", function()
+  it("skips a test whose own code then fails, because that may rely on it, but not one whose servers fail", function()
     kit.fails(SPEC:format("sim_it", 'error "no leader"'), "no leader", "0 passed, 0 failed, 1 skipped", { "--real" })
+    kit.fails(SPEC:format("sim_it", 'world:always("next", function() return false end) world:run(1)'), "is violated",
+      "0 passed, 0 failed, 1 skipped", { "--real" })
     kit.fails(SPEC:format("sim_it", [[local h = require("lunode.sim.history").new { world = world }
       h:ok(h:invoke("ann", "read", "x"), 1) assert(h:check "register")]]), "linearizable", "0 passed, 1 failed",
       { "--real" })

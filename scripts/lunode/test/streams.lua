@@ -52,10 +52,14 @@ local function has_on_writable_raised(failure)
   return run.form.spares_on_writable and run.has_on_writable_raised and failure.world.failures[1] ~= nil
 end
 
--- A correct `on_writable` need not expect that the short replies before a transfer fill the queue.
+-- A correct `on_writable` need not expect that a few short replies fill the queue, as before a transfer. But the
+-- traffic of a workload can fill it.
 local function does_on_writable_always_raise(trial, position)
-  local result = trial.attempt(stream_run.keep(position, MILD | stream_run.FORGIVING))
-  for _, has_returned in pairs(result.world.net.stream_run.has_returned) do -- in any order
+  local world = trial.attempt(stream_run.keep(position, MILD | stream_run.FORGIVING)).world
+  if world.counts.calls == 0 then
+    return false
+  end
+  for _, has_returned in pairs(world.net.stream_run.has_returned) do -- in any order
     if not has_returned then
       return true
     end
@@ -106,7 +110,7 @@ function M.run(trial, position)
   elseif is_confined then
     return finding, true
   elseif has_on_writable_raised(finding) then
-    return finding, trial.features.explore and does_on_writable_always_raise(trial, position)
+    return finding, does_on_writable_always_raise(trial, position)
   end
   local confined = is_permitted and find(trial, position, CONFINED) -- the finding may precede `explore`
   if confined then

@@ -4,6 +4,7 @@
 local channel = require "lunode.test.channel"
 local cleanup = require "lunode.test.cleanup"
 local clients = require "lunode.test.clients"
+local decide = require "lunode.sim.history.decide"
 local harness = require "lunode.test.harness"
 local options_of_run = require "lunode.test.options"
 local seeds = require "lunode.test.seeds"
@@ -16,6 +17,17 @@ local function new_world(options)
   local world = require("lunode.test.real.world").new(options)
   cleanup.add(function() world:close() end) -- for a body that calls `pending`
   return world
+end
+
+-- Any other failure may come from the spec's own code, which can rely on what a skipped property would have recorded.
+local function is_failure_of_servers(world)
+  local failure = world.failures[1]
+  for _, node in ipairs(failure and world.nodes or {}) do
+    if node.name == failure.node and node.host then
+      return true
+    end
+  end
+  return decide.counts.violated > 0
 end
 
 local function run_seed(self, name, seed, count)
@@ -35,8 +47,8 @@ local function run_seed(self, name, seed, count)
     harness.skip(world.refusal)
   end
   for subject, refusal in pairs(world.skipped or {}) do
-    if result.failed and not result.is_violation then
-      harness.skip(("%s; the body may rely on %s, and has failed without it: %s"):format(refusal, subject,
+    if result.failed and not is_failure_of_servers(world) then
+      harness.skip(("%s; the spec may rely on %s, and has failed without it: %s"):format(refusal, subject,
         assert(result.text):match "^[^\n]*"))
     elseif not (result.failed or clients.has_checked(world)) then
       harness.skip(refusal)
