@@ -234,30 +234,68 @@ describe("a call that has not started at a rollback", function()
     assert.equal(sent, counted)
   end
 
-  it("is cancelled after the time that its client has stayed", function()
-    local seen = {}
-    for _ = 1, 2 do
-      deploy_with [[function methods.wait(_, name, seconds)
-          require("lunode.task").sleep(seconds)
-          self.state[name] = true
-        end
-        function methods.seen() return { self.state.short, self.state.long or false } end]]
-    end
+  local function roll_back_until_hold()
     local command, runtime = begin_deploy(nil, "--rollback"), run.runtimes[members[3].node]
-    assert(world:run_until(function() return (runtime.releases.staged or {}).holds_until end))
+    assert(world:run_until(function()
+      local staged = runtime.releases.staged
+      return staged and staged.is_rollback and staged.holds_until
+    end))
+    return command
+  end
+
+  local WAITS = [[
+    function methods.wait(_, name, seconds)
+      if seconds then require("lunode.task").sleep(seconds) end
+      self.state[name] = (self.state[name] or 0) + 1
+    end
+    function methods.seen() return { short = self.state.short, long = self.state.long } end]]
+
+  -- Runs `before` in a task ahead of a rollback, and `during` while it stalls. Returns how often each wait has ended.
+  local function waits_that_end(during, before)
+    local peer, seen
+    deploy_with(WAITS)
+    deploy_with(WAITS)
+    task.spawn(function()
+      peer = rpc.peer "n3:7000"
+      return before and before(peer)
+    end)
+    local command = roll_back_until_hold()
     world:pause(command)
     task.spawn(function()
-      local peer <close> = rpc.peer "n3:7000"
-      peer:notify("wait", { "short", 0.2 })
-      peer:notify("wait", { "long", 0.4 })
-      task.sleep(0.3)
+      during(peer)
+      peer:close()
     end)
     world:run(1)
     world:resume(command)
     world:run(1)
     task.spawn(function() seen = rpc.peer "n3:7000":call "seen" end)
     world:run(1)
-    assert.same({ true, false }, seen)
+    return seen
+  end
+
+  it("is cancelled after the time that its client has stayed, if it is a notification", function()
+    assert.same({ short = 1 }, waits_that_end(function(peer)
+      peer:notify("wait", { "short", 0.2 })
+      peer:notify("wait", { "long", 0.4 })
+      task.sleep(0.3)
+    end))
+  end)
+
+  it("is cancelled at its first wait if it is a request whose client has left, as are those that run", function()
+    assert.same({ short = 1 }, waits_that_end(function(peer)
+      peer:call("wait", { "short" }, { callback = function() end })
+      peer:call("wait", { "long", 0.1 }, { callback = function() end })
+      task.sleep(0.3)
+    end, function(peer) peer:call("wait", { "long", 1 }) end))
+  end)
+
+  it("is kept beyond a full queue, also if its connection has a stream", function()
+    assert.same({ short = 1500 }, waits_that_end(function(peer)
+      for _ = 1, 1500 do
+        assert(peer:notify("wait", { "short" }))
+      end
+      task.sleep(1.5)
+    end, function(peer) peer:open("wait", { "long", 10 }) end))
   end)
 
   it("runs if it is a notification whose sender has left", function()
@@ -290,30 +328,29 @@ describe("a call that has not started at a rollback", function()
   end)
 
   -- Runs `interrupt` once the members hold writes, and then reads from the member that would switch last.
-  local function read_after(interrupt, timeout, count)
-    local command, outcomes = begin_deploy(nil, "--rollback"), {}
-    local runtime = run.runtimes[members[3].node]
-    assert(world:run_until(function()
-      local staged = runtime.releases.staged
-      return staged and staged.is_rollback and staged.holds_until
-    end))
-    interrupt(world, command)
+  local function read_after(interrupt, timeout, count, seconds)
+    local outcomes = {}
+    interrupt(world, roll_back_until_hold())
     task.spawn(function()
       local peer = rpc.peer("n3:7000", { timeout = timeout, max_in_flight = count })
       for _ = 1, count do
         peer:call("get", { "absent" }, { callback = function(_, err) outcomes[err and err.code or "read"] = true end })
       end
     end)
-    world:run(timeout + 0.1)
+    world:run(seconds or timeout + 0.1)
     return outcomes
   end
 
+  it("starts before it would time out, if the rollback stalls", function()
+    assert.same({ read = true }, read_after(world.pause, 0.5, 1))
+  end)
+
   it("waits for at most four seconds, if the rollback stalls", function()
-    assert.same({ read = true }, read_after(world.pause, 4.1, 1))
+    assert.same({ read = true }, read_after(world.pause, 60, 1, 4.1))
   end)
 
   it("runs at once, if the rollback is abandoned", function()
-    assert.same({ read = true }, read_after(world.kill, 0.2, 1))
+    assert.same({ read = true }, read_after(world.kill, 60, 1, 0.2))
   end)
 
   it("runs, if its client leaves while the rollback stalls", function()
@@ -342,11 +379,11 @@ describe("a call that has not started at a rollback", function()
     assert.same({ read = true }, read_after(function(_, command)
       world:pause(command)
       run.client:require("lunode.loop").timer(0.2, function() members[3].node:signal "TERM" end)
-    end, 1.5, 1))
+    end, 60, 1, 1.5))
   end)
 
   it("is answered, if more calls wait than the queue holds", function()
-    assert.same({ read = true }, read_after(world.pause, 4.2, 1100))
+    assert.same({ read = true }, read_after(world.pause, 60, 1100, 4.2))
   end)
 end)
 
