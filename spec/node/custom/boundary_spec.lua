@@ -255,6 +255,7 @@ describe("a deploy of a machine", function()
     run:ask("append", { members[2] }, " ")
     assert.equal(applied, driver_of(members[1]).applied)
     assert.matches("not committed.*restart it", run.runtimes[members[1].node].health:problem())
+    run.is_unfinished = true -- n1 still runs the withdrawn code, so its writes may fail
     assert.equal(0, run:deploy(run:new_app()))
     run:check()
   end)
