@@ -107,6 +107,7 @@ local function deploy(run, app)
   local files = app and apps.files(run.kind, app)
   if files then
     files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("self:serve", HANDLERS .. "%0")
+      :gsub("machine.forward =", ("machine.check_proposals = %s %%0"):format(not app.is_unchecked))
   end
   run.cluster.commands = run.cluster.commands // 3 * 3 + 3 -- so that it does not add --directory
   local command = run.cluster:command(words, files)
@@ -124,9 +125,10 @@ describe("a deploy without faults", function()
   for _, name in ipairs { "table machine", "snapshot machine", "store machine" } do
     sim_it("applies the writes of clients that leave: " .. name, common.options(2, 20), function(world)
       local run, releases = operators.start(world, histories.kind(name)), {}
+      local is_unchecked = run.random:chance(0.25) -- then the commands must stay the same
       for i = 1, 3 do
         releases[i] = run:new_app()
-        releases[i].dialects = { i, i - 1 }
+        releases[i].dialects, releases[i].is_unchecked = is_unchecked and { 0 } or { i, i - 1 }, is_unchecked
       end
       deploy(run, releases[1])
       deploy(run, releases[2])

@@ -39,6 +39,15 @@ local function deploy(app, ...)
   return output
 end
 
+local function roll_back_until_hold()
+  local command, runtime = begin_deploy(nil, "--rollback"), run.runtimes[members[3].node]
+  assert(world:run_until(function()
+    local staged = runtime.releases.staged
+    return staged and staged.is_rollback and staged.holds_until
+  end))
+  return command
+end
+
 -- Calls a handler on each member, which proposes after `fn` has run. Returns the outcomes.
 local function propose_across(fn)
   local outcomes = {}
@@ -134,6 +143,64 @@ describe("a proposal of replaced code", function()
   it("is applied after a rollback with --no-hold", function()
     deploy(run:new_app { weight = first.weight })
     assert.same(APPLIED, propose_across(function() deploy(nil, "--rollback", "--no-hold") end))
+  end)
+end)
+
+describe("a proposal of a machine with check_proposals = false", function()
+  local function files_of(app)
+    local files = apps.files(run.kind, app)
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("machine.forward =", "machine.check_proposals = false %0")
+    return files
+  end
+
+  -- Its commands are those of the first release, but its `apply` differs.
+  local function deploy_unchecked()
+    local code, output = finish(begin_deploy(files_of(run:new_app { weight = run.last % 3 })))
+    assert.equal(0, code, output)
+  end
+
+  for _, kind in ipairs { "table machine", "snapshot machine", "store machine" } do
+    it("is applied after a rollback, and after two deploys: " .. kind, function()
+      start(kind)
+      deploy_unchecked()
+      assert.same(APPLIED, propose_across(function() deploy(nil, "--rollback") end))
+      assert.same(REFUSED, propose_across(function() -- the option belongs to the code that proposes
+        deploy_unchecked()
+        deploy_unchecked()
+      end))
+      assert.same(APPLIED, propose_across(function()
+        deploy_unchecked()
+        deploy_unchecked()
+      end))
+      assert.not_matches("replicate ignores", members[1].node:output "stderr")
+    end)
+  end
+
+  it("is applied if its deploy is refused", function()
+    start()
+    local app, length = run:new_app { weight = 2 }, nil
+    members[3].env.OBJECTS_TO = tostring(app.number)
+    local command, releases = begin_deploy(files_of(app)), run.runtimes[members[1].node].releases
+    assert(world:run_until(function() return releases.staged and releases.staged.undo end))
+    world:pause(command)
+    run.client:require("lunode.task").spawn(function()
+      length = run.cluster:call(members[1], "append", "other", "x")
+    end)
+    world:run(0.1)
+    world:resume(command)
+    assert.equal(1, (finish(command)))
+    world:run(0.5)
+    assert.equal(1 + first.weight, length)
+  end)
+
+  it("does not make calls wait for a rollback", function()
+    start()
+    deploy_unchecked()
+    local label
+    world:pause(roll_back_until_hold())
+    run.client:require("lunode.task").spawn(function() label = run.cluster:call(members[3], "label") end)
+    world:run(0.1)
+    assert.equal("2 2", label)
   end)
 end)
 
@@ -234,15 +301,6 @@ describe("a call that has not started at a rollback", function()
     assert.equal(sent, counted)
   end
 
-  local function roll_back_until_hold()
-    local command, runtime = begin_deploy(nil, "--rollback"), run.runtimes[members[3].node]
-    assert(world:run_until(function()
-      local staged = runtime.releases.staged
-      return staged and staged.is_rollback and staged.holds_until
-    end))
-    return command
-  end
-
   local WAITS = [[
     function methods.wait(_, name, seconds)
       if seconds then require("lunode.task").sleep(seconds) end
@@ -267,7 +325,7 @@ describe("a call that has not started at a rollback", function()
     end)
     world:run(1)
     world:resume(command)
-    world:run(1)
+    world:run(1.5)
     task.spawn(function() seen = rpc.peer "n3:7000":call "seen" end)
     world:run(1)
     return seen
@@ -278,6 +336,15 @@ describe("a call that has not started at a rollback", function()
       peer:notify("wait", { "short", 0.2 })
       peer:notify("wait", { "long", 0.4 })
       task.sleep(0.3)
+    end))
+  end)
+
+  it("gets that time also if its client leaves just after the wait", function()
+    assert.same({ short = 1 }, waits_that_end(function(peer)
+      task.sleep(0.5)
+      peer:notify("wait", { "short", 0.4 })
+      peer:notify("wait", { "long", 0.9 })
+      task.sleep(0.7)
     end))
   end)
 

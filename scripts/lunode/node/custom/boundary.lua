@@ -182,7 +182,7 @@ end
 function methods:postpone_calls(staged)
   local name, logged = assert(staged.name), self.driver:config().release
   local is_rollback = not self:takes_earlier_commands(name, true) or logged and logged.predecessor == name
-  if not is_rollback or self.member:running() == name then
+  if not is_rollback or self.member:running() == name or self.replicated.given.check_proposals == false then
     return
   end
   for _, port in ipairs(rpc_ports(self)) do
