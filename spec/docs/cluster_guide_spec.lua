@@ -30,6 +30,9 @@ local function on_own_address(text)
   return (moved:gsub("%-%-no%-raw", "%0 -h " .. host))
 end
 
+-- Each member logs its clients' address only after the first election, for which a reader is too slow.
+local AWAIT_CLIENTS = [[until lunode cluster status | awk '$4 == "-" { exit 1 }'; do sleep 0.05; done]]
+
 -- Stands in for a Debian with the package: its directories are below the page's own, and units run as systemd would run
 -- them, but for the user and the sandbox.
 local DEBIAN = [[
@@ -70,6 +73,7 @@ for _, name in ipairs { "cluster", "production", "groups" } do
         script[#script + 1] = block.code .. ("printf '%s\\n'\n"):format("\\001")
       end
       local whole = (name == "production" and with_free_ports or on_own_address)(table.concat(script))
+      whole = whole:gsub("# any member accepts any command\n", "%0" .. AWAIT_CLIENTS .. "\n")
       local env = name == "production" and require("spec.support.sshd").start() or nil
       if name == "production" then
         local function below(code)
