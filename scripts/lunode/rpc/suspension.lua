@@ -36,12 +36,23 @@ local function linger(connection)
   end
 end
 
+-- When the first of the connection's calls was queued that wait now, or that have waited in the last suspension.
+local function postponed_since(self, connection)
+  if not self.timer then
+    return self.queued_at[connection]
+  end
+  local first = connection.queue.first
+  return first and first.queued_at
+end
+
 local function end_in_turn(self, conn, fn)
   local connection, now = wire.by_conn[conn], loop.clock()
-  local first = self.timer and connection.queue.first
-  local queued_at = first and first.queued_at or not self.timer and self.queued_at[connection]
-  local stay = queued_at and math.min(now - queued_at, MAX_STAY)
-  if not first and not (stay and now < self.resumes_at + stay) then
+  local since = postponed_since(self, connection)
+  if not since then
+    return fn()
+  end
+  local is_suspended, stay = self.timer ~= nil, math.min(now - since, MAX_STAY)
+  if not is_suspended and now >= self.resumes_at + stay then
     return fn()
   end
   local function finish()
@@ -49,7 +60,7 @@ local function end_in_turn(self, conn, fn)
     fn()
   end
   linger(connection)
-  if first then
+  if is_suspended then
     table.insert(self.ends, { stay = stay, finish = finish })
   else
     loop.timer(self.resumes_at + stay - now, finish)
