@@ -549,7 +549,7 @@ describe("the real kernel", function()
 
   it("refuses some addresses at once: that reaches on_connect as any other outcome", function()
     local codes = {}
-    tcp_client.connect("255.255.255.255", 9, {
+    tcp_client.connect("unix:/no/such", nil, {
       on_connect = expect(function(_, _, code)
         codes[1] = code
       end),
