@@ -9,7 +9,7 @@ local M = {}
 ---@alias bench.turns.life table<"own"|"twin"|"peer"|"other", number[]>
 
 ---@class bench.turns.result
----@field origin string  the versions of the programs
+---@field origin string  the sentence that names the measured version
 ---@field lives bench.turns.life[]
 ---@field seconds number?  that the measurement took
 
@@ -18,8 +18,10 @@ local STUDENT = { 12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23, 2
 
 local BEGIN, END = "<!-- begin: bench/run turns writes this -->\n", "<!-- end -->\n"
 
-M.HEADER = "| row | workload | lunode | peer | to the peer | to the other build | to itself |\n" .. ("|---"):rep(7)
-  .. "|\n"
+local RATIO_TITLES = { peer = "to the peer", other = "to the other build", twin = "to itself" }
+
+-- The manual describes one version, so it has no ratios to another build.
+local PUBLISHED_RATIOS = { "peer", "twin" }
 
 ---@param lives bench.turns.life[]  at least two
 ---@param figure integer
@@ -51,14 +53,28 @@ local function line(cells)
   return "| " .. table.concat(cells, " | ") .. " |\n"
 end
 
+---@param divisors string[]  the servers that lunode is compared with, one column each
+---@return string
+function M.header(divisors)
+  local cells = { "row", "workload", "lunode", "peer" }
+  for _, divisor in ipairs(divisors) do
+    table.insert(cells, RATIO_TITLES[divisor])
+  end
+  return line(cells) .. ("|---"):rep(#cells) .. "|\n"
+end
+
 ---@param row bench.turns.row
 ---@param result bench.turns.result
----@return string  its lines in the table under `HEADER`
-function M.lines(row, result)
+---@param divisors string[]  as for `header`
+---@return string  the row's lines in the table
+function M.lines(row, result, divisors)
   local lives = result.lives
   local function line_of(figure, title, cost)
-    return line { "`" .. row.name .. "`", title, cost, row.peer or "", ratio(lives, figure, "peer"),
-      ratio(lives, figure, "other"), ratio(lives, figure, "twin") }
+    local cells = { "`" .. row.name .. "`", title, cost, row.peer or "" }
+    for _, divisor in ipairs(divisors) do
+      table.insert(cells, ratio(lives, figure, divisor))
+    end
+    return line(cells)
   end
   local cost = estimate(lives, 1)
   local text = line_of(1, row.title, row.measures_memory and ("%.1f KiB"):format(cost / 1024)
@@ -81,10 +97,12 @@ end
 ---@param rows bench.turns.row[]
 ---@param results table<string, bench.turns.result>  by the name of the row
 function M.publish(rows, results)
-  local full, short, origins = M.HEADER, "| workload | compared with | ratio |\n|---|---|---|\n", ""
+  local full = M.header(PUBLISHED_RATIOS)
+  local short = "| workload | compared with | ratio |\n|---|---|---|\n"
+  local origins = ""
   for _, row in ipairs(rows) do
     local result = results[row.name]
-    full = full .. M.lines(row, result)
+    full = full .. M.lines(row, result, PUBLISHED_RATIOS)
     if row.peer and not row.measures_memory then
       short = short .. line { row.title, row.peer, ("%.2f"):format((estimate(result.lives, 1, "peer"))) }
     end

@@ -29,6 +29,7 @@ The rows are: %s
 
 local WARM_UP = 3 -- turns
 local SCRIPT_TIMEOUT = 600 -- seconds
+local PRINTED_RATIOS = { "peer", "other", "twin" }
 
 local function shuffled(list)
   local copy = {}
@@ -120,16 +121,10 @@ local function live_as_scripts(row, programs)
   return life
 end
 
-local function version_of(program)
-  return servers.run { program, "--version" }:match "[^\n]*"
-end
-
-local function origin_of(given)
-  local origin = ("- lunode: `%s`\n"):format(version_of(given["--binary"]))
-  if given["--beside"] then
-    origin = origin .. ("- The other build: `%s`\n"):format(version_of(given["--beside"]))
-  end
-  return origin
+local function origin_of(program)
+  local first_line = servers.run { program, "--version" }:match "[^\n]*"
+  local version = first_line:gsub(", commit .*", "")
+  return ("Measured with `%s`.\n"):format(version)
 end
 
 ---@return bench.turns.result
@@ -145,7 +140,7 @@ local function measure(row, given)
     local _ <close> = setmetatable({}, { __close = cleanup.end_test }) -- ends the processes, and removes their files
     lives[i] = live(row, programs)
   end
-  return { origin = origin_of(given), lives = lives }
+  return { origin = origin_of(given["--binary"]), lives = lives }
 end
 
 local function path_of(row, dir)
@@ -169,7 +164,7 @@ local function print_row(row, given)
       tmp.write(path_of(row, dir), assert(json.encode(result)))
     end
   end
-  io.stdout:write(figures.lines(row, result)):flush()
+  io.stdout:write(figures.lines(row, result, PRINTED_RATIOS)):flush()
 end
 
 local function publish(dir)
@@ -219,7 +214,7 @@ task.run(function()
   if given["--publish"] then
     assert(fs.make_directories(given["--publish"]))
   end
-  io.stdout:write(figures.HEADER)
+  io.stdout:write(figures.header(PRINTED_RATIOS))
   for _, row in ipairs(chosen) do
     local ok, err = pcall(print_row, row, given)
     if not ok then -- the other rows are still worth having
