@@ -1,5 +1,5 @@
 /* lunode.sim.process: creates simulated processes and runs the phases of their loops. Internal:
- * scripts/lunode/sim/loop.lua has its types, and decides when a loop runs. */
+ * scripts/lunode/sim/os/loop.lua has its types, and decides when a loop runs. */
 #include "sim_process.h"
 
 #include "heap.h"

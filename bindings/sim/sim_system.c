@@ -1,5 +1,5 @@
 /* The system calls of simulated processes (system.h). Each one converts its arguments and calls the
- * method of the same name in scripts/lunode/sim/system.lua. */
+ * method of the same name in scripts/lunode/sim/os/system.lua. */
 #include "sim_process.h"
 #include "tls.h"
 

@@ -1,5 +1,5 @@
 /* lunode.sim.store_core: opens the C store in a simulated world, and runs its events. Internal:
- * scripts/lunode/sim/store_host.lua has its types, and is the host that it calls. */
+ * scripts/lunode/sim/os/store_host.lua has its types, and is the host that it calls. */
 #include "store_simulator.h"
 
 #include "lua_loop.h"

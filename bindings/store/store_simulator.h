@@ -1,5 +1,5 @@
 /* Connects a simulated store (store_sim.h) to its host, an object of
- * scripts/lunode/sim/store_host.lua. */
+ * scripts/lunode/sim/os/store_host.lua. */
 #ifndef LUNODE_BINDINGS_STORE_SIMULATOR_H
 #define LUNODE_BINDINGS_STORE_SIMULATOR_H
 

@@ -1,4 +1,4 @@
--- Lets the simulator see the calls whose results vary. Outside of it, these functions do nothing: sim/library.lua has
+-- Lets the simulator see the calls whose results vary. Outside of it, these functions do nothing: sim/lua/library.lua has
 -- the implementation.
 
 local M = {}

@@ -1,7 +1,7 @@
 -- A member forgets a write that only it and the leader have, and then the leader fails. If it voted for the third
 -- member, the write would be lost everywhere.
 
-local directories = require "lunode.sim.directory"
+local directories = require "lunode.sim.os.directory"
 local rows = require "spec.guarantees.rows"
 local sorted = require "lunode.sorted"
 

@@ -1,7 +1,7 @@
 -- Damage to the Raft files of a simulated member, for either kind of state machine. Each function takes the member's
 -- disk, the driver's directory and a random number generator.
 
-local directories = require "lunode.sim.directory"
+local directories = require "lunode.sim.os.directory"
 local msgpack = require "lunode.msgpack"
 local sorted = require "lunode.sorted"
 

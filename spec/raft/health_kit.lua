@@ -3,7 +3,7 @@
 local keys = require "lunode.kv.keys"
 local kv_kit = require "spec.kv.cluster.kit"
 local service_kit = require "spec.service.kit"
-local sim_store = require "lunode.sim.store"
+local sim_store = require "lunode.sim.os.store"
 local simulated_groups = require "lunode.service.sim.groups"
 
 local M = {}

@@ -5,7 +5,7 @@ local keys = require "lunode.kv.keys"
 local kit = require "spec.raft.health_kit"
 local kv_kit = require "spec.kv.sim_kit"
 local service_kit = require "spec.service.kit"
-local sim_store = require "lunode.sim.store"
+local sim_store = require "lunode.sim.os.store"
 local transitions = require "lunode.groups.transitions"
 
 local ONCE = { seeds = 1, full = 10, world = { compare = false } }
@@ -325,7 +325,7 @@ end)
 describe("a member whose log cannot be read", function()
   -- Flips a bit of the payload in the log's only segment, until the result is called.
   local function damage_log(disk, payload)
-    local directories, journal = require "lunode.sim.directory", disk:find "data/log (log)"
+    local directories, journal = require "lunode.sim.os.directory", disk:find "data/log (log)"
     local _, inode = next(directories.view(journal).inodes)
     local bit = inode.id << 32 | assert(directories.read(inode, inode.used, 0):find(payload, 1, true)) - 1
     journal.corrupt[bit] = true

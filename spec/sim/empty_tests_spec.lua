@@ -378,7 +378,7 @@ describe("a workload", function()
 
   it("returns to every other key that has been idle for ten seconds", function()
     local world = { now = 0 }
-    local revisits = require("lunode.sim.workload_revisits").new(world, { "k1", "k2", "k3", "k4" })
+    local revisits = require("lunode.sim.workload.revisits").new(world, { "k1", "k2", "k3", "k4" })
     world.now = 9
     assert.equal("k4", revisits:redirect "k4")
     world.now = 10

@@ -95,7 +95,7 @@ it("a trace says what messages mean, where they are of a protocol that it knows"
 end)
 
 it("a trace tells which entries members send each other", function()
-  local decoded, msgpack = require "lunode.sim.decoded", require "lunode.msgpack"
+  local decoded, msgpack = require "lunode.sim.report.decoded", require "lunode.msgpack"
   local entries = { 1, 2, "a", 1, 2, "b", 1, 2, "c" }
   local append = { "message", { type = "append", prev_index = 11 }, entries, msgpack.null }
   assert.equal("append 12..14", decoded.text(msgpack.encode(append)))
@@ -145,11 +145,11 @@ end)
 
 describe("the description of a message", function()
   it("shows a null array, with which a blocking command times out", function()
-    assert.equal("= null", require("lunode.sim.decoded").text "*-1\r\n")
+    assert.equal("= null", require("lunode.sim.report.decoded").text "*-1\r\n")
   end)
 
   it("shows the fields of a table that is also a list", function()
     local bytes = require("lunode.msgpack").encode { "data", { "append", term = 2, commit = 0 } }
-    assert.equal('data {"append", commit=0, term=2}', require("lunode.sim.decoded").text(bytes))
+    assert.equal('data {"append", commit=0, term=2}', require("lunode.sim.report.decoded").text(bytes))
   end)
 end)

@@ -208,7 +208,7 @@ describe("a failure", function()
     local ok, err = pcall(world.run, world, 1)
     assert.is_false(ok)
     assert.matches("^node n, virtual time 2.000%d+ s: .*world_spec.lua:%d+: no way\nstack traceback:\n", err)
-    assert.not_matches("sim/loop.lua", err)
+    assert.not_matches("sim/os/loop.lua", err)
     assert.equal(1, node.exit_code)
     world:run(1) -- told once
   end)

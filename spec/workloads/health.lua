@@ -1,7 +1,7 @@
 -- Two properties that the workloads of kv, of services and of repair share: a cluster that reports healthy makes
 -- progress, and no repair removes the last copy of an acknowledged write.
 
-local sim_store = require "lunode.sim.store"
+local sim_store = require "lunode.sim.os.store"
 
 local M = {}
 

@@ -1,6 +1,6 @@
 -- Splits the bytes of a socket into messages, and describes them without their passwords, for `trace`.
 
-local decoded = require "lunode.sim.decoded"
+local decoded = require "lunode.sim.report.decoded"
 local forwarded = require "lunode.repl.forwarded"
 local inspect = require "lunode.repl.inspect"
 local masks = require "lunode.repl.masks"

@@ -5,7 +5,7 @@
 --
 -- Whatever nodes sent and printed reaches the page as data, never as markup: see `quote`.
 
-local decoded = require "lunode.sim.decoded"
+local decoded = require "lunode.sim.report.decoded"
 local controls = require "lunode.sim.html.controls"
 local drawing = require "lunode.sim.html.drawing"
 local model = require "lunode.sim.html.model"
@@ -13,7 +13,7 @@ local plots = require "lunode.sim.html.plots"
 local sorted = require "lunode.sorted"
 local style = require "lunode.sim.html.style"
 local suggest = require "lunode.options.suggest"
-local trail = require "lunode.sim.trail"
+local trail = require "lunode.sim.report.trail"
 
 local M = {}
 

@@ -1,15 +1,15 @@
 -- The methods with which a spec states what must hold in a world, and reacts to its events. They use no randomness and
 -- schedule nothing by themselves, so adding a property does not change a seed's run.
 
-local breaches = require "lunode.sim.breach"
-local decoded = require "lunode.sim.decoded"
+local breaches = require "lunode.sim.checks.breach"
+local decoded = require "lunode.sim.report.decoded"
 local effects = require "lunode.sim.effects"
 local fault_objects = require "lunode.sim.fault"
 local fields = require "lunode.sim.fields"
-local invariants = require "lunode.sim.invariant"
+local invariants = require "lunode.sim.checks.invariant"
 local kinds = require "lunode.sim.kinds"
-local marks = require "lunode.sim.marks"
-local oversights = require "lunode.sim.oversights"
+local marks = require "lunode.sim.lua.marks"
+local oversights = require "lunode.sim.checks.oversights"
 local sorted = require "lunode.sorted"
 local traces = require "lunode.sim.trace"
 local values = require "lunode.sim.history.values"

@@ -4,7 +4,7 @@
 -- A record is a table: t (virtual seconds), kind, node (a name; nil: the world), and what the kind has beside.
 
 local collections = require "lunode.collections"
-local decoded = require "lunode.sim.decoded"
+local decoded = require "lunode.sim.report.decoded"
 local fields = require "lunode.sim.fields"
 local hash = require "lunode.hash"
 local msgpack = require "lunode.msgpack"

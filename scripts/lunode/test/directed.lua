@@ -2,7 +2,7 @@
 -- has followed one, so it depends neither on what seeds draw nor on the number of other messages.
 
 local collections = require "lunode.collections"
-local decoded = require "lunode.sim.decoded"
+local decoded = require "lunode.sim.report.decoded"
 local explain = require "lunode.test.explain"
 local futures = require "lunode.sim.explore.futures"
 local kinds = require "lunode.sim.kinds"

@@ -4,7 +4,7 @@
 -- test only if the test cannot have ruled the condition out, because a spec may assume that a short write arrives
 -- whole.
 
-local errors = require "lunode.sim.errors"
+local errors = require "lunode.sim.lua.errors"
 local explain = require "lunode.test.explain"
 local kinds = require "lunode.sim.kinds.stream"
 local reads = require "lunode.test.stream_reads"

@@ -3,9 +3,9 @@
 local blame = require "lunode.blame"
 local decide = require "lunode.sim.history.decide"
 local effects = require "lunode.sim.effects"
-local errors = require "lunode.sim.errors"
+local errors = require "lunode.sim.lua.errors"
 local options_of_run = require "lunode.test.options"
-local oversights = require "lunode.sim.oversights"
+local oversights = require "lunode.sim.checks.oversights"
 
 local M = {}
 

@@ -5,7 +5,7 @@ local cluster_kit = require "spec.kv.cluster.kit"
 local keys = require "lunode.kv.keys"
 local kit = require "spec.kv.sim_kit"
 local reports = require "lunode.cli.cluster_report"
-local sim_store = require "lunode.sim.store"
+local sim_store = require "lunode.sim.os.store"
 
 -- Members with `state.is_old` support entries of format 4 only.
 local function prepare(state)

@@ -6,7 +6,7 @@ local reports = require "lunode.cli.cluster_report"
 local service = require "lunode.service"
 local service_kit = require "spec.service.kit"
 local sim = require "lunode.sim"
-local sim_store = require "lunode.sim.store"
+local sim_store = require "lunode.sim.os.store"
 
 local UNCOMPARED = { compare = false } -- members are to notice it themselves
 
@@ -333,7 +333,7 @@ describe("a simulated world", function()
 end)
 
 sim_it("a verification waits for members that take long to read a large table", { seeds = 1 }, function(world)
-  local cluster = world:cluster(require("spec.sim.machines_kit").script { kind = "table", start = [[
+  local cluster = world:cluster(require("spec.sim.checks.machines_kit").script { kind = "table", start = [[
     local snapshots, task = require "lunode.raft.repair.snapshot_rows", require "lunode.task"
     local read = snapshots.read
     function snapshots.read(state, decode, fn)

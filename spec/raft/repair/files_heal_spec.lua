@@ -1,6 +1,6 @@
 -- Damage to a member's log and metadata, in the simulator: nothing acknowledged is lost, and the member heals.
 
-local directories = require "lunode.sim.directory"
+local directories = require "lunode.sim.os.directory"
 local kit = require "spec.raft.health_kit"
 
 local SEEDS = { seeds = 1, full = 10, world = { compare = false } }

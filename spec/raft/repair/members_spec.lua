@@ -2,7 +2,7 @@
 
 local kit = require "spec.raft.health_kit"
 local service_kit = require "spec.service.kit"
-local sim_store = require "lunode.sim.store"
+local sim_store = require "lunode.sim.os.store"
 
 local ONCE = { seeds = 1, full = 10, world = { compare = false } }
 

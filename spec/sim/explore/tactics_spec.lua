@@ -1,6 +1,6 @@
 -- Calm seeds change the order of chosen messages, and their failures become directed tests.
 
-local decoded = require "lunode.sim.decoded"
+local decoded = require "lunode.sim.report.decoded"
 local kit = require "spec.test.kit"
 local msgpack = require "lunode.msgpack"
 local tmp = require "lunode.test.tmp"

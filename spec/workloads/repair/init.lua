@@ -7,7 +7,7 @@
 --
 -- At the end, no member may stay outdated while all others are healthy.
 
-local directories = require "lunode.sim.directory"
+local directories = require "lunode.sim.os.directory"
 local health = require "spec.workloads.health"
 local kit = require "spec.raft.health_kit"
 local sorted = require "lunode.sorted"

@@ -1,7 +1,7 @@
 -- Makes a Lua error in a scheduled call, an effect or `serve` fail a simulated run, as one in an operation does.
 -- Production only logs them, because it retries the work or keeps it as failed.
 
-local errors = require "lunode.sim.errors"
+local errors = require "lunode.sim.lua.errors"
 
 local M = {}
 

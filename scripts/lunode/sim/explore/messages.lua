@@ -2,7 +2,7 @@
 -- leader is the node that has last broadcast the kind of message that is broadcast most often. If no node leads in that
 -- way, as when followers pull, it is the node that gives a frequent kind of answer to all the others.
 
-local decoded = require "lunode.sim.decoded"
+local decoded = require "lunode.sim.report.decoded"
 local hash = require "lunode.hash"
 local sorted = require "lunode.sorted"
 

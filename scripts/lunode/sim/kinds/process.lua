@@ -1,7 +1,7 @@
 -- The faults of processes and clocks. lunode.sim.kinds describes the fields of a record.
 
 local targets = require "lunode.sim.kinds.targets"
-local workers = require "lunode.sim.workers"
+local workers = require "lunode.sim.os.workers"
 
 local each, one = targets.each, targets.one
 

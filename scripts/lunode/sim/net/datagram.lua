@@ -1,7 +1,7 @@
 -- The kernel's side of a simulated UDP socket: its port, its receive buffer, and the path of its datagrams over the
 -- links.
 
-local decoded = require "lunode.sim.decoded"
+local decoded = require "lunode.sim.report.decoded"
 local effects = require "lunode.sim.effects"
 local poll = require "lunode.sim.net.poll"
 

@@ -1,0 +1,290 @@
+-- The globals of a node's code: Lua's own, without what would make a run depend on anything but the seed. What can be
+-- made deterministic is; the rest raises, and names the door to use instead. Modules are loaded anew for each life of
+-- a node.
+
+local c_modules = require "lunode.sim.lua.c_modules"
+local code = require "lunode.sim.code"
+local collections = require "lunode.collections"
+local errors = require "lunode.sim.lua.errors"
+local libraries = require "lunode.sim.lua.library"
+local marks = require "lunode.sim.lua.marks"
+local order = require "lunode.sim.lua.order"
+local output = require "lunode.sim.lua.output"
+local text_file = require "lunode.text_file"
+local watchdog = require "lunode.watchdog"
+
+local real_require = require -- while a world runs, the one in the globals leads to the nodes
+
+local M = {}
+
+-- What to use instead.
+local REMEDIES = {
+  os = {
+    getenv = "the node's option env, as in world:node(name, script, args, { env = { NAME = \"value\" } })",
+    default = "a simulated module: lunode.loop, lunode.tcp_client, lunode.tcp_server, lunode.udp, lunode.log, "
+      .. "lunode.store",
+  },
+  io = { default = "lunode.store for data, print or io.write for output" },
+  debug = { default = "debug.traceback and debug.getinfo, which a node has" },
+  package = { default = "require" },
+}
+
+local function forbid(node, library, name)
+  local remedies = REMEDIES[library]
+  local remedy = remedies[name] or remedies.default
+  return function()
+    error(("%s: %s.%s is not available in the simulated world; use %s"):format(node:where(), library, name, remedy), 2)
+  end
+end
+
+-- A library whose missing functions say why they are.
+local function guard(node, library, present)
+  return setmetatable(present, {
+    __index = function(_, name)
+      if REMEDIES[library][name] or (_ENV[library] or {})[name] ~= nil then
+        return forbid(node, library, name)
+      end
+    end,
+  })
+end
+
+-- ---------------------------------------------------------------- libraries
+
+local function os_library(node)
+  local env = node.options.env
+  return guard(node, "os", collections.merge(libraries.clock(node), {
+    setlocale = function(locale, category)
+      locale = locale ~= nil and errors.check_string(locale, 1, "setlocale") or "C"
+      local _ = os.setlocale(nil, category) -- raises for an unknown category
+      return (locale == "" or locale == "C" or locale == "POSIX") and "C" or nil
+    end,
+    getenv = env and function(name)
+      return env[errors.check_string(name, 1, "getenv")]
+    end,
+    exit = function(status)
+      if status == nil or type(status) == "boolean" then
+        status = status == false and 1 or 0
+      end
+      node:exit(errors.check_integer(status, 1, "exit") & 0xFF)
+    end,
+  }))
+end
+
+local STRINGS = getmetatable ""
+
+-- Libraries remove the hook and the metatable of strings while they load data, and emulate setfenv with upvalues.
+local function debug_library(node, orders)
+  local library = { traceback = errors.traceback, gethook = function() return nil end }
+  for _, name in ipairs { "getinfo", "getmetatable", "getupvalue", "setupvalue", "upvaluejoin" } do
+    library[name] = debug[name]
+  end
+  function library.sethook(first, second)
+    local hook = first
+    if type(first) == "thread" then
+      hook = second
+    end
+    if hook ~= nil then
+      return forbid(node, "debug", "sethook")()
+    end
+  end
+  function library.setmetatable(...)
+    local object, meta = ...
+    if type(object) == "string" and (meta == nil or meta == STRINGS) then
+      return debug.setmetatable(object, meta)
+    elseif type(object) ~= "table" then -- all nodes share the metatables of the other types
+      return forbid(node, "debug", "setmetatable")()
+    elseif select("#", ...) < 2 or meta ~= nil and type(meta) ~= "table" then
+      error(("bad argument #2 to 'setmetatable' (nil or table expected, got %s)"):format(type(meta)), 2)
+    end
+    return orders.setmetatable(debug.setmetatable(object, nil), meta)
+  end
+  return guard(node, "debug", library)
+end
+
+local function coroutine_library(world, orders)
+  local library = collections.merge({}, coroutine)
+  library.create = function(fn)
+    return orders:take(world:add_thread(coroutine.create(fn)))
+  end
+  library.resume, library.wrap, library.close = watchdog.resume, watchdog.wrap, watchdog.close
+  if world.on_thread then -- a debugger has to know these coroutines too
+    function library.wrap(fn)
+      local wrapped = watchdog.wrap(fn)
+      world:add_thread(select(2, debug.getupvalue(wrapped, 1)))
+      return wrapped
+    end
+  end
+  return library
+end
+
+local COLLECTOR = { -- what each option returns; nothing of it may depend on how full the memory is
+  collect = 0, count = 0.0, step = true, stop = 0, restart = 0, isrunning = true, incremental = "incremental",
+  generational = "incremental", setpause = 200, setstepmul = 100,
+}
+
+local function collectgarbage_function(option)
+  option = option == nil and "collect" or errors.check_string(option, 1, "collectgarbage")
+  local result = COLLECTOR[option]
+  if result == nil then
+    error(("bad argument #1 to 'collectgarbage' (invalid option '%s')"):format(tostring(option)), 2)
+  end
+  return result
+end
+
+-- ---------------------------------------------------------------- modules
+
+-- luassert tries a C module while it loads, only to colour its messages.
+local function is_loading_luassert()
+  local level, frame = 2, debug.getinfo(2, "S")
+  while frame and not (frame.what == "main" and frame.source:find("/luassert/", 1, true)) do
+    level, frame = level + 1, debug.getinfo(level + 1, "S")
+  end
+  return frame ~= nil
+end
+
+-- Loads a script into the environment; C modules of others could reach anywhere.
+local function search(node, environment, library, name)
+  if type(library.path) ~= "string" then
+    error("'package.path' must be a string", 3)
+  end
+  local path, err = code.find(name, library.path)
+  if not path and (code.is_native(name) or package.searchpath(name, library.cpath)) then
+    if not is_loading_luassert() then -- the script may catch the error
+      node.world.warnings["C module " .. name] = ("node %s was refused the C module '%s', which a real node loads; "
+        .. "if it does no I/O, allow it with the node's option pure"):format(node.name, name)
+    end
+    error(("%s: module '%s' is written in C and could bypass the simulation; if it does no I/O, "
+      .. "allow it with the node's option pure"):format(node:where(), name), 3)
+  elseif not path then
+    error(("node %s: module '%s' not found:%s"):format(node.name, name, err:gsub("^%s*", "\n\t")), 3)
+  end
+  if type(node.source) == "string" then -- a function is the spec's own code
+    text_file.check_module(name, library.path, path)
+  end
+  local chunk
+  chunk, err = code.load(path, environment)
+  if not chunk then
+    error(("node %s: error loading module '%s' from file '%s':\n\t%s"):format(node.name, name, path, err), 3)
+  end
+  return chunk, path
+end
+
+-- Where the real `require` calls a module, Lua cannot suspend it: what waits while it is loaded fails there.
+local function run_chunk(chunk, name, path)
+  local value
+  string.gsub("", "", function()
+    value = chunk(name, path)
+  end)
+  return value
+end
+
+local function add_require(node, environment, doors)
+  local loaded, preload, traverse = { _G = environment }, {}, environment.pairs
+  for _, name in ipairs { "string", "table", "math", "os", "io", "coroutine", "utf8", "debug" } do
+    loaded[name] = environment[name]
+  end
+  local library = guard(node, "package", { loaded = loaded, preload = preload, path = package.path, cpath = "",
+    config = package.config, searchpath = package.searchpath })
+  environment.package, loaded.package = library, library
+
+  local pure = collections.set_of(node.options.pure or {}) -- its creator vouches for these
+
+  local function keep(name, value, ...)
+    if value ~= nil then
+      loaded[name] = value
+    elseif loaded[name] == nil then
+      loaded[name] = true
+    end
+    for _, listener in ipairs(node.world.load_listeners) do
+      loaded[name] = listener(node, name, loaded[name]) or loaded[name]
+    end
+    return loaded[name], ...
+  end
+
+  function environment.require(name)
+    name = loaded[name] and name or errors.check_string(name, 1, "require")
+    if loaded[name] then
+      return loaded[name]
+    elseif preload[name] then
+      return keep(name, preload[name](name, ":preload:"), ":preload:")
+    elseif doors[name] then
+      return keep(name, doors[name]())
+    elseif code.PURE[name] then
+      return keep(name, real_require(name))
+    elseif pure[name] or c_modules.ALLOWED[name] and not code.find(name, library.path) then
+      return keep(name, c_modules.require(node, name, library.cpath, traverse))
+    elseif code.is_for_tests(name) or name:find("^lunode%.cli") then
+      error(("node %s: a node cannot require '%s': it is for the code that runs the simulation"):format(node.name,
+        name), 2)
+    end
+    local lent = loaded["lunode.node.code.loader"] and loaded["lunode.node.code.loader"].lend(name)
+    if lent then
+      return keep(name, run_chunk(lent, name))
+    end
+    local chunk, path = search(node, environment, library, name)
+    return keep(name, run_chunk(chunk, name, path), path)
+  end
+  return environment.require
+end
+
+-- ---------------------------------------------------------------- the environment
+
+---The globals of one life of a node.
+---@param node lunode.sim.node
+---@param doors table<string, fun(): table>  what `require` gives for the modules that are simulated
+---@param globals? table  further ones
+---@return table environment
+function M.new(node, doors, globals)
+  local orders = order.new(node)
+  local environment = {
+    _VERSION = _VERSION, assert = assert, error = error, getmetatable = getmetatable, ipairs = ipairs,
+    rawequal = rawequal, rawget = rawget, rawlen = rawlen, rawset = rawset, select = select, tonumber = tonumber,
+    type = type, utf8 = collections.merge({}, utf8),
+    pcall = errors.pcall, xpcall = errors.xpcall, collectgarbage = collectgarbage_function,
+    pairs = orders.pairs, next = orders.next, setmetatable = orders.setmetatable, tostring = orders.tostring,
+    string = orders.string, table = orders.table,
+    coroutine = coroutine_library(node.world, orders), math = libraries.math(node), os = os_library(node),
+    debug = debug_library(node, orders),
+  }
+  environment._G = environment
+  node.lent_random = environment.math.random
+  output.add(node, environment, orders, function(name)
+    return forbid(node, "io", name)
+  end)
+  function environment.load(chunk, name, mode, ...)
+    if select("#", ...) > 0 then
+      local is_script = type(chunk) == "string" and mode == "t" and tostring(name):find "^@"
+        and environment.package.loaded["lunode.node.custom.member"]
+      local marked = is_script and marks.load(node.world, chunk, name, (...))
+      if marked then
+        return marked
+      end
+      return load(chunk, name, mode, (...))
+    end
+    return load(chunk, name, mode, environment)
+  end
+  function environment.loadfile(path, mode, ...) -- the node's own file, or else the project's, as `require` reads it
+    if path == nil then
+      return forbid(node, "io", "stdin")()
+    end
+    path = errors.check_string(path, 1, "loadfile")
+    mode = mode ~= nil and errors.check_string(mode, 2, "loadfile") or nil
+    local files = node.disk.files or node.options.files or {}
+    local text, err = files[path], nil
+    if not text then
+      text, err = text_file.read_raw(path)
+    end
+    if not text then
+      return nil, "cannot open " .. err
+    end
+    return text_file.compile(text, path, mode, select("#", ...) == 0 and environment or ...)
+  end
+  function environment.dofile(path)
+    local chunk, err = environment.loadfile(path ~= nil and errors.check_string(path, 1, "dofile") or nil)
+    return (chunk or error(err, 0))()
+  end
+  add_require(node, environment, doors)
+  return collections.merge(environment, globals), orders
+end
+
+return M

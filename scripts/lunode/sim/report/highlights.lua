@@ -1,0 +1,250 @@
+-- Chooses the few events for the short form of a report. Several queues, each with its most telling event first, take
+-- turns until the lines are used up, so that no kind of event crowds out the others. See also lunode.sim.report.trail.
+
+local decoded = require "lunode.sim.report.decoded"
+local fields = require "lunode.sim.fields"
+local traces = require "lunode.sim.trace"
+local trail = require "lunode.sim.report.trail"
+
+local M = {}
+
+local MAX_EVENTS = 50
+local RECENT = 5000 -- events at the end of a run, of which the latest are shown
+local FEW = 24 -- events with a value; more of them are likely to be about a key or a small number
+local WIDTH = 150 -- bytes of an event, without the remarks on it
+local CONNECTION = fields.set "accept close connect refused"
+local OUTPUT = fields.set "error print stderr"
+
+---A record that a transcript points at.
+---@class lunode.sim.marker
+---@field record lunode.sim.record
+---@field subject string
+
+---@param violation lunode.sim.violation
+---@return lunode.sim.marker?
+function M.marker_of(violation)
+  local subject = violation.witness and "the write" or "the violation"
+  return violation.record and { record = violation.record, subject = subject }
+end
+
+---@param marker lunode.sim.marker
+---@return string
+function M.marker_line(marker)
+  return "   ^^^^^^^^^  " .. marker.subject
+end
+
+-- ---------------------------------------------------------------- queues
+
+local function reversed(events)
+  local list = {}
+  for i = #events, 1, -1 do
+    list[#list + 1] = events[i]
+  end
+  return list
+end
+
+local function between(events, from, to)
+  return trail.select(events, function(event) return event.record.t >= from and event.record.t <= to end)
+end
+
+local function with_record(events, record)
+  return trail.select(events, function(event) return record and traces.is_same(event.record, record) end)
+end
+
+-- The list of faults has the others.
+local function of_processes(events)
+  return trail.select(events, function(event) return trail.NODE_EVENTS[event.record.kind] and event.record.t > 0 end)
+end
+
+-- The error has the frames of a traceback. Of an election only the winner matters, and the faults explain lost links.
+local function is_routine(line)
+  local role = line:match "^info: .* role=(%S+) term=" or line:match "^info: raft: %S+ is (%S+) in term"
+  return (role or "leader") ~= "leader" or line:find "^%a+: peers: " or line:find "^\t" or line == "stack traceback:"
+end
+
+-- lunode's own messages are most of a transcript.
+local function is_telling(event)
+  local record = event.record
+  if record.data then
+    return not (record.conn and decoded.is_internal(record.data))
+  elseif OUTPUT[record.kind] then
+    return not is_routine(record.text)
+  end
+  return not (record.id or CONNECTION[record.kind] or record.kind == "fault")
+end
+
+local function telling(events)
+  return trail.select(events, is_telling)
+end
+
+local function of_output(events)
+  return trail.select(events, function(event) return OUTPUT[event.record.kind] and is_telling(event) end)
+end
+
+-- The request of an operation names the member that has answered it.
+local function request_of(op, of_key)
+  local client = tostring(op.process):gsub("/%d+$", ""):gsub("%.%d+$", "")
+  for _, event in ipairs(between(of_key, op.called_at, op.returned_at or math.huge)) do
+    if event.record.from == client then
+      return event
+    end
+  end
+end
+
+-- A prompt reply is shown on the line of its request.
+local function line_owners(event)
+  local is_slow = event.sent_at and event.record.t - event.sent_at > trail.SLOW
+  if event.requests and not (event.is_request or is_slow) then
+    return event.requests
+  end
+  return { event }
+end
+
+-- Returns the events in the order of their importance. A queue that is listed twice gets two turns.
+local function rank(required, queues)
+  local ranked, is_ranked, positions = {}, {}, {}
+  local function take(event)
+    ranked[#ranked + 1], is_ranked[event] = not is_ranked[event] and event or nil, true
+  end
+  local function take_next(queue)
+    local before = #ranked
+    while #ranked == before and (positions[queue] or 0) < #queue do
+      positions[queue] = (positions[queue] or 0) + 1
+      for _, owner in ipairs(line_owners(queue[positions[queue]])) do
+        take(owner)
+      end
+    end
+  end
+  for _, event in ipairs(required) do
+    take(event)
+  end
+  for _ = 1, MAX_EVENTS do
+    for _, queue in ipairs(queues) do
+      take_next(queue)
+    end
+  end
+  return ranked
+end
+
+-- ---------------------------------------------------------------- text
+
+local function compact(line)
+  line = decoded.without_upkeep(line:match "^[^\n]*")
+  line = line:gsub("( #%d+) %d+ B", "%1", 1):gsub("( #%d+) %[conn %d+%]", "%1", 1)
+  if #line <= WIDTH then
+    return line
+  end
+  return line:sub(1, WIDTH):gsub("[\xC0-\xFF][\x80-\xBF]*$", "") .. " …"
+end
+
+---@param world table
+---@param events lunode.sim.trail.event[]
+---@param title string
+---@param marker lunode.sim.marker?
+---@param required lunode.sim.trail.event[]  besides the marked one
+---@param queues lunode.sim.trail.event[][]
+---@return lunode.test.layout.summary?
+local function summary(world, events, title, marker, required, queues)
+  local position = {}
+  for i, event in ipairs(events) do
+    position[event], event.is_shown = i, true
+  end
+  trail.link_replies(world, events)
+  local marked = marker and with_record(events, marker.record)[1]
+  if marked then
+    table.insert(required, 1, marked)
+  end
+  local ranked = rank(required, queues)
+  if not ranked[1] then
+    return nil
+  end
+  return function(count)
+    local has_marker = marked and count > 2
+    local shown = table.move(ranked, 1, math.min(#ranked, count - (has_marker and 2 or 1)), 1, {})
+    table.sort(shown, function(a, b) return position[a] < position[b] end)
+    local records, lines = {}, { title }
+    for i, event in ipairs(shown) do
+      records[i] = event.record
+    end
+    for i, line in ipairs(traces.lines(records, 1, #records)) do
+      lines[#lines + 1] = compact(line) .. trail.remarks(shown[i], events[#events].record.t)
+      if marker and has_marker and shown[i] == marked then
+        lines[#lines + 1] = M.marker_line(marker)
+      end
+    end
+    return lines
+  end
+end
+
+-- ---------------------------------------------------------------- sections
+
+-- Returns a queue for each end of the events that carried a value, and the values that were found.
+local function carriers_of(world, events, reason)
+  local _, found, lists = trail.with_values(telling(events), trail.needles_of(world, reason))
+  local queues = {}
+  for _, list in ipairs(lists) do
+    table.insert(queues, reversed(list))
+    queues[#queues + 1] = #list <= FEW and list or nil
+  end
+  return queues, found
+end
+
+---The last events of a run, or those up to a time, and those that carried the values in a property's reason.
+---@param world table
+---@param marker lunode.sim.marker?
+---@param ends? number
+---@param reason? any
+---@return lunode.test.layout.summary?
+function M.of_end(world, marker, ends, reason)
+  local events = trail.events_of(world:records(), ends or math.huge)
+  local recent = table.move(events, math.max(1, #events - RECENT + 1), #events, 1, {})
+  local latest = trail.select(recent, function(event) return event.record.kind ~= "invoke" and is_telling(event) end)
+  latest = trail.without_repeats(world, reversed(latest), math.huge)
+  local queues, found = carriers_of(world, events, reason)
+  local title = "some of the last events:"
+  if found[1] then
+    title = ("some of the last events, and of those that carried %s:"):format(table.concat(found, " or "))
+  else
+    queues = { latest, latest }
+  end
+  for _, queue in ipairs {
+    latest, latest, reversed(of_processes(events)), reversed(of_output(events)),
+    reversed(telling(trail.rare_messages(world, recent))),
+  } do
+    table.insert(queues, queue)
+  end
+  return summary(world, events, title, marker, {}, queues)
+end
+
+---The events that have led to a history's violation. REQUIRES: `world.violation` is set.
+---@param world table
+---@return lunode.test.layout.summary?
+function M.of_violation(world)
+  local violation = world.violation ---@type lunode.sim.violation
+  local events = trail.events_of(world:records(), violation.ends)
+  local leads = trail.leads_of(world, events)
+  if not leads then
+    return M.of_end(world, M.marker_of(violation), violation.at)
+  end
+  local began, ended = violation.op.called_at, violation.at
+  for _, carrier in ipairs(leads.of_value[1] and leads.of_value or leads.of_key) do
+    began, ended = math.min(began, carrier.record.t), math.max(ended, carrier.record.t)
+  end
+  ended = violation.witness and violation.ends or ended
+  local of_key, required = telling(leads.of_key), with_record(events, violation.witness)
+  required[#required + 1] = request_of(violation.op, of_key)
+  local before = reversed(between(of_key, 0, violation.at))
+  local after = between(of_key, violation.at, violation.ends) -- a write is lost after it has returned
+  local queues = { before, violation.witness and after or before }
+  for _, carriers in ipairs(leads.by_value) do
+    table.insert(queues, telling(carriers))
+    required[#required + 1] = trail.select(carriers, function(event) return event.record.kind == "ok" end)[1]
+  end
+  local span = between(events, began, ended)
+  table.insert(queues, reversed(of_processes(between(events, 0, ended))))
+  table.insert(queues, reversed(of_output(span)))
+  table.insert(queues, reversed(telling(trail.rare_messages(world, span))))
+  return summary(world, events, ("some of %s:"):format(leads.title), M.marker_of(violation), required, queues)
+end
+
+return M

@@ -1,0 +1,31 @@
+-- The spec of the guide finds each wrong machine of machines_kit.lua, and accepts the right ones.
+local kit = require "spec.sim.checks.machines_kit"
+local sim = require "lunode.sim"
+local sorted = require "lunode.sorted"
+
+local function explore(world, path)
+  local workload = world:cluster(path, 3):workload "register"
+  world:explore { duration = 5 }
+  workload:check()
+end
+
+for _, name in ipairs(sorted.keys(kit.WRONG)) do
+  it("finds " .. name, function()
+    local path, reports = kit.script(kit.WRONG[name]), {}
+    for seed = 1, 20 do
+      local world = sim.new { seed = seed }
+      local report = select(2, pcall(explore, world, path)) or select(2, next(world.warnings))
+      if report and report:find(kit.WRONG[name][1]) then
+        return
+      end
+      reports[#reports + 1] = report
+    end
+    error("it was not reported as expected: " .. table.concat(reports, "\n"))
+  end)
+end
+
+for _, name in ipairs(sorted.keys(kit.RIGHT)) do
+  sim_it("accepts " .. name, { seeds = 4, strict = true }, function(world)
+    explore(world, kit.script(kit.RIGHT[name]))
+  end)
+end
