@@ -84,7 +84,7 @@ function M.prompt(script, options)
   local names = { "event", "keep", "members", "seed", "test" }
   require("lunode.options.suggest").check("test.prompt", options or {}, names, 2)
   if script == nil and options == nil then
-    return require("lunode.test.saved_prompt").globals()
+    return require("lunode.test.saved.prompt").globals()
   end
   ---@cast script string
   local backend = require("lunode.test.cluster_prompt").open(script, options or {}, function() end)

@@ -119,7 +119,7 @@ function M.main(words)
   budget.set(nil, true)
   local session, peers = new_session(options.json)
   if not options.sim then
-    require("lunode.test.saved_prompt").record(session, options.files)
+    require("lunode.test.saved.prompt").record(session, options.files)
   end
   local code = task.run(function()
     local backend = not options.sim and session or open_simulation(options)

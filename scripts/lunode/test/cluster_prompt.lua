@@ -2,7 +2,7 @@
 
 local collections = require "lunode.collections"
 local debugger = require "lunode.repl.debugger"
-local saved_sessions = require "lunode.test.saved_session"
+local saved_sessions = require "lunode.test.saved.session"
 local sim = require "lunode.sim"
 local text_file = require "lunode.text_file"
 local timelines = require "lunode.repl.timeline"

@@ -8,7 +8,7 @@ local explain = require "lunode.test.explain"
 local harness = require "lunode.test.harness"
 local options_of_run = require "lunode.test.options"
 local prompts = require "lunode.repl.prompt"
-local saved_sessions = require "lunode.test.saved_session"
+local saved_sessions = require "lunode.test.saved.session"
 local timelines = require "lunode.repl.timeline"
 
 local M = {}

@@ -12,12 +12,12 @@ local blame = require "lunode.blame"
 local body = require "lunode.test.body"
 local channel = require "lunode.test.channel"
 local cleanup = require "lunode.test.cleanup"
-local clients = require "lunode.test.clients"
+local clients = require "lunode.test.seeds.clients"
 local code = require "lunode.sim.code"
 local collections = require "lunode.collections"
 local decide = require "lunode.sim.history.decide"
 local diff = require "lunode.test.diff"
-local directed = require "lunode.test.directed"
+local directed = require "lunode.test.seeds.directed"
 local effects = require "lunode.sim.effects"
 local endpoints = require "lunode.sim.endpoints"
 local errors = require "lunode.sim.lua.errors"
@@ -30,12 +30,12 @@ local msgpack = require "lunode.msgpack"
 local options_of_run = require "lunode.test.options"
 local plain = require "lunode.sim.explore.plain"
 local properties = require "lunode.sim.properties"
-local simplify = require "lunode.test.simplify"
+local simplify = require "lunode.test.seeds.simplify"
 local stream_kinds = require "lunode.sim.kinds.stream"
 local stream_run = require "lunode.sim.net.stream_run"
-local streams = require "lunode.test.streams"
-local strictness = require "lunode.test.strictness"
-local tallies = require "lunode.test.tally"
+local streams = require "lunode.test.seeds.streams"
+local strictness = require "lunode.test.seeds.strictness"
+local tallies = require "lunode.test.seeds.tally"
 local text_file = require "lunode.text_file"
 local tmp = require "lunode.test.tmp"
 local tracebacks = require "lunode.traceback"
@@ -574,7 +574,7 @@ local function run_plain_runs(self, name)
   end
 end
 
--- Runs this process's part of a search: see lunode.test.search.
+-- Runs this process's part of a search: see lunode.test.runner.search.
 local function search(self, name, share)
   local seed_at, count = seeds_of(self)
   local ends = loop.time() + share.slice
@@ -661,7 +661,7 @@ function M.it(name, options, fn)
   local self = {
     options = options, fn = fn, is_used = false, tally = tallies.new(),
     index = 0, -- of the current seed
-    features = {}, -- that the seeds have used: see lunode.test.streams
+    features = {}, -- that the seeds have used: see lunode.test.seeds.streams
     is_search = is_search, choose_futures = is_search and futures.chooser(), has_plain_runs = is_search,
   }
   local file = options_of_run.repl and defining_file() or ""

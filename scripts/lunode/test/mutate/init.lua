@@ -1,14 +1,14 @@
 -- `lunode test --mutate`: runs the specs once to learn which tests reach which lines, then runs each mutant against the
 -- tests that reach its line, and lists the mutants that pass.
 
-local bytecode = require "lunode.test.bytecode"
+local bytecode = require "lunode.test.runner.bytecode"
 local collections = require "lunode.collections"
 local loop = require "lunode.loop"
 local mutants = require "lunode.test.mutate.mutants"
 local runner = require "lunode.test.runner"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
-local terminal = require "lunode.test.terminal"
+local terminal = require "lunode.test.runner.terminal"
 local text_file = require "lunode.text_file"
 
 local M = {}
@@ -272,7 +272,7 @@ function M.run(files, run_options, options)
     add_target(self, target)
   end
   files = self.mutants[1] and files or {}
-  local report = require("lunode.test.report").new()
+  local report = require("lunode.test.runner.report").new()
   local failure = report.failure
   self.screen, report.progress, report.output, report.skipped = report.screen, ignore, ignore, ignore
   function report.failure(...)

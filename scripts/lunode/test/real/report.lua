@@ -3,7 +3,7 @@
 local explain = require "lunode.test.explain"
 local fs = require "lunode.fs"
 local highlights = require "lunode.sim.report.highlights"
-local layout = require "lunode.test.layout"
+local layout = require "lunode.test.explain.layout"
 local options_of_run = require "lunode.test.options"
 local posix = require "lunode.posix"
 local trail = require "lunode.sim.report.trail"

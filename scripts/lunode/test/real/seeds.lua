@@ -3,13 +3,13 @@
 
 local channel = require "lunode.test.channel"
 local cleanup = require "lunode.test.cleanup"
-local clients = require "lunode.test.clients"
+local clients = require "lunode.test.seeds.clients"
 local decide = require "lunode.sim.history.decide"
 local harness = require "lunode.test.harness"
 local options_of_run = require "lunode.test.options"
 local seeds = require "lunode.test.seeds"
-local strictness = require "lunode.test.strictness"
-local tallies = require "lunode.test.tally"
+local strictness = require "lunode.test.seeds.strictness"
+local tallies = require "lunode.test.seeds.tally"
 
 local M = {}
 

@@ -7,8 +7,8 @@
 local errors = require "lunode.sim.lua.errors"
 local explain = require "lunode.test.explain"
 local kinds = require "lunode.sim.kinds.stream"
-local reads = require "lunode.test.stream_reads"
-local simplify = require "lunode.test.simplify"
+local reads = require "lunode.test.explain.stream_reads"
+local simplify = require "lunode.test.seeds.simplify"
 local stream_run = require "lunode.sim.net.stream_run"
 
 local MILD, CONTROL, CONFINED = stream_run.MILD, stream_run.CONTROL, stream_run.CONFINED

@@ -1,6 +1,6 @@
 -- A new service's specs under the stock `busted` command, and under `lunode test --coverage`.
 
-local bytecode = require "lunode.test.bytecode"
+local bytecode = require "lunode.test.runner.bytecode"
 local kit = require "spec.test.kit"
 local lunode = require "spec.support.lunode"
 local process = require "lunode.test.process"

@@ -96,7 +96,7 @@ end)
 describe("a saved session of a terminal", function()
   local function record(inputs)
     local s, path = require "spec.support.prompt" { terminal = true }, tmp.dir() .. "/login_spec.lua"
-    require("lunode.test.saved_prompt").record(s.session, {})
+    require("lunode.test.saved.prompt").record(s.session, {})
     cleanup.add(function() require("lunode.secrets").on_sent = nil end)
     for _, input in ipairs(inputs) do
       s.eval(input[1])

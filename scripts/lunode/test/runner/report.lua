@@ -4,9 +4,9 @@
 -- A test that is `pending` is told, and counts neither as passed nor as failed.
 
 local fs = require "lunode.fs"
-local layout = require "lunode.test.layout"
+local layout = require "lunode.test.explain.layout"
 local loop = require "lunode.loop"
-local terminal = require "lunode.test.terminal"
+local terminal = require "lunode.test.runner.terminal"
 local tmp = require "lunode.test.tmp"
 
 local M = {}

@@ -5,7 +5,7 @@
 -- * A test must leave nothing active that it made: no timer, connection, server, hook or signal; a file nothing at all.
 
 local cleanup = require "lunode.test.cleanup"
-local handles = require "lunode.test.handles"
+local handles = require "lunode.test.runner.handles"
 local loop = require "lunode.loop"
 
 local M = {}

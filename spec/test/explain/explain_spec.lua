@@ -40,7 +40,7 @@ describe("a long failure", function()
   end)
 
   it("is printed whole if it cannot be saved", function()
-    local printed, screen = {}, require("lunode.test.report").new()
+    local printed, screen = {}, require("lunode.test.runner.report").new()
     screen.screen:close()
     function screen.screen.print(_, text) table.insert(printed, text) end
     screen.directory = kit.dir .. "/missing"

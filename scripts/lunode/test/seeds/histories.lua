@@ -2,10 +2,10 @@
 -- They fail it under --strict, except for a verdict that `check` has returned: a plain test may expect that, and has no
 -- option `allow`.
 
-local clients = require "lunode.test.clients"
+local clients = require "lunode.test.seeds.clients"
 local collections = require "lunode.collections"
 local decide = require "lunode.sim.history.decide"
-local tallies = require "lunode.test.tally"
+local tallies = require "lunode.test.seeds.tally"
 
 local M = {}
 

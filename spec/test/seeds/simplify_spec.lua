@@ -71,7 +71,7 @@ describe("shrinking", function()
   end)
 
   it("takes a divergence for the same failure, whatever the values are and whether a member has restored", function()
-    local fails_alike = require("lunode.test.simplify").fails_alike
+    local fails_alike = require("lunode.test.seeds.simplify").fails_alike
     local function failure(text)
       return { failed = true, text = "x_spec.lua:3: node n1, virtual time 6.3 s: " .. text }
     end

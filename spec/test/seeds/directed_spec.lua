@@ -1,6 +1,6 @@
 -- What a failed seed leaves for the user: a directed test, and a page that opens at the violation.
 
-local directed = require "lunode.test.directed"
+local directed = require "lunode.test.seeds.directed"
 local kit = require "spec.test.kit"
 local sim = require "lunode.sim"
 

@@ -1,5 +1,5 @@
 -- `save` at a simulated prompt: records the inputs, and writes them as a spec that asserts their results.
--- lunode.test.saved_prompt does the same for real peers.
+-- lunode.test.saved.prompt does the same for real peers.
 
 local inspect = require "lunode.repl.inspect"
 local text_file = require "lunode.text_file"

@@ -1,7 +1,7 @@
 -- Shows results in the Test Anything Protocol, version 13, for other programs: a line a test, in the files' order.
 -- What the specs themselves wrote goes to the standard error.
 
-local terminal = require "lunode.test.terminal"
+local terminal = require "lunode.test.runner.terminal"
 
 local M = {}
 

@@ -1,6 +1,6 @@
 -- How results are shown: to people, to other programs.
 
-local junit = require "lunode.test.junit"
+local junit = require "lunode.test.runner.junit"
 local kit = require "spec.test.kit"
 local lunode = require "spec.support.lunode"
 local process = require "lunode.test.process"

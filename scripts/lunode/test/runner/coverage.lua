@@ -1,7 +1,7 @@
 -- Line coverage for `lunode test --coverage`: records it in the process of a spec file, merges the records of all
 -- files, and formats them as LCOV. It reports the files under the working directory, except lunode's own modules.
 
-local bytecode = require "lunode.test.bytecode"
+local bytecode = require "lunode.test.runner.bytecode"
 local line_counts = require "lunode.line_counts"
 local own_files = require "lunode.own_files"
 local posix = require "lunode.posix"

@@ -1,11 +1,11 @@
 -- `save` in `lunode repl`: records the inputs, and writes a spec that repeats them against the same peers.
 
-local credentials = require "lunode.test.saved_credentials"
+local credentials = require "lunode.test.saved.credentials"
 local process_secrets = require "lunode.secrets"
-local saved = require "lunode.test.saved_session"
-local saved_arrivals = require "lunode.test.saved_arrivals"
+local saved = require "lunode.test.saved.session"
+local saved_arrivals = require "lunode.test.saved.arrivals"
 local secrets = require "lunode.repl.secrets"
-local used_passwords = require "lunode.test.used_passwords"
+local used_passwords = require "lunode.test.saved.used_passwords"
 
 local M = {}
 
@@ -274,7 +274,7 @@ function M.globals()
   local session = require("lunode.repl.session").new(peers:objects(), { print = discard })
   peers:join(session)
   session.given.listen, session.given.ws = session.env.tools.listen, session.env.tools.ws -- the spec is a file
-  local close_handles = require("lunode.test.handles").scope()
+  local close_handles = require("lunode.test.runner.handles").scope()
   getmetatable(session.env).__close = function()
     peers:close()
     close_handles() -- a person leaves timers and connections to the end of the process
