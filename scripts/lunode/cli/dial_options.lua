@@ -80,7 +80,7 @@ end
 ---@return table? peer  a lunode.repl.redis_peer
 ---@return string? err, lunode.code? code  "ECONNRESET" if the node has closed the connection
 function M.connect(node, as, timeout)
-  local ok, peer, err, code = pcall(require("lunode.repl.redis_peer").open, node, {
+  local ok, peer, err, code = pcall(require("lunode.repl.clients.redis").open, node, {
     timeout = timeout, user = as.user, password = as.password, tls = as.tls,
   })
   if code == "EPROTO" and not as.tls then

@@ -3,11 +3,11 @@
 
 local addresses = require "lunode.rpc.options"
 local collections = require "lunode.collections"
-local feeds = require "lunode.repl.feed"
+local feeds = require "lunode.repl.clients.feed"
 local inspect = require "lunode.repl.inspect"
 local listing = require "lunode.repl.listing"
 local loop = require "lunode.loop"
-local proxy = require "lunode.repl.proxy"
+local proxy = require "lunode.repl.clients.proxy"
 local secrets = require "lunode.secrets"
 local task = require "lunode.task"
 
@@ -25,9 +25,7 @@ local BROADCAST_SECONDS = 10
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.repl.peers" }
 
-local KINDS = {
-  listen = "listener", peer = "rpc_peer", redis = "redis_peer", tcp = "tcp_peer", udp = "udp_peer", ws = "ws_peer",
-}
+local KINDS = { listen = "listener", peer = "rpc", redis = "redis", tcp = "tcp", udp = "udp", ws = "ws" }
 
 -- The prompt reads these options itself. The libraries check all others.
 local OPTIONS = { name = "string", timeout = "number", password = "string", user = "string" }
@@ -131,7 +129,7 @@ local function make(self, what, address, options)
   local entry = { name = options.name, number = ("#%d"):format(self.made + 1) }
   options.name = nil
   add(self, what, entry, function(feed)
-    return proxy.attempt(require("lunode.repl." .. KINDS[what]).new, where, options, feed)
+    return proxy.attempt(require("lunode.repl.clients." .. KINDS[what]).new, where, options, feed)
   end)
   self.made = self.made + 1
   return entry.object

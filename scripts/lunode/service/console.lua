@@ -13,7 +13,7 @@ local reloads = require "lunode.service.deploy.reload"
 local repair = require "lunode.service.deploy.repair"
 local secrets = require "lunode.secrets"
 local sessions = require "lunode.service.state.sessions"
-local slices = require "lunode.repl.slices"
+local slices = require "lunode.repl.tools.slices"
 local suggest = require "lunode.options.suggest"
 
 local M = {}

@@ -5,7 +5,7 @@ local debugger = require "lunode.repl.debugger"
 local saved_sessions = require "lunode.test.saved.session"
 local sim = require "lunode.sim"
 local text_file = require "lunode.text_file"
-local timelines = require "lunode.repl.timeline"
+local timelines = require "lunode.repl.debugger.timeline"
 
 local M = {}
 

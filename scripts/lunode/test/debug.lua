@@ -9,7 +9,7 @@ local harness = require "lunode.test.harness"
 local options_of_run = require "lunode.test.options"
 local prompts = require "lunode.repl.prompt"
 local saved_sessions = require "lunode.test.saved.session"
-local timelines = require "lunode.repl.timeline"
+local timelines = require "lunode.repl.debugger.timeline"
 
 local M = {}
 

@@ -1,14 +1,14 @@
 -- The prompt's trace(): the calls, replies and messages on all sockets of the process. bindings/io/tap.c copies their
 -- bytes, so nothing here runs inside of a handler, and no kind of node has to take part.
 
-local activity = require "lunode.repl.activity"
-local forwarded = require "lunode.repl.forwarded"
+local activity = require "lunode.repl.tools.activity"
+local forwarded = require "lunode.repl.tools.forwarded"
 local listing = require "lunode.repl.listing"
 local loop = require "lunode.loop"
-local messages = require "lunode.repl.messages"
+local messages = require "lunode.repl.tools.messages"
 local probe = require "lunode.probe"
 local secrets = require "lunode.repl.secrets"
-local slices = require "lunode.repl.slices"
+local slices = require "lunode.repl.tools.slices"
 local task = require "lunode.task"
 
 local M = {}

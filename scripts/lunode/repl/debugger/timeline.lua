@@ -5,7 +5,7 @@
 -- next move replays it. Only `act` changes the future, and its actions are part of every replay.
 
 local collections = require "lunode.collections"
-local sim_lines = require "lunode.repl.sim_lines"
+local sim_lines = require "lunode.repl.debugger.lines"
 local source_lines = require "lunode.repl.source_lines"
 local task = require "lunode.task"
 

@@ -1,6 +1,6 @@
 -- Formats the bytes that a peer has sent for a terminal: text with its control characters escaped, and the rest as hex.
 
-local certificate = require "lunode.repl.certificate"
+local certificate = require "lunode.repl.clients.certificate"
 local inspect = require "lunode.repl.inspect"
 local secrets = require "lunode.repl.secrets"
 local sorted = require "lunode.sorted"

@@ -1,10 +1,10 @@
 -- `listen` at the prompt: a server whose connections are `tcp` clients, numbered from 1.
 
 local addresses = require "lunode.rpc.options"
-local line_mode = require "lunode.repl.line_mode"
-local proxy = require "lunode.repl.proxy"
+local line_mode = require "lunode.repl.clients.line_mode"
+local proxy = require "lunode.repl.clients.proxy"
 local task = require "lunode.task"
-local tcp_peer = require "lunode.repl.tcp_peer"
+local tcp_peer = require "lunode.repl.clients.tcp"
 
 local M = {}
 

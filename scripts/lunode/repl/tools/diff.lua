@@ -4,9 +4,9 @@ local collections = require "lunode.collections"
 local hash = require "lunode.hash"
 local inspect = require "lunode.repl.inspect"
 local listing = require "lunode.repl.listing"
-local locals = require "lunode.repl.locals"
+local locals = require "lunode.repl.tools.locals"
 local secrets = require "lunode.repl.secrets"
-local slices = require "lunode.repl.slices"
+local slices = require "lunode.repl.tools.slices"
 local sorted = require "lunode.sorted"
 
 local M = {}

@@ -310,7 +310,7 @@ describe("a live tool", function()
 
   it("is looked up among the script's variables only once", function()
     assert.equal("true\n1\n", start(KINDS.script).eval [[
-      local locals, searches = require "lunode.repl.locals", 0
+      local locals, searches = require "lunode.repl.tools.locals", 0
       local find = locals.find
       function locals.find(...) searches = searches + 1 return find(...) end
       watch("#timers() > 0", 0.01, 3)
@@ -474,7 +474,7 @@ describe("the live tools, on a script with credentials and a task,", function()
   it("give the loop a turn after a short computation", function()
     assert.equal("true\n", node.eval [[
       local spawn, compute = task.spawn, api.compute -- first, because the search for variables can wait
-      local pause, has_turned = require("lunode.repl.slices").new(), false
+      local pause, has_turned = require("lunode.repl.tools.slices").new(), false
       spawn(function() has_turned = true end)
       compute()
       pause()

@@ -2,9 +2,9 @@
 
 local collections = require "lunode.collections"
 local listing = require "lunode.repl.listing"
-local rows = require "lunode.repl.rows"
-local sim_clients = require "lunode.repl.sim_clients"
-local sim_nodes = require "lunode.repl.sim_nodes"
+local rows = require "lunode.repl.tools.rows"
+local sim_clients = require "lunode.repl.debugger.clients"
+local sim_nodes = require "lunode.repl.debugger.nodes"
 
 local M = {}
 

@@ -1,10 +1,10 @@
 -- What a client of the prompt prints without being asked. Lost connections and Redis's pushes are always printed.
 -- Everything else appears only on a terminal, where a flood is summarized once a second.
 
-local certificate = require "lunode.repl.certificate"
+local certificate = require "lunode.repl.clients.certificate"
 local inspect = require "lunode.repl.inspect"
 local loop = require "lunode.loop"
-local payloads = require "lunode.repl.payloads"
+local payloads = require "lunode.repl.clients.payloads"
 
 local M = {}
 

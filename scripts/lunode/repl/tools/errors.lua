@@ -48,8 +48,8 @@ end
 -- This runs in the middle of the script's code. It keeps only text, so that none of the script's objects stays alive.
 local function keep_example(index, thread, first, err)
   local example = example_for(index, debug.getinfo(thread, first, "f").func)
-  local locals = require "lunode.repl.locals"
-  local frames, mask = {}, require("lunode.repl.masks").new(nil, thread)
+  local locals = require "lunode.repl.tools.locals"
+  local frames, mask = {}, require("lunode.repl.tools.masks").new(nil, thread)
   for level = first, first + MAX_LEVELS do
     local info = debug.getinfo(thread, level, "Sln")
     if not info or #frames == MAX_FRAMES then
@@ -77,7 +77,7 @@ function M.add(place, message)
       count = table.remove(added, i).count + 1
     end
   end
-  message = require("lunode.repl.masks").new():error(message)
+  message = require("lunode.repl.tools.masks").new():error(message)
   table.insert(added, { place = place, count = count, last = os.time(), message = message })
   if #added > MAX_ADDED then
     table.remove(added, 1)

@@ -1,7 +1,7 @@
 -- What the prompt's clients show to a person at a terminal, and to nobody else.
 
 local certificate = require "spec.support.certificate"
-local certificates = require "lunode.repl.certificate"
+local certificates = require "lunode.repl.clients.certificate"
 local cleanup = require "lunode.test.cleanup"
 local http = require "lunode.http"
 local lunode = require "spec.support.lunode"

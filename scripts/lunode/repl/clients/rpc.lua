@@ -4,7 +4,7 @@
 local login = require "lunode.rpc.login"
 local loop = require "lunode.loop"
 local peers = require "lunode.rpc.peer"
-local proxy = require "lunode.repl.proxy"
+local proxy = require "lunode.repl.clients.proxy"
 
 local M = {}
 

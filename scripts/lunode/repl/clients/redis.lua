@@ -4,7 +4,7 @@
 local addresses = require "lunode.rpc.options"
 local clients = require "lunode.redis.client"
 local collections = require "lunode.collections"
-local proxy = require "lunode.repl.proxy"
+local proxy = require "lunode.repl.clients.proxy"
 
 local M = {}
 

@@ -2,12 +2,12 @@
 -- An object counts for the first path that reaches it, and the script's variables go first.
 
 local listing = require "lunode.repl.listing"
-local locals = require "lunode.repl.locals"
+local locals = require "lunode.repl.tools.locals"
 local loop = require "lunode.loop"
 local own_files = require "lunode.own_files"
 local probe = require "lunode.probe"
 local secrets = require "lunode.repl.secrets"
-local slices = require "lunode.repl.slices"
+local slices = require "lunode.repl.tools.slices"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 
@@ -135,7 +135,7 @@ function visit(walk, value, row, depth)
   else
     local meta = debug.getmetatable(value)
     local class, mode = meta and rawget(meta, "__name"), meta and rawget(meta, "__mode")
-    if class == "lunode.repl.variables" then -- it refers to everything
+    if class == "lunode.repl.tools.variables" then -- it refers to everything
       return
     elseif type(class) == "string" and class:find "^lunode%." and not class:find "^lunode%.msgpack" then
       -- One of lunode's objects belongs to the script that holds it, but the objects behind it do not.

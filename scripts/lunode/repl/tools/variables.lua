@@ -1,10 +1,10 @@
 -- The globals and locals of the script that this process runs: reading, listing and `patch`.
 
 local listing = require "lunode.repl.listing"
-local locals = require "lunode.repl.locals"
+local locals = require "lunode.repl.tools.locals"
 local own_files = require "lunode.own_files"
 local secrets = require "lunode.repl.secrets"
-local slices = require "lunode.repl.slices"
+local slices = require "lunode.repl.tools.slices"
 local sorted = require "lunode.sorted"
 local source_lines = require "lunode.repl.source_lines"
 local task = require "lunode.task"

@@ -3,7 +3,7 @@
 
 local msgpack = require "lunode.msgpack"
 local resp = require "lunode.resp"
-local sim_nodes = require "lunode.repl.sim_nodes"
+local sim_nodes = require "lunode.repl.debugger.nodes"
 
 local M = {}
 

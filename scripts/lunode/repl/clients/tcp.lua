@@ -2,11 +2,11 @@
 -- reconnect automatically, because the peer would have forgotten the dialogue.
 
 local collections = require "lunode.collections"
-local decoding = require "lunode.repl.decoding"
+local decoding = require "lunode.repl.clients.decoding"
 local ignored = require "lunode.ignored"
-local line_mode = require "lunode.repl.line_mode"
+local line_mode = require "lunode.repl.clients.line_mode"
 local loop = require "lunode.loop"
-local proxy = require "lunode.repl.proxy"
+local proxy = require "lunode.repl.clients.proxy"
 local streams = require "lunode.task.stream"
 local task = require "lunode.task"
 

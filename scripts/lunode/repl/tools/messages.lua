@@ -1,9 +1,9 @@
 -- Splits the bytes of a socket into messages, and describes them without their passwords, for `trace`.
 
 local decoded = require "lunode.sim.report.decoded"
-local forwarded = require "lunode.repl.forwarded"
+local forwarded = require "lunode.repl.tools.forwarded"
 local inspect = require "lunode.repl.inspect"
-local masks = require "lunode.repl.masks"
+local masks = require "lunode.repl.tools.masks"
 local msgpack = require "lunode.msgpack"
 local resp = require "lunode.resp"
 local secrets = require "lunode.repl.secrets"

@@ -2,7 +2,7 @@
 -- Moves nothing.
 
 local listing = require "lunode.repl.listing"
-local locals = require "lunode.repl.locals"
+local locals = require "lunode.repl.tools.locals"
 local traces = require "lunode.sim.trace"
 
 local M = {}

@@ -3,9 +3,9 @@
 
 local limit = require "lunode.limit"
 local listing = require "lunode.repl.listing"
-local locals = require "lunode.repl.locals"
+local locals = require "lunode.repl.tools.locals"
 local loop = require "lunode.loop"
-local masks = require "lunode.repl.masks"
+local masks = require "lunode.repl.tools.masks"
 local own_files = require "lunode.own_files"
 local probe = require "lunode.probe"
 local source_lines = require "lunode.repl.source_lines"

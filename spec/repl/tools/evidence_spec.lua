@@ -84,7 +84,7 @@ describe("errors()", function()
 
   it("says that a stock lua5.4 records none", function()
     local prefix = lunode.bin:match "^(.*)/bin/"
-    local _, _, err = require("lunode.test.process").run { "lua5.4", "-e", 'require("lunode.repl.errors").list()',
+    local _, _, err = require("lunode.test.process").run { "lua5.4", "-e", 'require("lunode.repl.tools.errors").list()',
       env = { LUA_PATH = prefix .. "/share/lua/5.4/?.lua", LUA_CPATH = prefix .. "/lib/lua/5.4/?.so" } }
     assert.matches("only the lunode binary records errors", err)
   end)
@@ -255,7 +255,7 @@ describe("trace on a leader", function()
 end)
 
 describe("trace's decoder", function()
-  local messages, resp = require "lunode.repl.messages", require "lunode.resp"
+  local messages, resp = require "lunode.repl.tools.messages", require "lunode.resp"
 
   it("shows kv's internal commands as the client's, or counts them as lunode's own", function()
     for expected, words in pairs {
@@ -285,7 +285,7 @@ end)
 describe("diff", function()
   it("shows no key of a table of secrets, and no long key", function()
     local sent
-    require("lunode.repl.diff").send({ format = { is_shared = true }, print = function(text) sent = text end },
+    require("lunode.repl.tools.diff").send({ format = { is_shared = true }, print = function(text) sent = text end },
       { tokens = { hunter2 = true, [7] = true }, [("k"):rep(61)] = 1 })
     assert.matches("%.tokens%[key %x+%]\t", sent)
     assert.matches("%.tokens%[7%]\t", sent)
@@ -294,7 +294,7 @@ describe("diff", function()
   end)
 
   it("tells apart values that look alike", function()
-    local diff, long = require "lunode.repl.diff", ("x"):rep(100000)
+    local diff, long = require "lunode.repl.tools.diff", ("x"):rep(100000)
     local function lines_of(value)
       local lines = {}
       diff.send({ format = { is_shared = true }, print = function(text) table.insert(lines, text) end }, { value })
@@ -313,7 +313,7 @@ describe("diff", function()
   end)
 
   local function compare(...)
-    local diff, ids, texts = require "lunode.repl.diff", {}, {}
+    local diff, ids, texts = require "lunode.repl.tools.diff", {}, {}
     for i, value in ipairs { ... } do
       local lines = {}
       diff.send({ format = { is_shared = true }, print = function(text) table.insert(lines, text) end }, value)
@@ -347,7 +347,7 @@ describe("diff", function()
     end
     local masked = spy.on(secrets, "masked")
     finally(function() masked:revert() end)
-    require("lunode.repl.diff").send({ format = { is_shared = true }, print = function() end }, rows)
+    require("lunode.repl.tools.diff").send({ format = { is_shared = true }, print = function() end }, rows)
     assert.spy(masked).was.called(100)
   end)
 end)

@@ -1,9 +1,9 @@
 -- `ws` at the prompt: a lunode.http.websocket with a timeout for each wait, whose arrivals are shown.
 
 local http = require "lunode.http"
-local line_mode = require "lunode.repl.line_mode"
+local line_mode = require "lunode.repl.clients.line_mode"
 local loop = require "lunode.loop"
-local proxy = require "lunode.repl.proxy"
+local proxy = require "lunode.repl.clients.proxy"
 local task = require "lunode.task"
 local websocket = require "lunode.http.websocket"
 
