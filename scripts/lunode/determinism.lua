@@ -1,5 +1,5 @@
--- Lets the simulator see the calls whose results vary. Outside of it, these functions do nothing: sim/lua/library.lua has
--- the implementation.
+-- Lets the simulator see the calls whose results vary. Outside of it, these functions do nothing: sim/lua/library.lua
+-- has the implementation.
 
 local M = {}
 

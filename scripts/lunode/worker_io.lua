@@ -1,5 +1,5 @@
 -- The I/O module of lunode.workers: starts worker processes, and exchanges messages with them over pipes. cli/worker is
--- the other end, and sim/workers the simulated implementation.
+-- the other end, and sim/os/workers the simulated implementation.
 --
 -- A frame is a MessagePack value after its length. The parent first sends [runtime, setup], then requests, and an empty
 -- frame to end the worker. The worker sends replies, ["log", level, text] and ["find", name, templates].

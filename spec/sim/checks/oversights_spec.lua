@@ -39,7 +39,7 @@ describe("world:at", function()
         world:at(1, world.kill, world, "a")
       end,
     } do
-      assert.matches("^the test ended before the time of the world:at at spec/sim/checks/oversights_spec.lua:%d+[^\n]*$",
+      assert.matches("^the test ended before the time of the world:at at spec/%S+/oversights_spec.lua:%d+[^\n]*$",
         warnings(function(world)
           plan(world)
           world:run(2)

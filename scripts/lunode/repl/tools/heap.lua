@@ -135,7 +135,7 @@ function visit(walk, value, row, depth)
   else
     local meta = debug.getmetatable(value)
     local class, mode = meta and rawget(meta, "__name"), meta and rawget(meta, "__mode")
-    if class == "lunode.repl.tools.variables" then -- it refers to everything
+    if class == "lunode.repl.variables" then -- it refers to everything
       return
     elseif type(class) == "string" and class:find "^lunode%." and not class:find "^lunode%.msgpack" then
       -- One of lunode's objects belongs to the script that holds it, but the objects behind it do not.
