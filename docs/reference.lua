@@ -227,14 +227,25 @@ local function put_table(rows)
   put ""
 end
 
+-- A table of the fields that have a description, and a list of those whose name and type say enough.
 local function put_fields(fields)
-  if #fields > 0 then
-    local rows = { { "field", "type", "description" } }
-    for i, field in ipairs(fields) do
-      local name = field.name .. (field.optional and "?" or "")
-      rows[i + 1] = { "`" .. name .. "`", show_type(annotations.bare(field.type)), field.text }
+  local rows, undescribed = { { "field", "type", "description" } }, {}
+  for _, field in ipairs(fields) do
+    local name = "`" .. field.name .. (field.optional and "?" or "") .. "`"
+    local shown_type = show_type(annotations.bare(field.type))
+    if field.text == "" then
+      table.insert(undescribed, ("%s (%s)"):format(name, shown_type))
+    else
+      table.insert(rows, { name, shown_type, field.text })
     end
+  end
+  local has_table = #rows > 1
+  if has_table then
     put_table(rows)
+  end
+  if #undescribed > 0 then
+    put("%s: %s.", has_table and "Other fields" or "Fields", table.concat(undescribed, ", "))
+    put ""
   end
 end
 

@@ -398,7 +398,7 @@ end
 ---@field help string
 ---@field value number  for a histogram, the sum of the observed values
 ---@field bounds number[]?  histograms only, like `counts`
----@field counts integer[]?
+---@field counts integer[]?  the number of observations in each bucket; the last bucket is above all bounds
 
 ---Returns all metrics of this process by name.
 ---@return table<string, lunode.metrics.value>

@@ -28,11 +28,12 @@ local POLICY = "default-src 'none'; script-src 'self'; style-src 'self'; connect
 ---@field about? fun(): table  returns the node's name, kind, address and role
 ---@field cluster? fun(): table?  returns the cluster status; see `page.cluster`
 ---@field shards? fun(): table  in a sharded deployment, returns a lunode.groups.overview
----@field tables? fun(): lunode.page.table[]
+---@field tables? fun(): lunode.page.table[]  returns further tables to show
 ---@field code? fun(): lunode.code_report
----@field keys? fun(query: table<string, string>): table
----@field has_password? fun(): boolean
----@field admits? fun(user: string, password: string): boolean
+---@field keys? fun(query: table<string, string>): table  answers the key browser's query; without it, the page has no
+---  key browser
+---@field has_password? fun(): boolean  returns whether the page requires a password
+---@field admits? fun(user: string, password: string): boolean  checks a user and a password
 ---@field is_private? fun(): boolean  without a password, serve the page only to the node's own machine
 
 ---A table on the status page.

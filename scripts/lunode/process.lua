@@ -35,7 +35,7 @@ local GRACE = 2               -- seconds between SIGTERM and SIGKILL
 ---@field code integer?  the exit code, once the program has exited
 ---@field signal string?  the signal that terminated it: "TERM", "SEGV", …
 ---@field errors string  the first 64 KiB of its standard error
----@field timed_out boolean
+---@field timed_out boolean  true if its timeout has passed
 ---@field private handle lunode.program.object
 ---@field private pieces string[]
 ---@field private first integer

@@ -15,8 +15,8 @@ local M = {}
 ---@class lunode.redis.options
 ---@field timeout? number  seconds for a command, including the time to connect (default 5); a blocking command's own
 ---  timeout is added
----@field user? string
----@field password? string
+---@field user? string  the user to authenticate as
+---@field password? string  the password to authenticate with
 ---@field tls? boolean|lunode.tls_options  use TLS (default false)
 ---@field source? string  local IP address to connect from (default: the kernel's choice)
 ---@field cluster? boolean  follow Redis Cluster redirects (default false: they are returned as errors)

@@ -64,19 +64,20 @@ local IN_FLIGHT = buggify.value("replica bytes in flight", 64 << 20, 500)
 ---@class lunode.entry
 ---@field index integer
 ---@field time integer  milliseconds since the epoch, from the proposer's clock; it may decrease
----@field seed integer
----@field payload string
+---@field seed integer  a random number that is the same in each replay
+---@field payload string  the proposed string
 ---@field context any  the value that the proposer passed; nil during replay
 
 ---The options of `replica.open`.
 ---@class lunode.replica_options
----@field dir string
----@field sync "always"|"everysec"|"no"
----@field apply fun(entry: lunode.entry)
+---@field dir string  the data directory
+---@field sync "always"|"everysec"|"no"  when the log is synced: before a result is sent, about once a second, or as the
+---  kernel decides
+---@field apply fun(entry: lunode.entry)  called for each entry, in log order
 ---@field on_room? fun()  called when there may be capacity again, after `room` returned EAGAIN
 ---@field hold? fun(index: integer)  with sync "always": results of the entries up to this index must not be sent yet
 ---@field release? fun(index: integer)  the entries are on disk, so their results may be sent
----@field on_failure fun(err: string)
+---@field on_failure fun(err: string)  called with the error that prevents further writes
 ---@field cache? integer   see lunode.store_options; the caches together take up to three times this size
 ---@field engine? string   "leveldb", "rocksdb", "memory"
 ---@field overlay? integer  bytes of writes in memory at which the store flushes them

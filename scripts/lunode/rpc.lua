@@ -26,8 +26,8 @@ local M = {}
 ---@field plain? boolean  never send lunode's protocol extensions (default false)
 ---@field tls? lunode.tls_options  TLS options, with a certificate (default: plaintext)
 ---@field mode? string  permissions of a Unix socket's file, such as "0600"
----@field on_connect? fun(connection: lunode.rpc.connection)
----@field on_close? fun(connection: lunode.rpc.connection, err: string?)
+---@field on_connect? fun(connection: lunode.rpc.connection)  called for each new connection
+---@field on_close? fun(connection: lunode.rpc.connection, err: string?)  called when a connection has closed
 
 ---The options of `rpc.peer`.
 ---@class lunode.rpc.peer_options
@@ -47,11 +47,12 @@ local M = {}
 ---@field plain? boolean  never send lunode's protocol extensions (default false)
 ---@field tls? true|lunode.tls_options  use TLS and verify the server (default: plaintext)
 ---@field methods? table<string, fun(ctx: lunode.rpc.context, ...): ...>  handlers for calls from the server
----@field concurrency? integer  for those handlers; this and the next three options are the same as a server's
----@field queue? integer
----@field queue_bytes? integer
----@field handler_timeout? number
----@field on_state? fun(peer: lunode.rpc.peer, state: lunode.rpc.state, err: string?)
+---@field concurrency? integer  for those handlers, as for a server
+---@field queue? integer  for those handlers, as for a server
+---@field queue_bytes? integer  for those handlers, as for a server
+---@field handler_timeout? number  for those handlers, as for a server
+---@field on_state? fun(peer: lunode.rpc.peer, state: lunode.rpc.state, err: string?)  called when the peer's state
+---  changes
 
 ---Listens, and runs a handler as a task for each request, with a context and the arguments. The handler returns one
 ---value as the result, or `nil, message, code` as an error. If it raises a table with `code` and `message`, the caller

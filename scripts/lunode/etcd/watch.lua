@@ -20,7 +20,7 @@ local LASTING = 1 -- seconds after which a stream that breaks is asked for anew 
 ---@field type "put"|"delete"
 ---@field key string
 ---@field value string?  the new value, for "put"
----@field mod_revision integer
+---@field mod_revision integer  the revision of the change
 
 ---The callbacks and options of `client:watch`.
 ---@class lunode.etcd.watch_options

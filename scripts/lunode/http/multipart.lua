@@ -7,8 +7,8 @@ local M = {}
 ---A file in a multipart form.
 ---@class lunode.http.upload
 ---@field filename string  as the client sent it: do not use it as a path
----@field content_type string?
----@field body string
+---@field content_type string?  as the client sent it
+---@field body string  the file's contents
 
 -- These bound the work on a form's headers, which is done in Lua.
 local MAX_PARAMETERS = 16 -- of one header

@@ -26,7 +26,7 @@ local LARGE_JSON = 1 << 20 -- bytes up to which a body cannot reach any limit of
 
 ---A request, as a server's handler receives it.
 ---@class lunode.http.request
----@field method string
+---@field method string  such as "GET"
 ---@field path string      as the client sent it: not decoded, and without the query
 ---@field query table<string, string>  decoded parameters; the last value of a repeated one
 ---@field query_lists table<string, string[]>  all values of each query parameter, in order

@@ -12,8 +12,8 @@ M.certificates = setmetatable({}, { __mode = "k" }) ---@type table<lunode.http.r
 
 ---A response, as a client receives it.
 ---@class lunode.http.response
----@field status integer
----@field reason string
+---@field status integer  such as 404
+---@field reason string  such as "Not Found"
 ---@field headers table<string, string|string[]>  by lower-case name
 ---@field body string?  absent if `stream` was requested
 ---@field private reader lunode.http.reader?  until the connection is released

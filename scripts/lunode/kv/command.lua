@@ -26,7 +26,7 @@ local M = {}
 
 ---The definition of a custom command, for `kv.command`.
 ---@class lunode.kv.command_options
----@field arity integer
+---@field arity integer  the number of arguments, including the command's name; -N means at least N
 ---@field run? fun(ctx: lunode.kv.ctx, ...): any  may raise a resp.error as its reply, in which case nothing is written
 ---@field variadic? boolean  run(ctx, args): for commands with an unlimited number of arguments
 ---@field grammar? string|table  `run` receives the values that this grammar yields (kv.grammar); a table has the
@@ -48,12 +48,12 @@ local M = {}
 ---@field notes? string  notes for the key specs
 ---@field group? string           "string", "generic", "connection", "server"
 ---@field acl? string[]           categories beyond those that follow from the flags and the group
----@field tips? string[]
----@field summary? string
+---@field tips? string[]  Redis's command tips, for COMMAND INFO
+---@field summary? string  a description, for COMMAND DOCS
 ---@field syntax? string  the usage, for COMMAND DOCS and redis-cli's hints; see kv.syntax
----@field since? string
----@field complexity? string
----@field deprecated? {since: string, replaced_by: string}
+---@field since? string  the first version with the command, for COMMAND DOCS
+---@field complexity? string  for COMMAND DOCS
+---@field deprecated? {since: string, replaced_by: string}  for COMMAND DOCS
 ---@field replace? boolean  allow replacing an existing command of this name
 ---@field numkeys? table  {at, access, notes}: the argument `at` gives the number of keys that follow it
 ---@field keyword? any[]  {word, from, access}: the keys are the first half of the arguments after `word`, which is

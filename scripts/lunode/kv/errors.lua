@@ -12,9 +12,9 @@ local INTERNAL_ERROR = resp.error("ERR internal error; the log has its traceback
 ---@class lunode.kv.errors
 ---@field WRONGTYPE lunode.resp.raw  the key holds another type
 ---@field SYNTAX lunode.resp.raw  the arguments are malformed
----@field NOT_INTEGER lunode.resp.raw
----@field NOT_FLOAT lunode.resp.raw
----@field NO_SUCH_KEY lunode.resp.raw
+---@field NOT_INTEGER lunode.resp.raw  a value is not an integer, or is out of range
+---@field NOT_FLOAT lunode.resp.raw  a value is not a valid float
+---@field NO_SUCH_KEY lunode.resp.raw  the key does not exist
 local M = {
   WRONGTYPE = resp.error("WRONGTYPE Operation against a key holding the wrong kind of value"),
   SYNTAX = resp.error("ERR syntax error"),

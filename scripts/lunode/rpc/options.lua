@@ -59,11 +59,11 @@ local kinds = {
 ---The options that a server passes to `tcp_server.listen`, where they are described.
 ---@class lunode.listener_options
 ---@field reuseport? boolean  lets several processes listen on one port
----@field backlog? integer
----@field ipv6_only? boolean
----@field mode? string
----@field proxy_protocol? boolean|string[]
----@field spare_files? integer
+---@field backlog? integer  see lunode.server_options
+---@field ipv6_only? boolean  see lunode.server_options
+---@field mode? string  see lunode.server_options
+---@field proxy_protocol? boolean|string[]  see lunode.server_options
+---@field spare_files? integer  see lunode.server_options
 
 local LISTENER = {
   backlog = { "count", nil },

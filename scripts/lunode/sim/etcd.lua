@@ -19,7 +19,7 @@ local LOST = "etcdserver: request timed out, possibly due to previous leader fai
 ---A simulated etcd cluster.
 ---@class lunode.sim.etcd
 ---@field endpoints string[]  for etcd.connect
----@field nodes lunode.sim.node[]
+---@field nodes lunode.sim.node[]  its members
 ---@field store lunode.sim.etcd.store
 ---@field private world lunode.sim.world
 ---@field private chance lunode.sim.random

@@ -174,14 +174,14 @@ end
 
 ---The description of the event that `world:when` waits for.
 ---@class lunode.sim.match
----@field kind? string
----@field node? string
----@field from? string
----@field to? string
----@field text? string
----@field message? string
----@field after? number
----@field before? number
+---@field kind? string  the record's kind
+---@field node? string  the record's node
+---@field from? string  the sender of a message
+---@field to? string  the receiver of a message
+---@field text? string  a Lua pattern for its line in the transcript
+---@field message? string  a kind of message, such as an RPC method
+---@field after? number  the earliest virtual time
+---@field before? number  the latest virtual time
 
 ---Calls `fn(record)` once, outside of all nodes, right after the next event with a matching trace record. `kind`,
 ---`node`, `from` and `to` must equal the record's; `text` is a Lua pattern for its line in the transcript. An unknown

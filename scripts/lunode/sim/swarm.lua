@@ -121,11 +121,11 @@ end
 
 ---An entry of `world.schedule`.
 ---@class lunode.sim.planned
----@field id integer
+---@field id integer  the number that `--keep` takes
 ---@field at number         virtual time
 ---@field kind string
 ---@field duration? number  nil for an instantaneous fault
----@field text string
+---@field text string  its description
 ---@field cause? string  the event that it has waited for, unless its faults' own text names that
 ---@field is_condition? boolean  it shapes the whole run, and injects no fault
 

@@ -23,11 +23,11 @@ local FIELDS = 10 -- of a message's record
 ---@field node? string  the node of the event; nil for an event of the world
 ---@field text? string  a description
 ---@field id? integer  message id, shared by the "send" and "deliver" records
----@field from? string
----@field to? string
----@field conn? integer
----@field bytes? integer
----@field data? string
+---@field from? string  the sender of a message
+---@field to? string  its receiver
+---@field conn? integer  the number of its connection
+---@field bytes? integer  its size
+---@field data? string  its contents
 ---@field fault? string|integer
 ---@field phase? "begin"|"end"
 ---@field nodes? string[]

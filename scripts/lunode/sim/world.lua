@@ -41,7 +41,7 @@ local M = {}
 ---@field epoch number   wall clock at its beginning, in seconds since the Unix epoch
 ---@field nodes lunode.sim.node[]  in order of creation
 ---@field agenda lunode.sim.agenda
----@field net lunode.sim.net
+---@field net lunode.sim.net  the simulated network
 ---@field replicas lunode.sim.replicas?
 ---@field schedule lunode.sim.planned[]  the faults that swarms generated, including those that were skipped
 ---@field failures {node: string, t: number, text: string}[]  errors in nodes that no loop.on_error handled

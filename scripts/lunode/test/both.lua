@@ -23,7 +23,7 @@ local M = {}
 
 ---The real or simulated environment that a test of `describe_both` receives.
 ---@class lunode.test.world
----@field simulated boolean
+---@field simulated boolean  false in the real world
 ---@field now number  seconds since the test started; virtual in the simulated world
 ---@field address string  the test's own address
 ---@field loop lunode.loop
@@ -42,9 +42,9 @@ local M = {}
 ---  timeout
 ---@field await fun(self, fn: function, ...)  calls fn(…) as a task of this world, and returns its results
 ---@field kill fun(self, node: any)  like SIGKILL; a node that is a function can be killed only in the simulated world
----@field restart fun(self, node: any)
----@field pause fun(self, node: any)
----@field resume fun(self, node: any)
+---@field restart fun(self, node: any)  starts a node again
+---@field pause fun(self, node: any)  like SIGSTOP
+---@field resume fun(self, node: any)  like SIGCONT
 ---@field sim lunode.sim.world?  the simulated world itself
 
 -- Fields that are modules; all others are fields and methods of the world's own.

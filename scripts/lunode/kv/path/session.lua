@@ -18,8 +18,8 @@ M.UNBLOCK = "\0unblock"
 ---@class lunode.kv.session
 ---@field node lunode.kv.node
 ---@field conn lunode.conn
----@field id integer
----@field protocol 2|3
+---@field id integer  as CLIENT ID returns it
+---@field protocol 2|3  the RESP version
 ---@field database integer   that it has selected
 ---@field name string  "" if the client has set none
 ---@field library table<"lib-name"|"lib-ver", string>?  as CLIENT SETINFO has set them

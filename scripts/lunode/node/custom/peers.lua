@@ -59,9 +59,9 @@ end
 
 ---One member's result or error, from `peers:all` or `peers:quorum`.
 ---@class lunode.node.reply
----@field id string
+---@field id string  the member that was called
 ---@field value any  the handler's result
----@field err lunode.rpc.error?
+---@field err lunode.rpc.error?  set if the call failed
 
 local MAX_ARGS = 255
 local MAX_NAME, MAX_SEEDS = 255, 1024

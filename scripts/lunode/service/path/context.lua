@@ -20,7 +20,7 @@ local op = NONE ---@type lunode.service.operation
 
 ---The `ctx` that an operation receives. It is valid until the operation returns.
 ---@class lunode.service.context
----@field store lunode.service.store
+---@field store lunode.service.store  the service's rows
 ---@field tables table<string, lunode.service.table>  the `tables` of the definition
 ---@field now number  the service's clock in seconds since the epoch; it never decreases
 ---@field session string?  in a call from a client of `protocol`: its `client.session`

@@ -9,7 +9,7 @@ local PATIENCE = 120 -- simulated seconds
 
 ---The shards of a simulated service, as `service.simulate` returns them.
 ---@class lunode.service.simulated_groups
----@field etcd lunode.sim.etcd
+---@field etcd lunode.sim.etcd  the simulated etcd that holds the slot map
 ---@field private world lunode.sim.world
 ---@field private key string  of the map
 ---@field private orders integer

@@ -28,9 +28,9 @@ local TYPES = { "boolean", "integer", "number", "string", "table" }
 
 ---The rule for the values of a field.
 ---@class lunode.service.field
----@field type string
+---@field type string  the type of the values, as in `fields`
 ---@field min? number  the minimum value, or the minimum length of a string in bytes
----@field max? number
+---@field max? number  the maximum value or length
 ---@field pattern? string  a Lua pattern that a string must match
 
 ---@class lunode.service.schema
