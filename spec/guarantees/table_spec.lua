@@ -1,4 +1,4 @@
--- The table in docs/internals/guarantees.md shows exactly the cells of the specs in this directory.
+-- The table in docs/internals/guarantees.md shows exactly the scenarios of this directory, and their exceptions.
 -- `lunode test --rewrite spec/guarantees/table_spec.lua` updates it.
 
 local diff = require "lunode.test.diff"
@@ -21,26 +21,38 @@ local function line(cells)
   return "| " .. table.concat(cells, " | ") .. " |\n"
 end
 
-local function render()
-  local head, lines, notes, numbers = { "guarantee" }, {}, {}, {}
-  for i, kind in ipairs(rows.kinds) do
-    head[i + 1] = kind.name
-  end
-  for _, path in ipairs(files.list("spec/guarantees", "_spec%.lua$")) do
-    for _, row in ipairs(path:find "/table_spec" and {} or rows_of(path)) do
-      local cells = { row.name }
-      for i, cell in ipairs(row.cells) do
-        assert(cell and cell ~= "", ("%s: the cell of %s is empty"):format(row.name, rows.kinds[i].name))
-        if type(cell) == "string" and not numbers[cell] then
-          numbers[cell] = #notes + 1
-          notes[#notes + 1] = ("%d. %s\n"):format(numbers[cell], cell)
-        end
-        cells[i + 1] = numbers[cell] and ("(%d)"):format(numbers[cell]) or "yes"
+-- Returns the kinds to which a row does not apply, grouped by their reason. It numbers the reasons that are new.
+local function exceptions_of(row, notes, numbers)
+  local reasons, kinds = {}, {}
+  for i, cell in ipairs(row.cells) do
+    assert(cell and cell ~= "", ("%s: the cell of %s is empty"):format(row.name, rows.kinds[i].name))
+    if type(cell) == "string" then
+      if not numbers[cell] then
+        numbers[cell] = #notes + 1
+        table.insert(notes, ("%d. %s\n"):format(numbers[cell], cell))
       end
-      lines[#lines + 1] = line(cells)
+      if not kinds[cell] then
+        kinds[cell] = {}
+        table.insert(reasons, cell)
+      end
+      table.insert(kinds[cell], rows.kinds[i].name)
     end
   end
-  return line(head) .. ("|---"):rep(#head) .. "|\n" .. table.concat(lines) .. "\n" .. table.concat(notes)
+  local groups = {}
+  for i, reason in ipairs(reasons) do
+    groups[i] = ("%s (%d)"):format(table.concat(kinds[reason], ", "), numbers[reason])
+  end
+  return groups[1] and table.concat(groups, "; ") or "none"
+end
+
+local function render()
+  local lines, notes, numbers = { line { "guarantee", "exceptions" }, "|---|---|\n" }, {}, {}
+  for _, path in ipairs(files.list("spec/guarantees", "_spec%.lua$")) do
+    for _, row in ipairs(path:find "/table_spec" and {} or rows_of(path)) do
+      table.insert(lines, line { row.name, exceptions_of(row, notes, numbers) })
+    end
+  end
+  return table.concat(lines) .. "\n" .. table.concat(notes)
 end
 
 describe("the table of guarantees", function()
