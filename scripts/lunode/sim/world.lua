@@ -15,6 +15,7 @@ local futures = require "lunode.sim.explore.futures"
 local invariants = require "lunode.sim.checks.invariant"
 local leader = require "lunode.sim.leader"
 local nodes = require "lunode.sim.node"
+local output = require "lunode.sim.lua.output"
 local oversights = require "lunode.sim.checks.oversights"
 local properties = require "lunode.sim.properties"
 local random = require "lunode.sim.random"
@@ -138,7 +139,7 @@ function M.new(options)
     by_address = {},
     streams = {},
     crash_listeners = { invariants.note_end },
-    load_listeners = { sim_errors.watch_shutdown },
+    load_listeners = { sim_errors.watch_shutdown, output.connect_logger },
     current = nil,
     watch = nil,
     calls = 0,
@@ -270,6 +271,9 @@ function methods:doors(node)
   local doors = {
     ["lunode.loop"] = function()
       return node.loop.module
+    end,
+    ["lunode.repl.stalls"] = function() -- for repl.listen; no callback takes time here
+      return { start = function() end }
     end,
   }
   faults.add_doors(self, node, doors)

@@ -35,7 +35,7 @@ local function take_line(node, kind, line)
   end
 end
 
-local function take(node, kind, text)
+local function take(node, kind, text, is_log)
   local partial = node.partial[kind] .. text
   local start = 1
   while true do
@@ -47,7 +47,7 @@ local function take(node, kind, text)
     start = stop + 1
   end
   if start > 1 then
-    M.remember(node, partial:sub(1, start - 2), kind == "stderr" or partial:find "^error" ~= nil)
+    M.remember(node, partial:sub(1, start - 2), kind == "stderr" and not is_log or partial:find "^error" ~= nil)
   end
   node.partial[kind] = partial:sub(start)
 end
@@ -58,6 +58,18 @@ function M.finish(node)
   for _, kind in ipairs { "print", "stderr" } do
     if node.partial[kind] ~= "" then
       take(node, kind, "\n")
+    end
+  end
+end
+
+---For `world:on_load`: a node's lunode.logger writes to its standard error, as under `lunode run`.
+---@param node lunode.sim.node
+---@param name string
+---@param module any
+function M.connect_logger(node, name, module)
+  if name == "lunode.logger" then
+    function module.sink(level, text)
+      take(node, "stderr", ("%s: %s\n"):format(level, text), true)
     end
   end
 end

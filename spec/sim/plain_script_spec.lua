@@ -1,0 +1,35 @@
+-- What `lunode run` gives a plain script, in the simulator and in a real process.
+
+local tmp = require "lunode.test.tmp"
+
+local SCRIPT = [[
+local logger = require "lunode.logger"
+assert(require("lunode.store").open "data")
+local console = assert(require("lunode.repl").listen("data/console.sock", {}))
+require("lunode.loop").signal("TERM", function() console:close() end)
+logger.debug "a detail"
+logger.warn("%d alarms", 2)
+print "begun"
+]]
+
+local function runs(world)
+  local node = world:node("n1", tmp.write(tmp.dir() .. "/app.lua", SCRIPT))
+  for life = 1, 2 do -- a killed process leaves the socket's file behind
+    world:eventually("the start", function() return node:output() == ("begun\n"):rep(life) end)
+    if life == 1 then
+      world:kill "n1"
+      world:restart "n1"
+    end
+  end
+  world:eventually("the log", function() return node:output("stderr"):find "warn:? 2 alarms\n" end)
+  assert.not_matches("a detail", node:output "stderr")
+  assert.is_true(node:is_running())
+  node:signal "TERM"
+  world:eventually("the exit", function() return not node:is_running() end)
+  assert.equal(0, node.exit_code)
+end
+
+describe("a plain script with a console and a log", function()
+  sim_it("runs in the simulator", { seeds = 1 }, runs)
+  real_it("runs in a real process", runs)
+end)
