@@ -1,6 +1,6 @@
 #include "proxies.h"
 
-#include "conn.h"
+#include "common.h"
 #include "proxy_header.h"
 
 #include <errno.h>
@@ -86,26 +86,12 @@ static const char *push_reason(lua_State *L, int status) {
     }
 }
 
-static const char *push_address(lua_State *L, const struct ln_addr *addr) {
-    char host[LN_ADDR_TEXT] = "";
-    uint16_t port = 0;
-    (void)ln_addr_format(addr, host, sizeof host, &port);
-    return ln_push_endpoint(L, host, port);
-}
-
-void ln_proxy_log_refusal(lua_State *L, const struct ln_addr *own, const struct ln_addr *peer,
-                          int status, size_t unlogged) {
-    const char *to = push_address(L, own), *from = push_address(L, peer);
+const char *ln_proxy_push_refusal(lua_State *L, const char *to, const char *from, int status,
+                                  size_t unlogged) {
     const char *reason = push_reason(L, status);
     const char *others = "";
     if (unlogged > 0)
         others = lua_pushfstring(L, " (and %I more since the last message)", (LUAI_UACINT)unlogged);
-    lua_getglobal(L, "require"); /* in a simulation, that of the running node */
-    lua_pushliteral(L, "lunode.logger");
-    lua_call(L, 1, 1);
-    lua_getfield(L, -1, "warn");
-    lua_pushliteral(L, "%s");
-    lua_pushfstring(L, "proxy_protocol on %s: closed a connection from %s: %s%s", to, from, reason,
-                    others);
-    lua_call(L, 2, 0);
+    return lua_pushfstring(L, "proxy_protocol on %s: closed a connection from %s: %s%s", to, from,
+                           reason, others);
 }

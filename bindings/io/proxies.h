@@ -9,8 +9,8 @@
  */
 void ln_proxy_take_option(lua_State *L, int list, struct ln_conn_options *options);
 
-/* Logs a warning for on_refused of tcp_proxy.h. `unlogged` connections were refused before it. */
-void ln_proxy_log_refusal(lua_State *L, const struct ln_addr *own, const struct ln_addr *peer,
-                          int status, size_t unlogged);
+/* Pushes a warning for on_refused of tcp_proxy.h. `unlogged` connections were refused before it. */
+const char *ln_proxy_push_refusal(lua_State *L, const char *to, const char *from, int status,
+                                  size_t unlogged);
 
 #endif

@@ -4,6 +4,7 @@
 #include "conn.h"
 #include "proxies.h"
 #include "tcp_memory.h"
+#include "tcp_server_extras.h"
 #include "tls_option.h"
 
 #include <errno.h>
@@ -17,8 +18,10 @@ struct server_box {
     int ref; /* pins the box while the server lives */
     struct ln_conn_options options;
     bool ignores_barrier;
-    int64_t logs_from; /* the time from which a refused connection is logged again */
-    size_t unlogged;   /* refused connections since the last message */
+    int64_t logs_from;     /* the time from which a refused connection is logged again */
+    size_t unlogged;       /* refused connections since the last message */
+    int failure;           /* why it could not accept last */
+    int64_t failure_lasts; /* until then, another failure belongs to the same episode */
 };
 
 /* User value of a box. */
@@ -56,6 +59,54 @@ static void on_accept(struct ln_tcp_server *server, struct ln_stream *s, void *a
         ln_stream_discard(s);
 }
 
+static const char *push_address(lua_State *L, const struct ln_addr *addr) {
+    char host[LN_ADDR_TEXT] = "";
+    uint16_t port = 0;
+    (void)ln_addr_format(addr, host, sizeof host, &port);
+    return ln_push_endpoint(L, host, port);
+}
+
+static const char *push_own_address(lua_State *L, const struct server_box *box) {
+    struct ln_addr own = {0};
+    (void)ln_tcp_server_sock(box->server, &own);
+    return push_address(L, &own);
+}
+
+static void log_warning(lua_State *L, const char *text) {
+    lua_getglobal(L, "require"); /* in a simulation, that of the running node */
+    lua_pushliteral(L, "lunode.logger");
+    lua_call(L, 1, 1);
+    lua_getfield(L, -1, "warn");
+    lua_pushliteral(L, "%s");
+    lua_pushstring(L, text);
+    lua_call(L, 2, 0);
+}
+
+static int log_failure(lua_State *L) {
+    const struct server_box *box = lua_touserdata(L, 1);
+    const char *address = push_own_address(L, box);
+    const char *advice = "new clients wait until that ends";
+    if (box->failure == -EMFILE)
+        advice = "new clients wait until files or connections close; look for a leak, or raise the "
+                 "limit (ulimit -n, LimitNOFILE)";
+    else if (box->failure == -EINVAL)
+        advice = "its socket no longer listens, so restart the process";
+    log_warning(L, lua_pushfstring(L, "cannot accept connections on %s: %s; %s", address,
+                                   ln_status_text(box->failure), advice));
+    return 0;
+}
+
+/* The server tries again several times a second, and only the first failure is news. */
+static void on_failure(int status, void *arg) {
+    struct server_box *box = arg;
+    int64_t now = ln_loop_now(box->process->loop);
+    bool is_news = now >= box->failure_lasts || status != box->failure;
+    box->failure = status;
+    box->failure_lasts = now + LOG_PAUSE;
+    if (is_news)
+        (void)ln_process_call(box->process, log_failure, box, 0);
+}
+
 struct refusal {
     const struct server_box *box;
     const struct ln_addr *peer;
@@ -64,9 +115,8 @@ struct refusal {
 
 static int log_refusal(lua_State *L) {
     const struct refusal *r = lua_touserdata(L, 1);
-    struct ln_addr own = {0};
-    (void)ln_tcp_server_sock(r->box->server, &own);
-    ln_proxy_log_refusal(L, &own, r->peer, r->status, r->box->unlogged);
+    const char *to = push_own_address(L, r->box), *from = push_address(L, r->peer);
+    log_warning(L, ln_proxy_push_refusal(L, to, from, r->status, r->box->unlogged));
     return 0;
 }
 
@@ -149,6 +199,7 @@ static int server_listen(lua_State *L) {
         ln_process_unpin(L, box->process, &box->ref);
         return push_listen_failure(L, rc, host, port);
     }
+    ln_tcp_server_watch_failures(box->server, on_failure);
     if (box->options.expects_proxy)
         ln_tcp_server_expect_proxy(box->server,
                                    &(struct ln_proxy_options){box->options.proxies, on_refused});
@@ -187,10 +238,24 @@ static int server_set_callback(lua_State *L) {
     return 0;
 }
 
-static int server_close(lua_State *L) {
+/* Also __close, whose second argument is an error. */
+static int server_stop_listening(lua_State *L) {
     struct server_box *box = check_server(L);
     if (box->server)
         ln_tcp_server_close(box->server);
+    return 0;
+}
+
+static int server_close(lua_State *L) {
+    struct server_box *box = check_server(L);
+    if (!lua_isnumber(L, 2)) { /* as a callback, `close` may get any arguments */
+        ln_check_excess(L, 2, "server:close", "give the grace period in seconds");
+        return server_stop_listening(L);
+    }
+    int64_t grace = ln_check_seconds(L, 2);
+    int rc = box->server ? ln_tcp_server_close_within(box->server, grace) : LN_OK;
+    if (rc != LN_OK)
+        return luaL_error(L, "cannot start the grace period: %s", ln_status_text(rc));
     return 0;
 }
 
@@ -308,7 +373,7 @@ static const luaL_Reg functions[] = {{"listen", server_listen}, {NULL, NULL}};
 int luaopen_lunode_tcp_server(lua_State *L) {
     (void)ln_process_open(L);
     ln_conn_type(L);
-    ln_new_type(L, SERVER_TYPE, server_methods, server_close);
+    ln_new_type(L, SERVER_TYPE, server_methods, server_stop_listening);
     luaL_getmetatable(L, SERVER_TYPE);
     lua_pushcfunction(L, server_gc); /* at the end of the state nobody is told */
     lua_setfield(L, -2, "__gc");

@@ -1,6 +1,7 @@
 #include "tcp_server.h"
 
 #include "tcp_proxy.h"
+#include "tcp_server_extras.h"
 #include "tcp_stream_impl.h"
 #include "tls.h"
 #include "unix_file.h"
@@ -15,6 +16,7 @@
 #include <unistd.h>
 
 enum { ACCEPTS_PER_TURN = 128 };
+enum { MAX_FAILURES = 8 }; /* of accept in a row; then the cause is not a single connection */
 #define ACCEPT_PAUSE  (LN_SECOND / 10)
 #define SHAKE_TIMEOUT (10 * LN_SECOND)
 
@@ -28,8 +30,12 @@ struct ln_tcp_server {
     struct ln_proxy_options proxy; /* without on_refused: no header is expected */
     struct ln_stream_totals totals;
     struct ln_gate gate;
-    struct ln_timer pause; /* while descriptors are short */
-    int last_fd;           /* the last that was accepted */
+    LIST_HEAD(, ln_stream) streams;
+    struct ln_timer pause; /* while it cannot accept */
+    struct ln_timer grace; /* of ln_tcp_server_close_within */
+    int64_t grace_ends;
+    int last_fd; /* the last that was accepted */
+    void (*on_failure)(int status, void *arg);
     struct ln_job close_job;
 };
 
@@ -89,8 +95,10 @@ static void on_closing(struct ln_job *job) {
 
 /* Frees a closed server once its last connection, which counts on it, has gone. */
 static void finish_close(struct ln_tcp_server *server) {
-    if (server->closed && server->totals.streams == 0)
-        ln_loop_closing(server->loop, &server->close_job, on_closing);
+    if (!server->closed || server->totals.streams > 0)
+        return;
+    ln_timer_stop(&server->grace);
+    ln_loop_closing(server->loop, &server->close_job, on_closing);
 }
 
 static void close_socket(struct ln_tcp_server *server) {
@@ -110,6 +118,26 @@ void ln_tcp_server_close(struct ln_tcp_server *server) {
     finish_close(server);
 }
 
+/* An orderly end could look like the end of a reply. */
+static void on_grace_over(struct ln_timer *timer) {
+    const struct ln_tcp_server *server = LN_OWNER(struct ln_tcp_server, grace, timer);
+    for (struct ln_stream *s = LIST_FIRST(&server->streams); s; s = LIST_NEXT(s, siblings))
+        if (!s->aborted)
+            ln_stream_reset(s);
+}
+
+int ln_tcp_server_close_within(struct ln_tcp_server *server, int64_t grace) {
+    int64_t now = ln_loop_now(server->loop);
+    int64_t ends = grace > INT64_MAX - now ? INT64_MAX : now + grace;
+    ln_tcp_server_close(server);
+    if (server->totals.streams == 0)
+        return LN_OK;
+    if (ln_timer_active(&server->grace) && server->grace_ends <= ends)
+        return LN_OK;
+    server->grace_ends = ends;
+    return ln_timer_start(server->loop, &server->grace, grace, 0, on_grace_over);
+}
+
 void ln_tcp_server_discard(struct ln_tcp_server *server) {
     server->options.on_close = NULL;
     ln_tcp_server_close(server);
@@ -121,19 +149,21 @@ static bool has_room(const struct ln_tcp_server *server) {
 }
 
 static void on_pause_over(struct ln_timer *timer);
+static void on_io(struct ln_io *io, uint32_t events);
 
 /* Listens to the socket again unless there is a reason not to. Where it cannot be had, nothing else
  * may ever bring us back here. */
 static void take_up(struct ln_tcp_server *server) {
-    if (server->fd < 0 || !has_room(server) || ln_timer_active(&server->pause))
+    if (server->fd < 0 || !has_room(server) || ln_timer_active(&server->pause) ||
+        ln_io_active(&server->io))
         return;
-    if (ln_io_set(&server->io, EPOLLIN) != LN_OK)
+    if (ln_io_start(server->loop, &server->io, server->fd, EPOLLIN, on_io) != LN_OK)
         (void)ln_timer_start(server->loop, &server->pause, ACCEPT_PAUSE, 0, on_pause_over);
 }
 
 static void on_released(struct ln_stream *s, void *maker) {
     struct ln_tcp_server *server = maker;
-    (void)s;
+    LIST_REMOVE(s, siblings);
     server->totals.streams--;
     take_up(server);
     finish_close(server);
@@ -253,6 +283,7 @@ static int welcome(struct ln_tcp_server *server, int fd) {
     s->announced = true;
     s->released = on_released;
     s->maker = server;
+    LIST_INSERT_HEAD(&server->streams, s, siblings);
     server->totals.streams++;
     if (server->proxy.proxies && !is_from_proxy(s, server->proxy.proxies))
         refuse(s, -EACCES);
@@ -265,10 +296,17 @@ void ln_tcp_server_set_tls(struct ln_tcp_server *server, struct ln_tls *tls) {
     server->options.tls = tls;
 }
 
-/* The level-triggered listener would wake us at once and for nothing. */
-static void pause_accepting(struct ln_tcp_server *server) {
+void ln_tcp_server_watch_failures(struct ln_tcp_server *server, void (*fn)(int status, void *arg)) {
+    server->on_failure = fn;
+}
+
+/* The level-triggered listener would wake us at once and for nothing. It leaves epoll, which
+ * reports a destroyed socket even if no event is asked for. */
+static void pause_accepting(struct ln_tcp_server *server, int error, bool has_accepted) {
     if (ln_timer_start(server->loop, &server->pause, ACCEPT_PAUSE, 0, on_pause_over) == LN_OK)
-        (void)ln_io_set(&server->io, 0);
+        ln_io_stop(&server->io);
+    if (server->on_failure && !has_accepted) /* otherwise nobody may be waiting */
+        server->on_failure(-error, server->options.arg);
 }
 
 /* Whether the next connection would take a descriptor that is kept for others. The system gives the
@@ -294,14 +332,15 @@ static bool is_shortage(int error) {
 
 static void on_io(struct ln_io *io, uint32_t events) {
     struct ln_tcp_server *server = LN_OWNER(struct ln_tcp_server, io, io);
+    int failures = 0;
     (void)events;
     for (int i = 0; i < ACCEPTS_PER_TURN && server->fd >= 0; i++) {
         if (!has_room(server)) {
-            (void)ln_io_set(&server->io, 0);
+            ln_io_stop(&server->io);
             return;
         }
         if (files_are_short(server)) {
-            pause_accepting(server);
+            pause_accepting(server, EMFILE, i > 0);
             return;
         }
         int fd = LN_SYS(accept4, server->fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
@@ -309,11 +348,11 @@ static void on_io(struct ln_io *io, uint32_t events) {
         int error = fd < 0 ? errno : -welcome(server, fd);
         if (error == EAGAIN)
             return;
-        if (is_shortage(error)) {
-            pause_accepting(server);
+        failures = error == 0 ? 0 : failures + 1;
+        if (is_shortage(error) || failures == MAX_FAILURES) {
+            pause_accepting(server, error, i >= failures);
             return;
         }
-        /* Whatever else there is concerns one connection that did not come about. */
     }
 }
 
