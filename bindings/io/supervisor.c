@@ -2,6 +2,7 @@
  * files, and its state by the protocol of sd_notify(3). Types in lunode.meta.lua. */
 #include "common.h"
 #include "error_stream.h"
+#include "lua_loop.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -51,6 +52,12 @@ static int supervisor_use_json(lua_State *L) {
     return 0;
 }
 
+static int supervisor_log_errors_with(lua_State *L) {
+    lua_settop(L, 1);
+    lua_setfield(L, LUA_REGISTRYINDEX, LN_ERROR_LOGGER);
+    return 0;
+}
+
 static int supervisor_set_urgent(lua_State *L) {
     (void)L;
     ln_error_stream_set_urgent();
@@ -75,13 +82,10 @@ static int supervisor_open_files(lua_State *L) {
 }
 
 static const luaL_Reg functions[] = {
-    {"notify", supervisor_notify},
-    {"log", supervisor_log},
-    {"use_json", supervisor_use_json},
-    {"dropped", supervisor_dropped},
-    {"open_files", supervisor_open_files},
-    {"set_urgent", supervisor_set_urgent},
-    {NULL, NULL},
+    {"notify", supervisor_notify},         {"log", supervisor_log},
+    {"use_json", supervisor_use_json},     {"log_errors_with", supervisor_log_errors_with},
+    {"dropped", supervisor_dropped},       {"open_files", supervisor_open_files},
+    {"set_urgent", supervisor_set_urgent}, {NULL, NULL},
 };
 
 int luaopen_lunode_supervisor(lua_State *L) {

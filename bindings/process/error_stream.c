@@ -206,6 +206,15 @@ void ln_error_stream_warn(const char *format, ...) {
     ln_error_stream_write(line, format_warning(line, text));
 }
 
+void ln_error_stream_report_signal(int signum) {
+    char line[96];
+    char *end = stpcpy(line, stream.is_json ? "{\"level\":\"info\",\"message\":\"" : "lunode: ");
+    end = stpcpy(stpcpy(end, "terminated by SIG"), sigabbrev_np(signum));
+    end = stpcpy(end, stream.is_json ? "\"}\n" : "\n");
+    if (poll(&(struct pollfd){.fd = STDERR_FILENO, .events = POLLOUT}, 1, 0) > 0)
+        (void)!write(STDERR_FILENO, line, (size_t)(end - line));
+}
+
 void ln_error_stream_set_json(bool is_json) {
     stream.is_json = is_json;
 }

@@ -3,7 +3,7 @@
  * A message is written at once if that does not block. Otherwise it is queued for a thread. If the
  * queue is full and the reader makes no progress, the oldest messages are dropped and counted, so
  * the last ones, which explain an exit, are kept. Any thread may call these functions; a signal
- * handler may not. */
+ * handler may call only ln_error_stream_report_signal. */
 #ifndef LUNODE_BINDINGS_ERROR_STREAM_H
 #define LUNODE_BINDINGS_ERROR_STREAM_H
 
@@ -23,7 +23,10 @@ void ln_error_stream_report(const char *text, size_t len);
  */
 void ln_error_stream_warn(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
-/* Selects the format of those warnings. */
+/* Writes that a signal ends the process, unless that would block. */
+void ln_error_stream_report_signal(int signum);
+
+/* Selects the format of those two. */
 void ln_error_stream_set_json(bool is_json);
 
 /* A reader counts as stuck after 100 ms instead of two seconds, which would cost an election. */

@@ -20,6 +20,9 @@ lua_State *ln_lua_main(lua_State *L);
  * goes to loop.on_error with its traceback; then false. */
 bool ln_protect(lua_State *L, lua_CFunction fn, void *p, int nargs);
 
+/* The registry's key of the function that logs an error which no loop.on_error handles. */
+#define LN_ERROR_LOGGER "lunode.error_logger"
+
 /* Hands the error on top of the stack, which stays there, to loop.on_error. */
 void ln_report(lua_State *L);
 
