@@ -68,6 +68,17 @@ static void any_limit_of_the_group_or_above_it_counts(void **state) {
     }
 }
 
+static void a_version_1_limit_above_the_mounted_group_counts(void **state) {
+    (void)state;
+    skip_under_a_resource_limit();
+    write_file("proc/self/cgroup", "4:memory:/task/container\n");
+    write_file("sys/fs/cgroup/memory/memory.stat",
+               "rss 0\nhierarchical_memory_limit 9223372036854771712\n");
+    assert_true(ln_memory_is_plentiful(root, MIB));
+    write_file("sys/fs/cgroup/memory/memory.stat", "rss 0\nhierarchical_memory_limit 536870912\n");
+    assert_false(ln_memory_is_plentiful(root, MIB));
+}
+
 static void any_resource_limit_counts(void **state) {
     (void)state;
     static const unsigned resources[] = {RLIMIT_AS, RLIMIT_DATA};
@@ -86,6 +97,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         TEST(the_machine_must_have_the_memory_available),
         TEST(any_limit_of_the_group_or_above_it_counts),
+        TEST(a_version_1_limit_above_the_mounted_group_counts),
         TEST(any_resource_limit_counts),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
