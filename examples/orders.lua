@@ -13,7 +13,7 @@ local PAYMENTS = { os.getenv "PAYMENTS" or "127.0.0.1:7100" }
 local TIMEOUT = 900 -- seconds
 
 local function reopen(ctx, name, order)
-  order.state, order.timer = "open", ctx:after(math.max(order.deadline - ctx.now, 0), "expire", { name })
+  order.state, order.timer = "open", ctx:after(order.deadline - ctx.now, "expire", { name })
   ctx.store:put("order/" .. name, order)
 end
 

@@ -62,6 +62,18 @@ describe("a scheduled call", function()
     end
   end)
 
+  sim_it("runs at once if its time has passed", { seeds = 1 }, function(world)
+    local log = clients(world, (service.simulate(world, SCRIPT, 3)))(function(c, sleep)
+      c:note("k", "start")
+      for i, delay in ipairs { -0.001, -86400, math.mininteger, -math.huge } do
+        assert(c:schedule("k", delay, "note", i))
+      end
+      sleep(1)
+      return notes(c, "k")
+    end)
+    assert.same({ "start", 1, 2, 3, 4 }, log)
+  end)
+
   sim_it("continues work in steps, and works off more calls than one batch holds", { seeds = 1 }, function(world)
     local run = clients(world, (service.simulate(world, SCRIPT, 1)))
     assert.same({ 50, 2500 }, run(function(c, sleep)
@@ -137,8 +149,9 @@ describe("a scheduled call", function()
 
   sim_it("is refused with the reason if it cannot be right", { seeds = 1 }, function(world)
     local cases = {
-      { "the delay must be from 0", "after", -1, "note", { "k" } },
-      { "the delay must be from 0", "after", 0 / 0, "note", { "k" } },
+      { "the delay must be a number", "after", math.huge, "note", { "k" } },
+      { "the delay must be a number", "after", "1", "note", { "k" } },
+      { "the delay must be a number", "after", 0 / 0, "note", { "k" } },
       { "no operation nite in `write`.*note", "after", 1, "nite", { "k" } },
       { "must be a list", "after", 1, "note", { key = "k" } },
       { "must be a list", "after", 1, "note", "k" },

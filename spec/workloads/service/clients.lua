@@ -43,7 +43,7 @@ local WRITES = {
     return run.rng:integer(1, run.rng:pick { 2, 1000 }), run.rng:integer(10, 2500), run.brief_rows
   end,
   schedule = function(run)
-    return run.rng:pick { 0, 20, 300, 1500 }, slices(run), run.rng:pick { "ok", "ok", "declines" }
+    return run.rng:pick { -5000, 0, 20, 300, 1500 }, slices(run), run.rng:pick { "ok", "ok", "declines" }
   end,
   cancel = function() end,
   notify = function(run)

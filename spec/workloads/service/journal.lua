@@ -111,7 +111,7 @@ function steps.lease(state, entry)
 end
 
 function steps.schedule(state, entry)
-  state.pending[entry.token] = entry.time + entry.detail
+  state.pending[entry.token] = entry.time + math.max(tonumber(entry.detail), 0)
 end
 
 function steps.fire(state, entry)

@@ -95,7 +95,7 @@ end
 
 ---Schedules a call of a write operation. It runs once, after this operation has committed and the delay has passed. In
 ---a sharded service it has this operation's key, or none.
----@param seconds number  0 continues long work in a new step
+---@param seconds number  0 continues long work in a new step; a negative delay counts as 0
 ---@param name string
 ---@param args? any[]  at most 1 MiB as MessagePack
 ---@return string id  for `cancel`

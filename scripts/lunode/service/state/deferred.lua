@@ -306,9 +306,10 @@ end
 ---@param args any
 ---@return string? fault
 function M.after(op, id, seconds, name, args)
-  if type(seconds) ~= "number" or not (seconds >= 0 and seconds <= MAX_DELAY) then
-    return ("the delay must be from 0 to %d seconds, got %s"):format(MAX_DELAY, suggest.non_number(seconds))
+  if type(seconds) ~= "number" or seconds ~= seconds or seconds > MAX_DELAY then
+    return ("the delay must be a number of at most %d seconds, got %s"):format(MAX_DELAY, suggest.non_number(seconds))
   end
+  seconds = math.max(seconds, 0) -- after an outage, the next time of a recurring call is in the past
   local packed, fault = pack(args)
   if not packed then
     return fault
