@@ -128,6 +128,20 @@ local function status_of(view, ready)
   return secrets.redact_value(about)
 end
 
+-- JSON has only UTF-8, but a reason or a panel may quote any bytes.
+local function as_utf8(value)
+  if type(value) == "string" and not utf8.len(value) then
+    return logger.escape(value)
+  elseif type(value) ~= "table" then
+    return value
+  end
+  local copy = {}
+  for key, field in pairs(value) do -- into another table: the order does not show
+    copy[as_utf8(key)] = as_utf8(field)
+  end
+  return setmetatable(copy, getmetatable(value))
+end
+
 ---Returns the page's routes, and its sampler, which must be closed with them.
 ---@param view lunode.page.view
 ---@param ready? fun(): boolean, string?
@@ -143,7 +157,7 @@ function M.routes(view, ready)
       if refused then
         return refused, status
       end
-      return answer(request), 200, { ["Content-Type"] = "application/json", ["Cache-Control"] = "no-store" }
+      return as_utf8(answer(request)), 200, { ["Content-Type"] = "application/json", ["Cache-Control"] = "no-store" }
     end
   end
   return {

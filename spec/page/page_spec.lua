@@ -161,6 +161,27 @@ sim_it("another site's name does not lead to the page", { seeds = 1 }, function(
   end)
 end)
 
+sim_it("the page escapes text that is not UTF-8", { seeds = 1 }, function(world)
+  local status, keys
+  world:node("node", function()
+    assert(require("lunode.metrics").listen("127.0.0.1:80", {
+      ready = function() return false, "caf\xe9" end,
+      view = {
+        tables = function() return { { title = "café\n", columns = {}, rows = { { "\xff", 1 } } } } end,
+        keys = function(query) return { keys = { [query.key] = true } } end,
+      },
+    }))
+    require("lunode.task").spawn(function()
+      local http, json = require "lunode.http", require "lunode.json"
+      status = json.decode(http.get("http://127.0.0.1/api/status").body)
+      keys = json.decode(http.get("http://127.0.0.1/api/keys?key=%ff").body)
+    end)
+  end)
+  assert(world:run_until(function() return keys end, 10))
+  assert.same({ "caf\\xe9", "café\n" }, { status.problem, status.tables[1].title })
+  assert.same({ { { "\\xff", 1 } }, { ["\\xff"] = true } }, { status.tables[1].rows, keys.keys })
+end)
+
 it("a protected node shows itself to its own machine only", function()
   local routes, history = require("lunode.page").routes { is_private = function() return true end }
   history:close()
