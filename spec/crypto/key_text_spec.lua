@@ -86,6 +86,17 @@ it("public text that cannot be read is refused with the cause, and is no secret"
   end
 end)
 
+it("damaged text takes linear time, up to a limit that any bundle of certificates is within", function()
+  for _, start in ipairs { "", "-----BEGIN PUBLIC KEY", "-----BEGIN ", "-----BEGIN A-----", "a: --BEGIN A", "{" } do
+    for _, run in ipairs { "-", "\\", " ", "A", "a.", "%", "-BEGIN A", '"', "\\u005c" } do
+      assert.is_nil((crypto.key(start .. run:rep(50000 // #run) .. "!"))) -- minutes in all, if it is quadratic
+    end
+  end
+  local public = keys.of("EdDSA").public
+  assert(crypto.key(public .. ("\n"):rep((16 << 20) - #public)))
+  assert.matches("at most 16 MiB", (select(2, crypto.key(public .. ("\n"):rep(16 << 20)))))
+end)
+
 it("a PEM file may begin with a URL", function()
   local text = "https://login.example.com/the-signer-of-the-shop\n" .. keys.of("RS256").public
   assert(crypto.key(text))

@@ -1,5 +1,8 @@
 -- Recognizes a key in a string, also after YAML, JSON, a shell or an editor has changed it. `crypto.key` reads what
 -- this module finds, and lunode.jwt refuses it as a secret. It does not validate keys, and does not need OpenSSL.
+--
+-- The text may come from a client. No pattern may have two repetitions that can match the same run of bytes, or begin
+-- with one that it can fail after: Lua would take quadratic time.
 
 local base64 = require "lunode.base64"
 local json = require "lunode.json"
@@ -77,7 +80,11 @@ end
 
 -- Undoes the escapes of JSON, shells and URLs.
 local function unescape(text)
-  return (text:gsub("\\+[nrt]", "\n"):gsub("\\+u00(%x%x)", character):gsub("%%(%x%x)", character):gsub("\\", ""))
+  if not (text:find("\\", 1, true) or text:find("%", 1, true)) then
+    return text
+  end
+  text = text:gsub("\\+", "\\")
+  return (text:gsub("\\[nrt]", "\n"):gsub("\\u00(%x%x)", character):gsub("%%(%x%x)", character):gsub("\\", ""))
 end
 
 ---@return lunode.crypto.key_text
@@ -86,8 +93,8 @@ local function from_pem(text)
     return { fault = "the PEM key is encrypted; decrypt it with `openssl pkey`" }
   end
   local blocks = {}
-  for label, encoded in text:gmatch "%-BEGIN%s+([%w%s]+)%-+([^-]*)%-+END" do
-    blocks[#blocks + 1] = armor(label:gsub("%s+", " "), (encoded:gsub("%s", "")))
+  for label, encoded in text:gsub("%-+", "-"):gmatch "%-BEGIN%s([%w%s]+)%-([^-]*)%-END" do
+    blocks[#blocks + 1] = armor(label:gsub("%s+", " "):gsub("^ ", ""), (encoded:gsub("%s", "")))
   end
   if not blocks[1] then
     return { fault = "the PEM text has no valid key or certificate: its BEGIN or END line is missing or damaged" }

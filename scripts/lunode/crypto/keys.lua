@@ -9,6 +9,7 @@ local openssl = require "lunode.openssl"
 local M = {}
 
 local MIN_RSA_BITS, MAX_RSA_BITS = 1024, 16384
+local MAX_TEXT = 16 << 20 -- bytes; a system's whole bundle of certificates has about 200 KiB
 local TYPES = { RSA = true, EC = true, ED25519 = true }
 local COORDINATE_BYTES = { ["P-256"] = 32, ["P-384"] = 48, ["P-521"] = 66 }
 local ED25519_BYTES = 32
@@ -139,6 +140,9 @@ end
 
 ---@return lunode.crypto.key? key, string? err
 local function from_string(text)
+  if #text > MAX_TEXT then
+    return nil, ("the text of a key may have at most %d MiB, got %d bytes"):format(MAX_TEXT >> 20, #text)
+  end
   local found = key_text.find(text)
   if not found then
     return nil, "a key must be PEM text or a JWK, got other text"
