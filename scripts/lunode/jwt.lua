@@ -16,6 +16,8 @@ local M = {}
 
 local MIN_SECRET_BYTES, MIN_RSA_BITS = 32, 2048 -- RFC 7518, sections 3.2 and 3.3
 local MAX_HEADER = 64 << 10 -- bytes; it is decoded before the signature is checked
+local MAX_CHECKED = 1 << 20 -- bytes of secrets that are remembered
+local MIN_SIGNATURE_BYTES = { HS256 = 32, RS256 = MIN_RSA_BITS // 8, ES256 = 64, EdDSA = 64, Ed25519 = 64 }
 
 ---A secret of at least 32 bytes, a key from `crypto.key` or a decoded JWK; or, to verify, a key set `{ keys = { … } }`
 ---of any of these, or a result of `key_set`. A string is always a secret, so a public key, JSON and a URL are refused.
@@ -29,7 +31,8 @@ local MAX_HEADER = 64 << 10 -- bytes; it is decoded before the signature is chec
 -- ---------------------------------------------------------------- keys
 
 local fetched_sets = setmetatable({}, { __mode = "k" }) -- the results of `key_set`
-local last_secret -- it has been checked, which takes about as long as verifying a token
+local imports = setmetatable({}, { __mode = "k" }) -- for each fetched JWK, the results of `signer_of`
+local checked_secrets, checked_bytes = {}, 0 -- checking a secret takes longer than verifying a token
 
 local function is_set(source)
   return type(source) == "table" and type(source.keys) == "table"
@@ -38,15 +41,22 @@ end
 -- If text were read as a key, callers would pass what they have fetched, and an error page would become a secret.
 ---@return lunode.jwt.signer? signer, string? err
 local function from_secret(secret)
-  local found = secret ~= last_secret and key_text.find(secret)
+  if checked_secrets[secret] then
+    return checked_secrets[secret]
+  end
+  local found = key_text.find(secret)
   if found and not found.may_be_secret then
     return nil, "a key, its file name, JSON or a URL is not a secret; read a key with crypto.key, and a key set with "
       .. "jwt.key_set or json.decode"
   elseif #secret < MIN_SECRET_BYTES then
     return nil, ("a secret must have at least %d bytes, got %d"):format(MIN_SECRET_BYTES, #secret)
   end
-  last_secret = secret
-  return { algorithm = "HS256", secret = secret }
+  if checked_bytes > MAX_CHECKED then
+    checked_secrets, checked_bytes = {}, 0
+  end
+  checked_secrets[secret] = { algorithm = "HS256", secret = secret }
+  checked_bytes = checked_bytes + #secret
+  return checked_secrets[secret]
 end
 
 ---@return lunode.jwt.signer? signer, string? err
@@ -99,6 +109,9 @@ end
 ---@param operation "sign"|"verify"
 ---@return lunode.jwt.signer? signer, string? err
 local function signer_of(source, operation)
+  if imports[source] then
+    return imports[source].signer, imports[source].err
+  end
   local jwk = keys.members(source)
   if jwk.use and jwk.use ~= "sig" then
     return nil, "the JWK is not for signatures (use)"
@@ -114,7 +127,8 @@ end
 
 local function import(jwk)
   local signer, err = signer_of(jwk, "verify")
-  return signer and (signer.key or jwk), err
+  imports[jwk] = { signer = signer, err = err }
+  return err
 end
 
 local KEY_SET_OPTIONS = {
@@ -265,6 +279,8 @@ local function fault_of_set(list)
   return list[1] == nil and "the key set is empty" or nil
 end
 
+local NO_KEY = "the key set has no key for the token (kid)"
+
 -- A published set may have keys for other purposes, so an unusable one counts only if no other is tried (RFC 7517,
 -- section 5).
 ---@param list any[]
@@ -289,20 +305,21 @@ local function fault_of_keys(list, parts, kid)
   if unusable and not rejection then
     return unusable, "EINVAL"
   end
-  return rejection or "the key set has no key for the token (kid)", "EAUTH"
+  return rejection or NO_KEY, "EAUTH"
 end
 
 local function has_audience(aud, audience)
   return aud == audience or type(aud) == "table" and collections.index_of(aud, audience) ~= nil
 end
 
----@param claims table
+---@param claims table?
 ---@param options lunode.jwt.verify_options
----@param now number
 ---@return string? fault
-local function fault_of_claims(claims, options, now)
-  local leeway = options.leeway or 0
-  if not has_numeric_times(claims) then
+local function fault_of_claims(claims, options)
+  local now, leeway = options.now or loop.time(), options.leeway or 0
+  if not claims then
+    return "the token's claims are not a JSON object in base64url"
+  elseif not has_numeric_times(claims) then
     return "the token's exp or nbf is not a number"
   elseif claims.exp and now - leeway >= claims.exp then
     return "the token has expired (exp)"
@@ -315,6 +332,43 @@ local function fault_of_claims(claims, options, now)
   elseif not options.audience and claims.aud ~= nil then
     return "the token names an audience (aud), but the option audience is not set"
   end
+end
+
+-- Why no key could make a token valid.
+---@param parts lunode.jwt.parts
+---@param options lunode.jwt.verify_options
+---@return string? fault
+local function fault_without_key(parts, options)
+  local algorithm = parts.header.alg
+  if not MIN_SIGNATURE_BYTES[algorithm] then
+    local name = type(algorithm) == "string" and algorithm:match "^[EHPR]S%d%d%d$" or "(alg)" -- no free text
+    return ("the token's algorithm %s is not supported; use RS256, ES256, EdDSA or HS256"):format(name)
+  elseif #parts.signature < MIN_SIGNATURE_BYTES[algorithm] then
+    return "the token's signature is invalid"
+  end
+  return fault_of_claims(object_of(parts.payload), options)
+end
+
+-- A hopeless token causes no fetch. If the set has its key, it is still refused for the same cause as in a table.
+---@param set table  a lunode.jwt.key_set
+---@param parts lunode.jwt.parts
+---@param options lunode.jwt.verify_options
+---@return string? fault, lunode.code? code
+local function fault_of_fetched(set, parts, options)
+  local key_sets, kid = require "lunode.jwt.key_set", parts.header.kid
+  local hopeless = fault_without_key(parts, options)
+  if hopeless then
+    local fault, code = fault_of_keys(key_sets.known_keys(set), parts, kid)
+    if fault and fault ~= NO_KEY then
+      return fault, code
+    end
+    return hopeless, "EAUTH"
+  end
+  local list, err, code = key_sets.keys_for(set, kid)
+  if not list then
+    return err, code
+  end
+  return fault_of_keys(list, parts, kid)
 end
 
 ---The options of `jwt.verify`.
@@ -331,7 +385,7 @@ end
 ---@param options? lunode.jwt.verify_options
 ---@return table? claims
 ---@return string? err, lunode.code? code  "EAUTH": the token is rejected; "EINVAL": the key is unusable; "EAGAIN":
----  the key set could not be fetched. The message quotes nothing from the token
+---  the key set could not be fetched. The message quotes no text from the token, except a standard algorithm
 function M.verify(token, key, options)
   options = options or {}
   suggest.check("jwt.verify", options, { "audience", "issuer", "leeway", "now" }, 2)
@@ -357,11 +411,7 @@ function M.verify(token, key, options)
   end
   local fault, code
   if fetched_sets[key] then
-    local list
-    list, fault, code = require("lunode.jwt.key_set").keys_for(key --[[@as table]], parts.header.kid)
-    if list then
-      fault, code = fault_of_keys(list, parts, parts.header.kid)
-    end
+    fault, code = fault_of_fetched(key --[[@as table]], parts, options)
   elseif is_set(key) then
     fault, code = fault_of_keys(key.keys, parts, parts.header.kid)
   else
@@ -371,10 +421,7 @@ function M.verify(token, key, options)
     return nil, fault, code
   end
   local claims = object_of(parts.payload)
-  if not claims then
-    return nil, "the token's claims are not a JSON object in base64url", "EAUTH"
-  end
-  fault = fault_of_claims(claims, options, options.now or loop.time())
+  fault = fault_of_claims(claims, options)
   if fault then
     return nil, fault, "EAUTH"
   end

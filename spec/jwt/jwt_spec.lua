@@ -141,6 +141,24 @@ describe("a key for tokens", function()
     assert.same({}, jwt.verify(jwt.sign({}, SECRET, { kid = "a" }), { keys = { SECRET .. "2", SECRET } }))
   end)
 
+  it("is checked once if it is a secret, also in turn with others, but not kept without limit", function()
+    local key_text = require "lunode.crypto.key_text"
+    local find, checks = key_text.find, 0
+    finally(function() key_text.find = find end)
+    function key_text.find()
+      checks = checks + 1
+    end
+    local set = { keys = { crypto.token(), crypto.token(), crypto.token() } }
+    for _ = 1, 10 do
+      assert(jwt.verify(jwt.sign({}, set.keys[3]), set))
+    end
+    assert.equal(3, checks)
+    for _, secret in ipairs { ("!"):rep(2 << 20), crypto.token(), set.keys[1], set.keys[1] } do
+      assert(jwt.sign({}, secret))
+    end
+    assert.equal(6, checks)
+  end)
+
   it("is not skipped in a set if only the script can have put it there", function()
     local token, inner = jwt.sign({}, SECRET), { keys = { keys.of("RS256").public_jwk } }
     assert.equal("EINVAL the key set is empty", refusal(token, { keys = {} }))

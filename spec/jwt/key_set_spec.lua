@@ -1,6 +1,7 @@
 -- jwt.key_set against a provider that is slow, fails and rotates its keys, on simulated time.
 
 local crypto = require "lunode.crypto"
+local json = require "lunode.json"
 local misuse = require "spec.support.misuse"
 local sim = require "lunode.sim"
 
@@ -75,8 +76,7 @@ describe("a key set from a URL", function()
     assert.is_true(set:wait())
     for _, case in ipairs {
       { { keys = { jwk "b" } }, 502, "status 502" }, { "<html>", 200, "jwks_uri" }, { { keys = 1 }, 200, "jwks_uri" },
-      { { keys = { ("s"):rep(32) } }, 200, "no usable key$" }, { { keys = { { use = "enc" } } }, 200, "key: .*use" },
-      { ("x"):rep(2 << 20), 200, "longer than" },
+      { { keys = { b = jwk "b" } }, 200, "jwks_uri" }, { ("x"):rep(2 << 20), 200, "longer than" },
     } do
       provider.body, provider.status = case[1], case[2]
       local _, err, code = jwt.verify(jwt.sign({}, jwk("b", true)), set)
@@ -91,6 +91,80 @@ describe("a key set from a URL", function()
       assert.equal("ok 0", verify "a")
     end
     assert.is_true(#node:require("lunode.logger").recent() <= 6) -- a line for each cause, not for each fetch
+  end)
+
+  local function logged(pattern)
+    local count = 0
+    for _, line in ipairs(node:require("lunode.logger").recent()) do
+      count = count + (line.text:find(pattern) and 1 or 0)
+    end
+    return count
+  end
+
+  test("drops its keys for a set that has no usable one, and says so once", function()
+    for _, case in ipairs {
+      { '{"keys":[]}', "it is empty" }, { { keys = { { kid = "e", use = "enc" } } }, "the JWK is not for signatures" },
+      { { keys = { ("s"):rep(32), { kid = "x" } } }, "the kty" },
+    } do
+      provider.body = { keys = { jwk "a" } }
+      assert.is_true(set:wait())
+      provider.body = case[1]
+      task.sleep(600)
+      assert.same({ "EAUTH 1", "EAUTH 2" }, { verify "a", verify "a" })
+      assert.matches("no usable key: " .. case[2], select(2, set:wait()), 1, true)
+      assert.equal(1, logged("refuses all tokens.*" .. case[2]))
+    end
+  end)
+
+  local function forge(header, claims, size)
+    local parts = { json.encode(header), json.encode(claims), ("x"):rep(size) }
+    return ("%s.%s.%s"):format(crypto.base64url(parts[1]), crypto.base64url(parts[2]), crypto.base64url(parts[3]))
+  end
+
+  test("refuses a token that no key could make valid without a fetch", function()
+    for token, cause in pairs {
+      [jwt.sign({ exp = 1 }, jwk("a", true))] = "expired", [jwt.sign({ aud = "x" }, jwk("a", true))] = "audience",
+      [forge({ alg = "HS512" }, { a = 1 }, 64)] = "algorithm HS512 is not",
+      [forge({ alg = "<b>" }, { a = 1 }, 64)] = "algorithm (alg) is not",
+      [forge({ typ = "JWT" }, { a = 1 }, 64)] = "algorithm (alg) is not",
+      [forge({ alg = "RS256" }, { a = 1 }, 255)] = "signature", [forge({ alg = "ES256" }, { 1 }, 64)] = "claims",
+    } do
+      local _, err, code = jwt.verify(token, set)
+      assert.matches(cause, err, 1, true)
+      assert.equal("EAUTH", code)
+    end
+    assert.is_true(set:wait())
+    task.sleep(600)
+    assert.matches("expired", (select(2, jwt.verify(jwt.sign({ exp = 1 }, jwk("a", true)), set))))
+    task.sleep(5)
+    assert.equal(1, provider.fetches)
+  end)
+
+  test("answers as the same keys in a table do", function()
+    local secret = { kty = "oct", kid = "s", k = crypto.base64url(("s"):rep(32)) }
+    local other = jwk "p"
+    other.alg = "PS256"
+    provider.body = { keys = { jwk "a", other, secret, { kid = "e", use = "enc" }, secret } }
+    assert.is_true(set:wait())
+    for _, kid in ipairs { "a", "p", "s", "e", false } do
+      for _, claims in ipairs { { exp = 1 }, { sub = "ann" } } do
+        for _, token in ipairs {
+          jwt.sign(claims, jwk("a", true), { kid = kid or nil }), jwt.sign(claims, secret, { kid = kid or nil }),
+          (forge({ alg = "PS256", kid = kid or nil }, claims, 256)),
+        } do
+          assert.same({ jwt.verify(token, provider.body) }, { jwt.verify(token, set) })
+        end
+      end
+    end
+    assert.is_true(provider.fetches > 1)
+    assert.equal(1, logged "keys has a secret")
+  end)
+
+  test("is not kept from a new key by an unusable one without an id", function()
+    provider.body = { keys = { jwk "a", { use = "enc" } } }
+    assert.is_true(set:wait())
+    provider.body = { keys = { jwk "b", { use = "enc" } } }
+    assert.equal("ok 2", verify "b")
   end)
 
   test("retries its first fetch until the timeout", function()
@@ -122,7 +196,7 @@ describe("a key set from a URL", function()
       imports = imports + (source.d and 0 or 1)
       return read(source)
     end
-    provider.body = { keys = { { kty = "other" }, jwk "a" } }
+    provider.body = { keys = { { kty = "other", kid = "o" }, jwk "a" } }
     assert.same({ "ok 1", "EAUTH 2", "ok 0" }, { verify "a", verify "x", verify "a" })
     assert.equal(2, imports)
   end)

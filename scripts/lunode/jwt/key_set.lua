@@ -19,13 +19,15 @@ local MAX_BODY = 1 << 20 -- bytes
 local MAX_URLS = 1000 -- with more, the keys of a URL last only while the script has a set for it
 
 ---@class lunode.jwt.provider
----@field keys any[]  the usable keys of the last successful fetch
----@field imported table<string, any>  all keys of that fetch, by their JSON; false if one is unusable
+---@field keys table[]  the JWKs of the last successful fetch
+---@field usable table[]  those of them that can verify tokens
+---@field imported table<string, { jwk: table, fault: string? }>  all of them, by their JSON
 ---@field fetched_at number  when that fetch began
 ---@field tried_at number  when the latest fetch began
 ---@field attempts integer  fetches that have begun
 ---@field succeeded integer  the number of the last successful one
 ---@field failure string?  of the last fetch that has ended
+---@field lack string?  why the last successful one has brought no usable key
 ---@field fetch lunode.task?  in progress, or waiting for `min_interval`
 
 local providers = {} ---@type table<string, lunode.jwt.provider>
@@ -35,21 +37,24 @@ local url_count = 0
 ---@class lunode.jwt.key_set
 ---@field private url string
 ---@field private options table
----@field private import fun(jwk: table): any, string?
+---@field private import fun(jwk: table): string?
 ---@field private provider lunode.jwt.provider
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.jwt.key_set" }
 
 ---@param url string
 ---@param options table  checked, with their defaults
----@param import fun(jwk: table): any, string?  returns a key that can verify tokens, or nil and the reason
+---@param import fun(jwk: table): string?  prepares a key for verifying tokens, or returns why it is unusable
 ---@return lunode.jwt.key_set
 function M.new(url, options, import)
   local origin = assert(urls.parse(url)).origin
   http.client(origin, { tls = options.tls, proxy = options.proxy }):close() -- checks these options now
   local provider = providers[url]
   if not provider then
-    provider = { keys = {}, imported = {}, fetched_at = -math.huge, tried_at = -math.huge, attempts = 0, succeeded = 0 }
+    provider = {
+      keys = {}, usable = {}, imported = {}, fetched_at = -math.huge, tried_at = -math.huge,
+      attempts = 0, succeeded = 0,
+    }
     providers[url] = provider
     url_count = url_count + 1
   end
@@ -61,22 +66,39 @@ end
 
 -- ---------------------------------------------------------------- fetching
 
----@return string? failure
+local function name_of(self)
+  return self.url:match "^[^?#]*" -- a query may have an API key
+end
+
+local function import(self, jwk)
+  if jwk.kty == "oct" then
+    logger.warn("the key set %s has a secret (kty oct): whoever can read it can sign tokens", name_of(self))
+  end
+  return { jwk = jwk, fault = self.import(jwk) }
+end
+
+-- A set without a usable key is an answer too: the provider has withdrawn the old ones (RFC 7517, section 5).
 local function replace_keys(self, list)
-  local usable, imported, reason = {}, {}, nil
+  local provider = self.provider
+  local all, usable, imported, reason = {}, {}, {}, "it is empty"
   for _, jwk in ipairs(list) do
-    local text = json.encode(jwk)
-    local key = self.provider.imported[text]
-    if key == nil and type(jwk) == "table" then -- a string would become a secret
-      key, reason = self.import(jwk)
+    if type(jwk) == "table" then -- a string would become a secret
+      local text = json.encode(jwk)
+      local key = imported[text] or provider.imported[text] or import(self, jwk)
+      imported[text] = key
+      all[#all + 1] = key.jwk
+      if key.fault then
+        reason = key.fault
+      else
+        usable[#usable + 1] = key.jwk
+      end
     end
-    imported[text] = key or false
-    usable[#usable + 1] = key or nil
   end
-  if not usable[1] then
-    return "it has no usable key" .. (reason and ": " .. reason or "")
+  local lack = not usable[1] and "it has no usable key: " .. reason or nil
+  if lack and lack ~= provider.lack then
+    logger.warn("the key set %s refuses all tokens, because %s", name_of(self), lack)
   end
-  self.provider.keys, self.provider.imported = usable, imported
+  provider.keys, provider.usable, provider.imported, provider.lack = all, usable, imported, lack
 end
 
 ---@return string? failure
@@ -91,10 +113,10 @@ local function download(self)
     return ("the provider has responded with the status %d"):format(response.status)
   end
   local set = keys.decode(response.body or "")
-  if not set or type(set.keys) ~= "table" then
-    return 'the response is not a JSON object with "keys"; use the provider\'s jwks_uri'
+  if not set or type(set.keys) ~= "table" or next(set.keys) ~= nil and set.keys[1] == nil then
+    return 'the response is not a JSON object with a list "keys"; use the provider\'s jwks_uri'
   end
-  return replace_keys(self, set.keys)
+  replace_keys(self, set.keys)
 end
 
 local function fetch(self)
@@ -107,7 +129,7 @@ local function fetch(self)
   if not failure then
     provider.fetched_at, provider.succeeded = provider.tried_at, provider.attempts
   elseif failure ~= provider.failure then
-    logger.warn("cannot fetch the key set %s: %s", self.url:match "^[^?#]*", failure) -- a query may have an API key
+    logger.warn("cannot fetch the key set %s: %s", name_of(self), failure)
   end
   provider.failure = failure
 end
@@ -133,7 +155,7 @@ end
 -- ---------------------------------------------------------------- using the keys
 
 local function has_key(provider, kid)
-  for _, key in ipairs(provider.keys) do
+  for _, key in ipairs(provider.usable) do
     if keys.matches(key, kid) then
       return true
     end
@@ -141,13 +163,20 @@ local function has_key(provider, kid)
   return false
 end
 
--- Only a fetch that begins after the token has arrived can show that the provider does not have its key.
-local function await_key(self, kid)
-  local provider = self.provider
-  local earlier = provider.attempts
-  repeat
-    start_fetch(self):join()
-  until provider.succeeded > earlier or has_key(provider, kid)
+-- Waits for a usable key, or until a fetch after the one with the number `last` has succeeded.
+local function await_key(self, kid, last)
+  local provider, timeout = self.provider, self.options.timeout
+  local has_ended = task.with_timeout(timeout, function()
+    repeat
+      start_fetch(self):join()
+    until provider.succeeded > last or has_key(provider, kid)
+    return true
+  end)
+  if not has_ended then
+    local cause = provider.failure or provider.lack
+    local text = ("the key set could not be fetched within %g s (timeout)"):format(timeout)
+    return nil, cause and text .. ": " .. cause or text, "EAGAIN"
+  end
   return true
 end
 
@@ -167,26 +196,32 @@ end
 ---@return any[]? keys
 ---@return string? err, lunode.code? code
 function M.keys_for(self, kid)
-  local provider, timeout = self.provider, self.options.timeout
+  local provider = self.provider
   if has_key(provider, kid) then
     refresh(self)
-  elseif not task.with_timeout(timeout, await_key, self, kid) then
-    local cause = provider.failure and ": " .. provider.failure or ""
-    return nil, ("the key set could not be fetched within %g s (timeout)%s"):format(timeout, cause), "EAGAIN"
+    return provider.keys
   end
-  return provider.keys
+  -- Only a fetch that begins after the token has arrived can show that the provider does not have its key.
+  local ok, err, code = await_key(self, kid, provider.attempts)
+  return ok and provider.keys, err, code
 end
 
----Waits until the set has keys, for at most its `timeout`. Call it in a task.
+---The keys of the last successful fetch, however old they are.
+---@param self table  a lunode.jwt.key_set
+---@return table[] keys
+function M.known_keys(self)
+  return self.provider.keys
+end
+
+---Waits until the set has a usable key, for at most its `timeout`. Call it in a task.
 ---@return boolean? has_keys
 ---@return string? err, lunode.code? code  "EAGAIN"
 function methods:wait()
   scheduler.runner "key_set:wait"
-  if self.provider.keys[1] then
+  if self.provider.usable[1] then
     return true
   end
-  local list, err, code = M.keys_for(self, nil)
-  return list and true, err, code
+  return await_key(self, nil, math.huge)
 end
 
 return M
