@@ -494,6 +494,11 @@ static int parser_has_input(lua_State *L) {
     return 1;
 }
 
+static int parser_is_in_message(lua_State *L) {
+    lua_pushboolean(L, check_parser(L)->in_message);
+    return 1;
+}
+
 static int parser_take_input(lua_State *L) {
     struct parser *p = check_parser(L);
     size_t len = 0;
@@ -570,6 +575,7 @@ static const luaL_Reg methods[] = {{"feed", parser_feed},
                                    {"finish", parser_finish},
                                    {"skip_body", parser_skip_body},
                                    {"has_input", parser_has_input},
+                                   {"is_in_message", parser_is_in_message},
                                    {"take_input", parser_take_input},
                                    {"take_request", parser_take_request},
                                    {"close", parser_close},

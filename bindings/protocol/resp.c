@@ -199,6 +199,22 @@ static int raw_tostring(lua_State *L) {
     return 1;
 }
 
+/* `ok` and `err`, as in the tables that a script gets for a status and an error. */
+static int raw_index(lua_State *L) {
+    const char *bytes = luaL_checkudata(L, 1, LN_RESP_RAW_TYPE);
+    size_t len = lua_rawlen(L, 1);
+    const char *name = luaL_tolstring(L, 2, NULL);
+    bool is_ok = strcmp(name, "ok") == 0;
+    if (!is_ok && strcmp(name, "err") != 0)
+        return luaL_error(L, "a status or an error has the fields ok and err, not %s", name);
+    bool is_one_line = len >= 3 && memchr(bytes, '\n', len) == bytes + len - 1;
+    if (is_one_line && bytes[0] == (is_ok ? '+' : '-'))
+        lua_pushlstring(L, bytes + 1, len - 3);
+    else
+        lua_pushnil(L);
+    return 1;
+}
+
 static int resp_error_code(lua_State *L) {
     const char *bytes = lua_type(L, 1) == LUA_TUSERDATA ? lua_touserdata(L, 1) : NULL;
     size_t len = bytes && ln_metatable(L, 1) == get_state(L)->types->raw ? lua_rawlen(L, 1) : 0;
@@ -546,6 +562,10 @@ static void push_state(lua_State *L) {
     lua_setiuservalue(L, -2, TYPES);
     set_tostring(L, LN_RESP_RAW_TYPE, raw_tostring);
     set_tostring(L, LN_RESP_NULL_TYPE, null_tostring);
+    luaL_getmetatable(L, LN_RESP_RAW_TYPE);
+    lua_pushcfunction(L, raw_index);
+    lua_setfield(L, -2, "__index");
+    lua_pop(L, 1);
 }
 
 int luaopen_lunode_resp(lua_State *L) {

@@ -44,7 +44,7 @@ local M = {}
 ---  "readonly" and the effect "write" caches its result if it can write without waiting
 ---@field keys? integer[]  positions of the keys: {first, last, step}
 ---@field access? string|string[]  key spec flags as in Redis, such as "RO access"; one string for all keys, or a list
----  with one per key
+---  with one per key (default: "RO access" if the command is "readonly", else "RW")
 ---@field notes? string  notes for the key specs
 ---@field group? string           "string", "generic", "connection", "server"
 ---@field acl? string[]           categories beyond those that follow from the flags and the group

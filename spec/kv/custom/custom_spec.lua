@@ -272,6 +272,50 @@ for _, sync in ipairs { "no", "always" } do
       assert.same(expected, call { "C.PASS", "C.PASS", "EVAL", script, "0" })
     end)
 
+    it("reads a status and an error of ctx:call through ok and err", function()
+      define("C.REFUSE", function() return { err = "NO way" } end)
+      define("C.READ", function(ctx, ...)
+        local _, reply = pcall(ctx.call, ctx, ...)
+        return { reply.ok or false, reply.err or false, tostring(reply) }
+      end)
+      assert.same({ "OK", 0, "+OK" }, call { "C.READ", "SET", "k", "text" })
+      assert.same({ "string", 0, "+string" }, call { "C.READ", "TYPE", "k" })
+      assert.matches("^WRONGTYPE .*value$", call { "C.READ", "LPOP", "k" }[2])
+      assert.same({ 0, "NO way", "-NO way" }, call { "C.READ", "C.REFUSE" })
+      assert.same({ "", 0, "+" }, call { "C.READ", "EVAL", "return {ok = ''}", "0" })
+      assert_replays(node)
+      assert.same({}, { resp.raw "+a\r\n+b\r\n".ok, resp.raw "".ok, resp.raw ":1\r\n".err })
+      assert.error_matches(function() return resp.OK.code end, "has the fields ok and err, not code")
+    end)
+
+    it("needs only permission to read its keys if it cannot write", function()
+      local function run(ctx, ...)
+        return ctx:call("STRLEN", (select(-1, ...)))
+      end
+      call({ "ACL", "SETUSER", "ann", "on", "nopass", "%R~r*", "%W~w*", "+@all" }, { "AUTH", "ann", "any" })
+      for _, declared in ipairs {
+        { keys = { 2, 2, 1 } }, { numkeys = { 1 } }, { behind = { { "1", 1 } } },
+        { getkeys = function() return { 2 } end }, { getkeys = function() return { { at = 2 } } end },
+      } do
+        declared.arity, declared.run, declared.replace = 3, run, true
+        for flag, expected in pairs { readonly = 0, fast = "NOPERM", write = "NOPERM" } do
+          declared.flags = { flag }
+          kv.command("C.LENGTH", declared)
+          local reply = call { "C.LENGTH", "1", "r" }
+          assert.equal(expected, reply == 0 and 0 or reply.err:match "^%u+")
+          assert.equal(expected == 0, call { "EVAL", "return redis.call('C.LENGTH', 1, 'r')", "0" } == 0)
+          assert.matches("^NOPERM", call { "C.LENGTH", "1", "w" }.err)
+        end
+      end
+      for _, declared in ipairs { { access = "RW" }, { effect = "write" } } do
+        declared.arity, declared.run, declared.replace = 2, run, true
+        declared.keys, declared.flags = { 1, 1, 1 }, { "readonly" }
+        kv.command("C.LENGTH", declared)
+        assert.matches("^NOPERM", call { "C.LENGTH", "r" }.err)
+      end
+      assert_replays(node)
+    end)
+
     it("reports a misuse of ctx at the handler's line", function()
       local earlier
       for _, text in ipairs {

@@ -237,7 +237,7 @@ function M.command(name, options)
   return command.add(name, options, function(container, replaced)
     ignored.entries("kv.command: flags", options.flags or {}, 'list the names, as in { "admin" }')
     ignored.entries("kv.command: acl", options.acl or {}, "list the names of the categories")
-    local own = key_options.complete(options)
+    local own = key_options.complete(options, key_options.default_access(options))
     own.getkeys = key_options.finder(options.getkeys, own)
     own.views = nil -- a handler gets strings
     own.acl = { table.unpack(own.acl or {}) } -- a declaration has no `run`, so its group would give it no category

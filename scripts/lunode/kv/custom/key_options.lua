@@ -6,34 +6,48 @@ local getkeys = require "lunode.kv.getkeys"
 
 local M = {}
 
-local function access_of(value)
-  return type(value) == "string" and value or "RW"
+local function access_of(value, default)
+  return type(value) == "string" and value or default or "RW"
 end
 
 -- {word, from, access}
-local function keyword_of(spec)
+local function keyword_of(spec, default)
   spec = type(spec) == "table" and spec or {}
-  return { tostring(spec[1]), math.max(1, math.tointeger(spec[2]) or 1), access_of(spec[3]) }
+  return { tostring(spec[1]), math.max(1, math.tointeger(spec[2]) or 1), access_of(spec[3], default) }
+end
+
+---The access of keys that declare none, if it is not "RW". It goes into the declaration of a new command. A logged
+---declaration does not get it, because a script that was refused must be refused in a replay too.
+---@param options table
+---@return string?
+function M.default_access(options)
+  local flags = collections.set_of(options.flags)
+  if flags.write or options.effect == "write" then
+    return nil
+  end
+  return (flags.readonly or options.effect == "readonly") and "RO access" or nil
 end
 
 ---@param options table
+---@param default string?  from `default_access`
 ---@return table options  a copy, without `getkeys`
-function M.complete(options)
+function M.complete(options, default)
   local own, keys, access = collections.merge({}, options), options.keys, options.access
   own.getkeys = nil
   own.keys = keys and keys[1] > 0 and { keys[1], keys[2], math.max(1, keys[3]) } or nil -- Redis writes none as 0, 0, 0
-  own.access = access and access_of(access)
+  own.access = access and access_of(access, default) or default
   if type(access) == "table" and access[1] then
     own.access = {}
     for i, one in ipairs(access) do
-      own.access[i] = access_of(one)
+      own.access[i] = access_of(one, default)
     end
   end
-  own.numkeys = own.numkeys and { math.tointeger(own.numkeys[1]) or 1, access_of(own.numkeys[2]), own.numkeys[3] }
-  own.keyword = own.keyword and keyword_of(own.keyword)
+  local numkeys = options.numkeys
+  own.numkeys = numkeys and { math.tointeger(numkeys[1]) or 1, access_of(numkeys[2], default), numkeys[3] }
+  own.keyword = own.keyword and keyword_of(own.keyword, default)
   own.behind = options.behind and {}
   for i, spec in ipairs(options.behind or {}) do
-    own.behind[i] = keyword_of(spec)
+    own.behind[i] = keyword_of(spec, default)
   end
   return own
 end
@@ -49,6 +63,7 @@ function M.finder(given, own)
       return getkeys.find(entry, args)
     end
   end
+  local default = M.default_access(own)
   local function find(args)
     local found, list = assert(given)(args), {}
     for _, key in ipairs(found or {}) do
@@ -58,7 +73,7 @@ function M.finder(given, own)
       elseif type(key) ~= "number" then
         error(("it must return a list of positions, not of %ss"):format(type(key)), 0)
       end
-      list[#list + 1] = args[at] and { at = math.tointeger(at), access = access_of(access) } or nil
+      list[#list + 1] = args[at] and { at = math.tointeger(at), access = access_of(access, default) } or nil
     end
     return found and list or nil
   end
