@@ -115,15 +115,8 @@ for name, other in pairs {
 end
 
 local FITTING = [[
-To list the commands that a Redis server (port 6379) has received and a node (port 6380) does not support, run:
-
-```sh
-redis-cli -p 6379 info commandstats | sed -n 's/^cmdstat_\([^:]*\):.*/\1/p' | sort | while read -r name; do
-  redis-cli -p 6380 command info "$name" | grep -q . || echo "$name"
-done
-```
-
-Then [import its data](guide/import.md). Specs run these clients and applications:
+[One command line](guide/import.md#checking-for-unsupported-commands) lists the commands of your application that a node
+lacks. Specs run these clients and applications:
 
 | client or application | topology |
 |---|---|
