@@ -147,7 +147,7 @@ describe("the tables of commands", function()
     } do
       client:call(table.unpack(words))
     end
-    local block = assert(tmp.read("docs/compatibility.md"):match("```sh\n(.-)```"))
+    local block = assert(tmp.read("docs/guide/import.md"):match("\n    (redis%-cli %-p 6379 .-\n    done)\n"))
     local changed = block:gsub("6379", server.port):gsub("6380", node.port)
     local code, out, err = process.run { "sh", "-c", changed }
     assert.same({ 0, "cluster|addslots\nmodule|unload\n", "" }, { code, out, err })
