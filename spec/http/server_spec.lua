@@ -217,6 +217,32 @@ describe("an HTTP server", function()
     assert.equal("", bytes(serve_with "idle_timeout", ""))
   end)
 
+  sim_it("stays idle after an empty line, until the same deadline", { seeds = 1 }, function(world)
+    local seen
+    world:node("n", function()
+      local tasks, clock = require "lunode.task", require("lunode.loop").now
+      assert(require("lunode.http").listen("127.0.0.1:80", { ["GET /"] = function() return "" end }))
+      tasks.spawn(function()
+        local stream <close> = assert(tasks.connect("127.0.0.1", 80))
+        for _, piece in ipairs { "\r\n", "GET / HTTP/1.1\r\nHost: x\r\n\r\nGET / HTTP/1.1\r\nHost: x\r\n", "\r\n" } do
+          stream:write(piece)
+          tasks.sleep(20)
+        end
+        for _, piece in ipairs { "\r", "\n" } do
+          stream:write(piece)
+          tasks.sleep(15)
+        end
+        local text = ""
+        for piece in function() return stream:read() end do
+          text = text .. piece
+        end
+        seen = { statuses(text), math.floor(clock()) }
+      end)
+    end)
+    assert(world:run_until(function() return seen end, 500))
+    assert.same({ { 200, 200 }, 100 }, seen)
+  end)
+
   it("refuses what could mean two things, and what is no HTTP", function()
     local address = serve { ["GET /"] = function() return "" end, ["POST /"] = function() return "" end }
     for _, text in ipairs {
