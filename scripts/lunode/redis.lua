@@ -8,6 +8,7 @@
 
 local addresses = require "lunode.rpc.options"
 local clients = require "lunode.redis.client"
+local urls = require "lunode.redis.url"
 
 local M = {}
 
@@ -22,14 +23,21 @@ local M = {}
 ---@field cluster? boolean  follow Redis Cluster redirects (default false: they are returned as errors)
 
 ---Creates a client. It connects in the background; commands wait for the connection within their timeout.
----@param address string  "HOST:PORT", "[IPV6]:PORT" or "unix:/path"
+---@param address string  "HOST:PORT", "[IPV6]:PORT", "unix:/path", or a URL:
+---  "redis://[[USER:]PASSWORD@]HOST[:PORT][/DB]", with "rediss" for TLS. Options override its user and password
 ---@param options? lunode.redis.options
 ---@return lunode.redis.client
 function M.connect(address, options)
-  local host, port = addresses.address(address, "redis.connect")
+  local where
+  if urls.is_url(address) then
+    where, options = urls.parse(address, options, "redis.connect")
+  else
+    local host, port = addresses.address(address, "redis.connect")
+    where = { address = address, host = host, port = port }
+  end
   options = addresses.check(options, clients.OPTIONS, "redis.connect")
   options.persistent = true
-  return clients.new({ address = address, host = host, port = port }, options)
+  return clients.new(where, options)
 end
 
 return M

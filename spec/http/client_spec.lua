@@ -17,6 +17,20 @@ describe_both("an HTTP client", function(world)
     return "http://" .. server:address(), server
   end
 
+  it("posts without a client, and decodes JSON", function()
+    local url, server = serve { ["POST /"] = function(request) return request:body(), 201 end }
+    world:await(function()
+      assert.same({ a = { 1 } }, http.post(url, { a = { 1 } }):json())
+      assert.is_false(http.post(url, "false"):json())
+      local value, err, code = http.post(url, nil, { form = { a = 1 } }):json()
+      assert.same({ nil, "EPROTO" }, { value, code })
+      assert.matches("^the body of the 201 response is not valid JSON", err)
+      local streamed <close> = http.post(url, "1", { stream = true })
+      assert.error_matches(function() streamed:json() end, "is streamed")
+    end)
+    server:close()
+  end)
+
   it("asks, sends, and reads what comes", function()
     local url, server = serve {
       ["GET /hello"] = function(request) return "hello " .. request.query.name end,

@@ -142,6 +142,14 @@ case("task.stream: read read_exactly read_until read_line receive", "a EBUSY", f
   return together(function() return near[name](near, argument) end, function() far:write "a\n" end)
 end)
 
+case("task.stream: read_all", "a EBUSY", function()
+  local near, far = streams()
+  return together(function() return near:read_all() end, function()
+    far:write "a"
+    far:shutdown()
+  end)
+end)
+
 case("task.stream: write send", "waits EBUSY", function(name)
   local near = streams()
   return together(function() return near[name](near, LARGE) end)
@@ -294,6 +302,16 @@ end)
 case("http. request", "1 2", function()
   local url = url_of(function(request) return request:body() end)
   return together(function(i) return http.request("POST", url, { body = i }).body end)
+end)
+
+case("http. post", "1 2", function()
+  local url = url_of(function(request) return request:body() end)
+  return together(function(i) return http.post(url, i).body end)
+end)
+
+case("http.response: json", "7 7", function()
+  local response = http.get(url_of(function() return "7" end))
+  return response:json() .. " " .. response:json()
 end)
 
 case("http.request: read chunks body json form", ".* busy: another task is using the stream", function(name)

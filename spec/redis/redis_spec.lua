@@ -16,11 +16,43 @@ local function connect(server, options)
   return r
 end
 
+it("a Redis URL has a default port, may ask for TLS, and is not quoted in an error", function()
+  local urls = require "lunode.redis.url"
+  assert.same({ { address = "[::1]:6379", host = "::1", port = 6379 }, { tls = true } },
+    { urls.parse("rediss://[::1]", { tls = false }, "f") })
+  assert.same({ tls = { ca = "ca.pem" } }, select(2, urls.parse("rediss://db:65535", { tls = { ca = "ca.pem" } }, "f")))
+  for _, url in ipairs { "http://db", "redis://", "redis://db/a", "redis://db?db=1", "redis://:sesame@db:65536" } do
+    misuse("a URL must be", function() client.connect(url) end)
+    assert.not_matches("sesame", (select(2, pcall(client.connect, url))))
+  end
+  misuse("must be a table", function() client.connect("redis://db", 5) end)
+end)
+
 for kind, start in pairs {
   ["redis-server"] = function() return redis.server() end,
   ["lunode kv"] = function() return lunode.kv() end,
 } do
   describe("a client of " .. kind, function()
+    it("takes the user, the password and the database from a URL, and returns to them", function()
+      local server = start()
+      local admin = connect(server)
+      admin:acl("setuser", "a:n", "on", ">p@/ w", "~*", "+@all")
+      admin:acl("setuser", "default", ">plain")
+      for url, expected in pairs {
+        ["redis://a%%3An:p%%40%%2F%%20w@127.0.0.1:%d/3"] = "3 a:n", ["valkey://plain@localhost:%d"] = "0 default",
+        ["REDIS://:plain@127.0.0.1:%d/"] = "0 default", ["redis://a%%3an:p@/ w@127.0.0.1:%d/0"] = "0 a:n",
+      } do
+        local r <close> = client.connect(url:format(server.port))
+        for _ = 1, 2 do
+          assert.equal(expected, ("%s %s"):format(assert(r:client "info"):match " db=(%d+) .* user=(%S+)"))
+          r:select(5)
+          r:reset()
+        end
+      end
+      local overridden <close> = client.connect("redis://wrong@127.0.0.1:" .. server.port, { password = "plain" })
+      assert.equal("PONG", overridden:ping())
+    end)
+
     it("has its commands as methods, and their replies in Lua's terms", function()
       local r = connect(start())
       assert.equal("OK", r:set("k", "v"))

@@ -2,13 +2,14 @@
 -- connection. Does not send requests.
 
 local gzip = require "lunode.gzip"
+local json = require "lunode.json"
 local task = require "lunode.task"
 local wire = require "lunode.http.wire"
 
 local M = {}
 
----The server's certificate in DER for each response over TLS, which the prompt shows.
-M.certificates = setmetatable({}, { __mode = "k" }) ---@type table<lunode.http.response, string?>
+---For each response over TLS, the result of `conn:tls` and the server's certificate in DER, which the prompt shows.
+M.handshakes = setmetatable({}, { __mode = "k" }) ---@type table<table, { tls: table, certificate: string? }?>
 
 ---A response, as a client receives it.
 ---@class lunode.http.response
@@ -157,6 +158,20 @@ function methods:chunks()
     end
     return piece
   end, self, nil, self
+end
+
+---Decodes `body` as JSON, whatever the status and the Content-Type are. It cannot be used with `stream`.
+---@return any value  nil if the body is not JSON
+---@return string? err, lunode.code? code  as from `json.decode`
+function methods:json()
+  if not self.body then
+    error("response:json: the body is streamed; join its chunks, and call json.decode", 2)
+  end
+  local value, err, code = json.decode(self.body)
+  if value == nil then
+    return nil, ("the body of the %d response is not valid JSON: %s"):format(self.status, err), code
+  end
+  return value
 end
 
 ---Discards the rest of the body.

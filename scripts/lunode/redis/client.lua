@@ -245,13 +245,14 @@ local metatable = {
   end,
 }
 
----@param where { address: string, host: string, port: integer? }
+---@param where { address: string, host: string, port: integer?, db: integer? }
 ---@param options table  checked against OPTIONS, and with a link's `persistent`
 ---@param observer lunode.redis.link_hooks?  the prompt's
 ---@return lunode.redis.client
 function M.new(where, options, observer)
   local self = setmetatable({ server = nil, handlers = {}, closed = false, own = false }, metatable)
   observers[self] = observer
+  options.db = where.db
   local hooks = {
     tell = observer and observer.tell or function() end,
     on_push = function(value)

@@ -12,7 +12,7 @@ local M = {}
 
 ---The settings of a connection. The connections of a cluster client share one such table.
 ---@class lunode.redis.settings
----@field initial { user: string?, password: string? }  the credentials that RESET returns to
+---@field initial { user: string?, password: string?, db: integer? }  what RESET returns to
 ---@field user string?
 ---@field password string?
 ---@field protocol integer
@@ -51,6 +51,11 @@ function M.confirmations(command)
   return (SUBSCRIBES[name] or UNSUBSCRIBES[name]) and math.max(1, #command - 1) or nil
 end
 
+-- Database 0 needs no SELECT, which a cluster or a user's ACL may refuse.
+local function initial_commands(initial)
+  return { SELECT = initial.db and initial.db > 0 and { "SELECT", initial.db } or nil }
+end
+
 ---@param settings lunode.redis.settings
 ---@param command lunode.redis.command
 local function apply_hello(settings, command)
@@ -85,7 +90,7 @@ function methods:apply(command)
     settings.commands[setting == "SETINFO" and keyword(command, 3) or setting] = command
   elseif name == "RESET" then
     settings.user, settings.password = settings.initial.user, settings.initial.password
-    settings.protocol, settings.commands, self.subscriptions = 3, {}, {}
+    settings.protocol, settings.commands, self.subscriptions = 3, initial_commands(settings.initial), {}
   else
     if SUBSCRIBES[name] or UNSUBSCRIBES[name] then
       self:apply_subscription(name, command)
@@ -181,11 +186,12 @@ function methods:restore_commands()
   return commands
 end
 
----@param credentials { user: string?, password: string? }
+---@param initial { user: string?, password: string?, db: integer? }
 ---@return lunode.redis.settings
-function M.settings(credentials)
+function M.settings(initial)
   return {
-    initial = credentials, user = credentials.user, password = credentials.password, protocol = 3, commands = {},
+    initial = initial, user = initial.user, password = initial.password, protocol = 3,
+    commands = initial_commands(initial),
   }
 end
 

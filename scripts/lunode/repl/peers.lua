@@ -8,6 +8,7 @@ local inspect = require "lunode.repl.inspect"
 local listing = require "lunode.repl.listing"
 local loop = require "lunode.loop"
 local proxy = require "lunode.repl.clients.proxy"
+local redis_urls = require "lunode.redis.url"
 local secrets = require "lunode.secrets"
 local task = require "lunode.task"
 
@@ -116,12 +117,14 @@ end
 
 local function make(self, what, address, options)
   options = check_options(options, what)
+  local where = address
+  if what == "redis" and redis_urls.is_url(address) then
+    where, options = proxy.attempt(redis_urls.parse, address, options, what)
+  elseif what ~= "ws" then
+    where = check_address(address, what)
+  end
   if secrets.on_sent then
     secrets.on_sent { address = address, options = options }
-  end
-  local where = address
-  if what ~= "ws" then
-    where = check_address(address, what)
   end
   if what == "listen" then
     close_forgotten_listener(self, where)

@@ -40,10 +40,15 @@ local MAX_BYTES, ALL = 300, math.maxinteger
 local BRIEF = { bytes = MAX_BYTES, searched = 64 << 10, entries = 10, counted = 10000, total = 100, depth = 4 }
 local WHOLE = { bytes = ALL, searched = ALL, entries = ALL, counted = ALL, total = 1 << 22, depth = 32 }
 
+-- In the URL of a Redis server, a password needs no colon before it.
+local function password_of_url(text)
+  return text:match "://[^/@:%s]*():[^/@%s]*@" or text:match "rediss?:/()/%S*@" or text:match "valkeys?:/()/%S*@"
+end
+
 -- The last position of the first keyword.
 local function keyword_end(text, length)
   text = text:sub(1, length or MAX_BYTES):lower()
-  local first = text:find("://", 1, true) and text:match "://[^/@:%s]*():[^/@%s]*@" or nil
+  local first = text:find("://", 1, true) and password_of_url(text) or nil
   local hash = text:find("#", 1, true) and text:match(HASH)
   first = hash and math.min(first or hash, hash) or first
   for i = 1, #KEYWORDS do

@@ -233,7 +233,14 @@ describe("a certificate", function()
     for kind, address in pairs { redis = port, tcp = web, ws = "wss://" .. web, peer = node:address() } do
       s.eval(("c = %s(%q, { tls = { ca = %q } })"):format(kind, address, pem))
       s.await(("%s c: certificate CN=own\n%s c:   issuer"):format(kind, kind))
+      s.await(kind .. " c: TLSv1.3, TLS_[%w_]+, ALPN none")
     end
+    s.eval(("l = listen(0, { tls = { cert = %q, alpn = { 'h2' } } })"):format(pem))
+    s.eval(("t = tcp(select(2, l:sock()), { tls = { ca = %q, alpn = { 'h3', 'h2' } } })"):format(pem))
+    s.await "tcp t: TLSv1.3, [%w_]+, ALPN h2"
+    s.await "tcp l%[1%]: TLSv1.3, [%w_]+, ALPN h2"
+    local shown = s.eval(("http.get('https://%s', { tls = { ca = %q } })"):format(web, pem))
+    assert.matches("UTC\nTLSv1.3, [^\n]*\n426 ", shown)
   end)
 end)
 

@@ -80,6 +80,7 @@ local STREAM = {
   read = function(c) return c:write "a", c:read(1) end, -- with a decoder, the prompt's read() is `receive`
   read_exactly = function(c) return c:write "abc", c:read_exactly(2), c:read(1) end,
   read_until = function(c) return c:write "a;bcd;", c:read_until ";", c:read_until(";", 1) end,
+  read_all = function(c) return c:write "a", c:read_all(0), c:write "BYE", c:read_all() end,
   read_line = function(c) return c:write "a\r\nbcd\n", c:read_line(), c:read_line(1) end,
   write = function(c) return c:write { "a", "b" }, c:read_exactly(2) end,
   send = function(c) return c:send "a", c:read_exactly(2) end,
@@ -322,6 +323,29 @@ describe("the prompt's clients", function()
     s.eval(("t = tcp(%d, { decoder = 'line' }) t:write 'one\\ntwo\\nthree;four\\nfi'"):format(echo_server()))
     assert.equal('"one", "two", "three", "four"', s.eval "t:read(), t:line(), t:read_until ';', (t:read())")
     assert.equal('nil, "fi"', s.eval "t:read(nil, 0.01), t:read(2)")
+  end)
+
+  it("send a list, and read with a pattern or a timeout", function()
+    local s = open()
+    s.eval(("t = tcp(%d, { timeout = math.huge }) t:send { 'a 1', '2> b' }"):format(echo_server()))
+    assert.equal('"a 12> "', s.eval "t:read_until { pattern = '%d+> ' }")
+    for _, call in ipairs { "t:read_until(';', nil, 0.01)", "t:read_all(nil, 0.01)" } do
+      assert.equal('nil, "timed out", "ETIMEDOUT"', s.eval(call))
+    end
+    assert.equal('"b"', s.eval "t:shutdown() return t:read_all()")
+    assert.error_matches(function() s.eval "t:send { a = 1 }" end, "a list of strings")
+  end)
+
+  it("take the URL of a Redis server, and do not show its password", function()
+    local s, port = open(), redis_server().port
+    s.eval(("redis(%d):config('set', 'requirepass', 'se@same')"):format(port))
+    for _, scheme in ipairs { "rediss", "valkey" } do
+      assert.is_true(require("lunode.repl.secrets").is_sensitive(("redis '%s://sesame@db'"):format(scheme)))
+    end
+    s.eval(("r = redis 'redis://se%%40same@127.0.0.1:%d/2'"):format(port))
+    assert.equal(("redis 127.0.0.1:%d (connected)"):format(port), s.eval "r")
+    assert.matches(" db=2 ", s.eval "r:client 'info'")
+    assert.same({ "getrange" }, s.session:complete("r:getra").names)
   end)
 
   it("warn of a send to a peer that has closed, beside the unchanged result", function()

@@ -369,7 +369,7 @@ local WRAPPERS = {
   ["socket.core"] = { tcp = client, connect = client }, -- as lunode.socket installs them
   ssl = { wrap = client },
   ["lunode.http"] = {
-    websocket = client, request = request, get = request,
+    websocket = client, request = request, get = request, post = request,
     client = function(set, fn, ...) -- it connects at its first request
       return own_callbacks(set, set:add(nil, fn(...)))
     end,

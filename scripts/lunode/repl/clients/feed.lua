@@ -170,13 +170,14 @@ function methods:notice(text)
   end
 end
 
----Shows the certificate of a connection's peer, if it has one.
+---Shows the peer's certificate and the agreed parameters, if a connection has TLS.
 ---@param conn lunode.conn
 function methods:certificate(conn)
-  local der = self:is_live() and conn:peer_certificate()
-  if der then
+  local tls = self:is_live() and conn:tls()
+  if tls then
+    local lines = certificate.handshake_lines(tls, conn:peer_certificate())
     loop.defer(function() -- the input assigns the client to its variable first
-      for _, line in ipairs(certificate.lines(der)) do
+      for _, line in ipairs(lines) do
         self:notice(line)
       end
     end)

@@ -56,8 +56,8 @@ end
 ---@param response lunode.http.response
 ---@return string
 function M.response(response)
-  local der = require("lunode.http.response").certificates[response]
-  local lines = der and certificate.lines(der) or {}
+  local handshake = require("lunode.http.response").handshakes[response]
+  local lines = handshake and certificate.handshake_lines(handshake.tls, handshake.certificate) or {}
   local function add(line)
     lines[#lines + 1] = inspect.escape(secrets.shown(line))
   end

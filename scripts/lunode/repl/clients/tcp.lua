@@ -83,10 +83,18 @@ local function within(link, seconds, name, ...)
   return proxy.attempt(task.with_timeout, seconds, stream[name], stream, ...)
 end
 
-for _, name in ipairs { "read_exactly", "read_line", "read_until", "receive" } do
+for _, name in ipairs { "read_exactly", "read_line", "receive" } do
   own[name] = function(link, ...)
     return within(link, nil, name, ...)
   end
+end
+
+function own.read_until(link, separator, max, seconds)
+  return within(link, seconds, "read_until", separator, max)
+end
+
+function own.read_all(link, max, seconds)
+  return within(link, seconds, "read_all", max)
 end
 
 function own.write(link, data, excess, excess2)
@@ -96,15 +104,15 @@ function own.write(link, data, excess, excess2)
   return within(link, nil, "write", data)
 end
 
----Sends bytes, or a message of the decoder. A decoder that is a function has no encoder.
+---Sends a string or a list of strings, or a message of the decoder. A decoder that is a function has no encoder.
 function own.send(link, data, excess, excess2)
   if excess ~= nil or excess2 then
     ignored.argument("tcp:send", "make one call for each", excess or excess2)
   end
   local decoder, stream, session = link.options.decoder, link.client, link.feed.session
   local encodes = decoder and type(decoder) ~= "function"
-  if not encodes and type(data) ~= "string" then
-    error(("send: expected a string, got a %s"):format(type(data)), 0)
+  if not encodes and type(data) ~= "string" and (type(data) ~= "table" or data[1] == nil and next(data)) then
+    error(("send: expected a string or a list of strings, got a %s"):format(type(data)), 0)
   end
   local wants_note = session and not (session.format.terminal or session.format.json)
   if wants_note and has_left(stream) and link.left:resolve() then

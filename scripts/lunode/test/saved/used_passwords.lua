@@ -14,12 +14,15 @@ local TOKEN_NAMES = { "token$", "api[_-]?key$", "authorization$", "cookie$" }
 local REDIS_SETTINGS = { requirepass = true, masterauth = true }
 local UNNAMED = {
   { "://[^/@:%s]*:([^/@%s]+)@", "the password in a URL" },
+  { "rediss?://([^:@%s]+)@", "the password in a URL" },
+  { "valkeys?://([^:@%s]+)@", "the password in a URL" },
   { "#(" .. ("%x"):rep(64) .. ")", "the hash in an ACL rule" },
   { "%f[%a]PASSWORD '([^']+)'", "the password in an SQL statement" },
   { "p\0\0\0.([ -~]+)\0", "the password for PostgreSQL" },
 }
 local STREAM_METHODS = {
   send = true, write = true, read = true, read_exactly = true, read_until = true, read_line = true, line = true,
+  read_all = true,
 }
 
 ---@class lunode.test.used_passwords
@@ -141,8 +144,8 @@ function methods:note_call(link, name, arguments, results)
   local stream = self.streams[link] or { sent = {}, received = {} }
   self.streams[link] = stream
   local removed = ""
-  if name == "read_until" then
-    removed = arguments[1] or ""
+  if name == "read_until" and type(arguments[1]) == "string" then
+    removed = arguments[1]
   elseif name:find "line" then
     removed = "\r\n"
   end
