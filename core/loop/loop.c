@@ -1,6 +1,7 @@
 #include "loop_impl.h"
 
 #include "clock.h"
+#include "loop_background.h"
 #include "loop_idle.h"
 
 #include <errno.h>
@@ -73,7 +74,7 @@ int ln_loop_close(struct ln_loop *loop) {
         return -EBUSY;
     while (loop->closing.next != &loop->closing)
         run_jobs(&loop->closing);
-    if (ln_loop_alive(loop) || loop->signals.next != &loop->signals ||
+    if (ln_loop_alive(loop) || loop->background > 0 || loop->signals.next != &loop->signals ||
         loop->asyncs.next != &loop->asyncs)
         return -EBUSY;
     LN_SYS(close, loop->epfd);
@@ -113,7 +114,12 @@ static bool jobs_queued(const struct ln_loop *loop) {
 }
 
 bool ln_loop_alive(const struct ln_loop *loop) {
-    return loop->active > 0 || jobs_queued(loop);
+    return loop->active > (size_t)loop->background || jobs_queued(loop);
+}
+
+void ln_loop_add_background(struct ln_loop *loop, int count) {
+    loop->background += count;
+    ln_loop_changed(loop);
 }
 
 int64_t ln_loop_due(const struct ln_loop *loop) {
@@ -299,14 +305,13 @@ static void deliver(struct ln_loop *loop) {
 /* Milliseconds to sleep, rounded up so that a timer is due when epoll_wait returns. */
 static int wait_ms(const struct ln_loop *loop, int64_t max_wait) {
     int64_t wait = max_wait;
-    if (jobs_queued(loop) || loop->stopping)
+    if (jobs_queued(loop) || loop->stopping || !ln_loop_alive(loop))
         wait = 0;
     else if (loop->timers > 0) {
         int64_t left = ln_loop_timers_due(loop) - ln_loop_clock(loop);
         left = left > 0 ? left : 0;
         wait = wait < 0 || left < wait ? left : wait;
-    } else if (loop->active == 0)
-        wait = 0;
+    }
     if (wait < 0)
         return -1;
     int64_t ms = wait / 1000000 + (wait % 1000000 != 0);

@@ -145,6 +145,7 @@ void ln_stream_fail(struct ln_stream *s, int status) {
     s->want_write = false;
     s->silence.due = 0;
     ln_io_stop(&s->io);
+    ln_stream_count_background(s);
     if (ln_stream_owes_nothing(s))
         ln_stream_abort(s, status);
     else

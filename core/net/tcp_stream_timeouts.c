@@ -81,10 +81,13 @@ int ln_stream_arm_timeout(struct ln_stream *s) {
     int64_t look = ln_loop_now(s->loop) + s->timeouts.write / LN_STREAM_LOOKS;
     if (s->timeouts.write > 0 && s->want_write && look < due)
         due = look;
+    int rc = LN_OK;
     if (due != INT64_MAX)
-        return ln_timer_start(s->loop, &s->timer, due - ln_loop_now(s->loop), 0, on_timeout);
-    ln_timer_stop(&s->timer);
-    return LN_OK;
+        rc = ln_timer_start(s->loop, &s->timer, due - ln_loop_now(s->loop), 0, on_timeout);
+    else
+        ln_timer_stop(&s->timer);
+    ln_stream_count_background(s);
+    return rc;
 }
 
 static void on_timeout(struct ln_timer *timer) {
