@@ -82,8 +82,27 @@ describe_both("a lunode.socket TCP object", function(world)
     local receiver = task.spawn(client.receive, client)
     task.yield()
     assert.error_matches(function() client:receive() end, "another task is already in this call")
+    assert.equal(1, client:send "x")
     client:close()
     assert.same({ nil, "closed", "" }, { receiver:join() })
+  end)
+
+  test("closes if a second receiver has sent a request, whose reply would go to the next caller", function(_, task)
+    local client, stream = pair()
+    local receiver = task.spawn(client.receive, client)
+    task.yield()
+    client:send "request\n"
+    assert.error_matches(function() client:receive() end, "another task is already in this call")
+    assert.same({ nil, "closed", "" }, { receiver:join() })
+    assert.is_nil(stream:read_line())
+  end)
+
+  test("drops the unread input of an interrupted call", function(_, task)
+    local client, stream = pair()
+    stream:write "first\nsecond\n"
+    assert.equal("first", client:receive())
+    task.with_timeout(0, client.send, client, repeated("x", 4 << 20))
+    assert.same({ nil, "closed", "" }, { client:receive() })
   end)
 
   test("can connect again after a failure, but not twice", function(socket, task)
@@ -116,5 +135,95 @@ describe_both("a lunode.socket TCP object", function(world)
     world:till(function() return err end)
     assert.matches("tcp:connect outside of a task", err)
     assert.error_matches(function() socket.tcp { tsl = true } end, "unknown option 'tsl'")
+  end)
+end)
+
+describe("with the option grace, an interrupted task", function()
+  -- The server echoes each line after as many seconds as the line says.
+  local function simulate(body)
+    local world = require("lunode.sim").new()
+    local node = world:node("n", function()
+      local socket, task = require "lunode.socket", require "lunode.task"
+      socket.install { grace = 5 }
+      socket.install()
+      local server = assert(task.listen("127.0.0.1", 0, {}, function(stream)
+        for line in function() return stream:read_line() end do
+          task.sleep(tonumber(line))
+          stream:write(line .. "\n")
+        end
+      end))
+      task.spawn(function()
+        local client = socket.tcp()
+        client:connect(server:sock())
+        local function query(seconds)
+          client:send(seconds .. "\n")
+          local reply, err = client:receive()
+          print(("%.0f %s"):format(world.now, reply or err))
+        end
+        print(task.with_timeout(1, body, query, client, socket, server))
+      end)
+    end)
+    world:run(100)
+    return node:output()
+  end
+
+  it("finishes its requests until the period ends, and is unwound at its next wait", function()
+    local expected = "2 2\n5 3\n6 closed\n6 closed\nnil\ttimed out\tETIMEDOUT\n"
+    assert.equal(expected, simulate(function(query, _, socket, server)
+      for seconds = 2, 5 do query(seconds) end
+      socket.tcp():connect(server:sock())
+    end))
+  end)
+
+  it("keeps the socket's own timeout", function()
+    assert.equal("3 timeout\n\n", simulate(function(query, client)
+      client:settimeout(3)
+      query(4)
+    end))
+  end)
+
+  it("refuses a grace that is no duration, and other options", function()
+    local socket = require "lunode.socket"
+    assert.error_matches(function() socket.install { grace = -1 } end, "option 'grace'.*non%-negative")
+    assert.error_matches(function() socket.install { garce = 1 } end, "unknown option 'garce'")
+  end)
+end)
+
+describe("a real process", function()
+  local lunode = require "spec.support.lunode"
+  local task = require "lunode.task"
+  local tmp = require "lunode.test.tmp"
+
+  -- Runs a script with a server's port as its argument. Returns the most connections at once, and the bytes received.
+  local function run(text)
+    local open, most, received, path = 0, 0, 0, tmp.dir() .. "/script.lua"
+    local server <close> = assert(task.listen("127.0.0.1", 0, {}, function(stream)
+      open = open + 1
+      most = math.max(most, open)
+      stream:write "hello\n"
+      for bytes in function() return stream:read() end do received = received + #bytes end
+      open = open - 1
+    end))
+    tmp.write(path, ("require('lunode.task').spawn(function(socket) %s end, require 'lunode.socket')"):format(text))
+    assert.same({ 0, "", "" }, { lunode.run { "run", path, select(2, server:sock()) } })
+    require("lunode.test.wait").till(function() return open == 0 end)
+    return most, received
+  end
+
+  it("closes dropped connections before they pile up", function()
+    assert.is_true(run [[
+      for _ = 1, 150 do
+        local client = socket.tcp()
+        assert(client:connect("127.0.0.1", arg[1]))
+        assert(client:receive())
+      end]] < 75)
+  end)
+
+  it("ends with an open connection, once that has sent its bytes", function()
+    assert.same({ 1, 16 << 20 }, { run [[
+      CLIENT = socket.tcp()
+      assert(CLIENT:connect("127.0.0.1", arg[1]))
+      assert(CLIENT:receive())
+      assert(CLIENT:send(("x"):rep(16 << 20)))]] })
   end)
 end)

@@ -14,7 +14,6 @@ local clock, rest = loop.clock, streams.rest
 local M = {}
 
 local FOREVER = math.huge
-local LEFT = scheduler.interrupt_error("the client disconnected", "ECANCELED")
 
 ---@class lunode.http.guard
 ---@field parent false
@@ -58,7 +57,7 @@ function M.new(stream, task)
   self.alarm:close()
   function stream.on_left()
     if self.watching then
-      self.expired = self.expired or LEFT
+      self.expired = self.expired or scheduler.interrupt_error("the client disconnected", "ECANCELED")
       scheduler.interrupt(self.task)
     end
   end
@@ -138,7 +137,7 @@ function methods:suspend()
     return nil
   end
   self.watching = false
-  if self.expired == LEFT then
+  if self.expired and self.expired.code == "ECANCELED" then
     self.expired = false
   end
   return setmetatable({ self }, suspension_metatable)

@@ -84,7 +84,7 @@ local methods = {}
 for name, method in pairs(tcp.methods) do -- into another table: the order does not matter
   methods[name] = name ~= "connect" and method or nil
 end
-local metatable = { __index = methods, __name = "lunode.socket.tls", __close = methods.close }
+local metatable = { __index = methods, __name = "lunode.socket.tls", __close = methods.close, __gc = tcp.finalize }
 
 ---@param name string  sent to the server
 function methods:sni(name)

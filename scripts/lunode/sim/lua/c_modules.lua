@@ -10,7 +10,7 @@ local concat, find, match, sub = table.concat, string.find, string.match, string
 local M = {}
 
 -- The modules that reach nothing outside of the node. socket.http loads mime.core.
-M.ALLOWED = collections.set_of { "cjson", "cjson.safe", "lpeg", "mime.core" }
+M.ALLOWED = collections.set_of { "bit", "cjson", "cjson.safe", "lpeg", "mime.core", "rex_pcre2" }
 
 -- ---------------------------------------------------------------- cjson
 
