@@ -8,6 +8,7 @@ lint_packages='clang-format clang-tidy libraft-dev libuv1-dev lua-check shellche
 test_packages='curl git libcmocka-dev lua-busted lua5.4 openssl redis-server redis-tools strace tmux tzdata'
 peer_packages="chromium dnsmasq-base e2fsprogs etcd-server g++ haproxy iproute2 libhiredis-dev librocksdb-dev lua-cjson lua-lpeg lua-penlight lua-redis
 lua-argparse lua-basexx lua-binaryheap lua-fifo lua-inspect lua-logging lua-luaossl
+libnginx-mod-http-lua lua-bitop lua-nginx-dns lua-nginx-memcached lua-nginx-redis lua-rex-pcre2 memcached
 lua-sec lua-socket lua-sql-sqlite3 luarocks neovim nginx openssh-server prometheus-redis-exporter python3-msgpack python3-redis python3-rq
 postgresql python3-aiosmtpd python3-cryptography python3-jwt python3-snappy python3-websockets ruby-beaneater ruby-sidekiq systemd
 tinyproxy-bin xfsprogs zsh promtool|prometheus"
@@ -40,7 +41,7 @@ status=$?
 off() { if command -v systemctl; then systemctl disable "$1.service"; else update-rc.d "$1" disable; fi; }
 for package in $packages; do
 	case $package in
-	haproxy | redis-server | nats-server | nginx | postgresql | prometheus | prometheus-redis-exporter | tarantool) off "$package" ;;
+	haproxy | memcached | redis-server | nats-server | nginx | postgresql | prometheus | prometheus-redis-exporter | tarantool) off "$package" ;;
 	etcd-server) off etcd ;;
 	openssh-server) off ssh ;;
 	erlang-base) off epmd ;; # and with it epmd.socket, which listens on all addresses

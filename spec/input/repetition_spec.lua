@@ -158,6 +158,8 @@ local TRIED = {
     .. "m:watch(true) local n = #loop.handles() m:watch(true) assert(#loop.handles() == n)", SILENT },
   { "socket.install", "@socket.install() local f = coroutine.wrap @socket.install() assert(f == coroutine.wrap)",
     SILENT },
+  { "openresty.install", "@openresty.install() local a, b = ngx, os.date @openresty.install() "
+    .. "assert(a == ngx and b == os.date)", SILENT },
 }
 
 for condition, lines in (tmp.read "spec/input/twice.txt" .. "\n"):gmatch "\n%[(.-)%](.-)\n\n" do

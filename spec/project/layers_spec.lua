@@ -13,7 +13,7 @@ local LAYERS = {
   "node acl workers",
   "raft replica",
   "metrics page repl",
-  "rpc http redis etcd socket dns file process worker_io crypto jwt sim",
+  "rpc http redis etcd socket openresty dns file process worker_io crypto jwt sim",
   "task wall_clock",
 }
 local SIBLINGS = { kv = "service", service = "kv" }

@@ -1,5 +1,6 @@
 -- The I/O modules as a script's `require` returns them: each function that opens something adds it to a set of
 -- node/code/resources. That is the set of the calling handler. What a service's effects open is not tracked.
+-- luacheck: read globals _G
 
 local client_memory = require "lunode.node.client_memory"
 local collections = require "lunode.collections"
@@ -340,6 +341,18 @@ local function start_workers(script, module, options)
   return set:add(set.is_closed and close or nil, pool)
 end
 
+-- Each version has its own `ngx`, because new code may prepare a connection of the same pool in another way.
+local function openresty_for(script)
+  local of_code, openresty, environment = script.resources, require "lunode.openresty.environment", nil
+  return { install = function(options)
+    if not environment then
+      environment = openresty.new()
+      ownership.call(of_code, of_code.for_caller, of_code):add(nil, environment.pools)
+    end
+    openresty.install(environment, options, script.package.preload, { _G, script.loader.outer, script.globals })
+  end }
+end
+
 local function hold_readiness(set, fn, reason)
   local hold = fn(reason)
   hold.owner = set
@@ -441,6 +454,8 @@ function M.require(script, name)
   local wrappers, of_code = WRAPPERS[name], script.resources
   if name == "lunode.workers" then
     return { start = function(...) return start_workers(script, ...) end }
+  elseif name == "lunode.openresty" then
+    return openresty_for(script)
   elseif not wrappers then
     return require(name)
   end

@@ -29,11 +29,17 @@ function M.forget_all_but(handles)
   expected = setmetatable(collections.set_of(handles), { __mode = "k" })
 end
 
+-- A library cannot close the idle connections of OpenResty's pools.
+local function is_pooled(handle)
+  local link = getmetatable(handle).__name == "lunode.conn" and handle.data
+  return type(link) == "table" and rawget(link, "on_idle_input") ~= nil
+end
+
 -- Returns what should not be there, and how long it may take to go.
 local function unexpected()
   local found, seconds = {}, SECONDS
   for _, handle in ipairs(loop.handles()) do
-    if not expected[handle] then
+    if not (expected[handle] or is_pooled(handle)) then
       found[#found + 1] = handle
       if getmetatable(handle).__name == "lunode.conn" then
         seconds = CONNECTION_SECONDS

@@ -1,0 +1,170 @@
+-- The connection pools of OpenResty's TCP sockets, and the leases by which a socket uses one. A lease ends with the
+-- task or the request that has taken it.
+---@diagnostic disable: invisible  -- a pool watches the connection of a lunode.socket object
+
+local collections = require "lunode.collections"
+local list = require "lunode.task.list"
+local scheduler = require "lunode.task.scheduler"
+local sorted = require "lunode.sorted"
+local task = require "lunode.task"
+
+local M = {}
+
+local DEFAULT_SIZE = 30 -- as lua_socket_pool_size
+local MAX_IDLE = 1000 -- connections of all pools together
+
+---@class lunode.openresty.idle
+---@field socket lunode.socket.tcp
+---@field uses integer
+
+---@class lunode.openresty.pool
+---@field name string
+---@field size integer?  the limit of `idle`; set by the first caller who gives one, or at the first `keep`
+---@field idle lunode.openresty.idle[]  the newest last
+---@field leases integer  including those that wait for a permit
+---@field backlog integer?  how many may wait
+---@field permits lunode.task.semaphore?  only with a backlog
+
+---@class lunode.openresty.pools
+---@field by_name table<string, lunode.openresty.pool>  only those with a lease or an idle connection
+---@field idle_count integer
+---@field is_closed boolean
+local pools_methods = {}
+local pools_metatable = { __index = pools_methods, __name = "lunode.openresty.pools" }
+
+---@class lunode.openresty.lease
+---@field pools lunode.openresty.pools
+---@field pool lunode.openresty.pool
+---@field socket lunode.socket.tcp?
+---@field uses integer  how often the connection has come from the pool
+---@field permit lunode.task.semaphore?
+---@field is_closed boolean
+local lease_methods = {}
+local lease_metatable = { __index = lease_methods, __name = "lunode.openresty.lease" }
+
+---@return lunode.openresty.pools
+function M.new()
+  return setmetatable({ by_name = {}, idle_count = 0, is_closed = false }, pools_metatable)
+end
+
+---@param self lunode.openresty.pools
+---@param pool lunode.openresty.pool
+local function forget_if_unused(self, pool)
+  if pool.leases == 0 and not pool.idle[1] then
+    self.by_name[pool.name] = nil
+  end
+end
+
+---@param self lunode.openresty.pools
+---@param pool lunode.openresty.pool
+---@param index integer
+---@return lunode.openresty.idle
+local function take(self, pool, index)
+  local idle = table.remove(pool.idle, index)
+  local link = idle.socket.link
+  link.on_idle_input = nil
+  link.conn:set { idle_timeout = false }
+  self.idle_count = self.idle_count - 1
+  forget_if_unused(self, pool)
+  return idle
+end
+
+---Closes the idle connections, and those that are returned later.
+function pools_methods:close()
+  self.is_closed = true
+  for _, name in ipairs(sorted.keys(self.by_name)) do
+    local pool = self.by_name[name]
+    while pool.idle[1] do
+      take(self, pool, #pool.idle).socket:close()
+    end
+  end
+end
+
+---Starts a lease for the running task.
+---@param name string
+---@param size integer?
+---@param backlog integer?
+---@return lunode.openresty.lease
+function pools_methods:lease(name, size, backlog)
+  local holder = scheduler.runner "tcp:connect"
+  local pool = self.by_name[name] or { name = name, idle = {}, leases = 0 }
+  self.by_name[name] = pool
+  pool.size = pool.size or size
+  if backlog and not pool.permits then
+    pool.size = pool.size or DEFAULT_SIZE
+    pool.backlog, pool.permits = backlog, task.semaphore(pool.size)
+  end
+  pool.leases = pool.leases + 1
+  local lease = setmetatable({ pools = self, pool = pool, uses = 0, is_closed = false }, lease_metatable)
+  scheduler.add_cleanup(holder, lease)
+  return lease
+end
+
+---Waits for its turn if the pool has a backlog, and then takes the newest idle connection, if there is one.
+---@param seconds number
+---@return true? ok
+---@return string? err
+function lease_methods:acquire(seconds)
+  local pool = self.pool
+  if pool.permits then
+    if pool.leases > pool.size + pool.backlog then
+      return nil, "too many waiting connect operations"
+    end
+    local permit = pool.permits:acquire(seconds)
+    if not permit then
+      return nil, "timeout"
+    elseif self.is_closed then -- by another task
+      permit:release()
+      return nil, "closed"
+    end
+    self.permit = permit
+  end
+  if pool.idle[1] then
+    local idle = take(self.pools, pool, #pool.idle)
+    self.socket, self.uses = idle.socket, idle.uses + 1
+  end
+  return true
+end
+
+---Closes its connection, and lets the next caller of the pool connect. Idempotent.
+function lease_methods:close()
+  if self.is_closed then
+    return
+  end
+  self.is_closed = true
+  list.remove(self)
+  if self.socket then
+    self.socket:close()
+  end
+  if self.permit then
+    self.permit:release()
+  end
+  self.pool.leases = self.pool.leases - 1
+  forget_if_unused(self.pools, self.pool)
+end
+
+---Ends the lease, and keeps its connection until it times out, or the server sends anything or closes it.
+---REQUIRES: the connection is open, and no task waits on it.
+---@param seconds number|false
+---@param size integer?
+function lease_methods:keep(seconds, size)
+  local pools, pool = self.pools, self.pool
+  pool.size = pool.size or size or DEFAULT_SIZE
+  if #pool.idle >= pool.size then
+    take(pools, pool, 1).socket:close()
+  end
+  if not pools.is_closed and pools.idle_count < MAX_IDLE then
+    local idle, link = { socket = self.socket, uses = self.uses }, self.socket.link
+    self.socket = nil
+    table.insert(pool.idle, idle)
+    pools.idle_count = pools.idle_count + 1
+    link.conn:set { idle_timeout = seconds }
+    link.conn:resume()
+    function link.on_idle_input()
+      take(pools, pool, collections.index_of(pool.idle, idle)).socket:close()
+    end
+  end
+  self:close()
+end
+
+return M

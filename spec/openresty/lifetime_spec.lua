@@ -1,0 +1,167 @@
+-- What lunode.openresty does that cannot be compared with nginx: when its sockets end, and its further limits.
+
+local environments = require "lunode.openresty.environment"
+
+describe_both("a socket of lunode.openresty", function(world)
+  -- The body gets a function that connects, and a function that waits until so many connections are open.
+  local function test(name, body)
+    it(name, function()
+      local environment, open = world:require("lunode.openresty.environment").new(), 0
+      local server <close> = assert(world.tcp_server.listen("127.0.0.1", 0, {
+        on_connect = function() open = open + 1 end,
+        on_read = function(conn, data) conn:write(data) end,
+        on_close = function() open = open - 1 end,
+      }))
+      local function connect(options)
+        local socket, host, port = environment.ngx.socket.tcp(), server:sock()
+        assert(socket:connect(host, port, options))
+        socket:send "x"
+        assert(socket:receive(1))
+        return socket
+      end
+      local function await_open(count)
+        assert(world.task.with_timeout(30, function()
+          while open ~= count do world.task.sleep(0.001) end
+          return true
+        end))
+      end
+      world:await(function() world.task.spawn(body, connect, await_open, environment):join() end)
+      environment.pools:close()
+      world:till(function() return open == 0 end)
+      assert.same({ {}, 0 }, { environment.pools.by_name, environment.pools.idle_count })
+    end)
+  end
+
+  test("closes when its task ends, and so does a UDP socket", function(connect, await_open, environment)
+    local datagrams = environment.ngx.socket.udp()
+    local socket = world.task.spawn(function()
+      assert(datagrams:setpeername("localhost", 9))
+      return connect()
+    end):join()
+    await_open(0)
+    assert.same({ nil, "closed" }, { socket:send "x" })
+    assert.same({ nil, "closed" }, { datagrams:send "x" })
+  end)
+
+  test("closes when its request ends, although the server reuses the task", function(connect, await_open)
+    local http, rpc, kept = world:require "lunode.http", world:require "lunode.rpc", {}
+    local function handle()
+      kept[#kept + 1] = connect()
+      return "done"
+    end
+    local web <close> = assert(http.listen("127.0.0.1:0", { ["GET /"] = handle, ["GET /slow"] = function()
+      handle()
+      world.task.sleep(math.huge)
+    end }, { handler_timeout = 0.2 }))
+    local client <close> = http.client("http://" .. web:address())
+    for _, path in ipairs { "/", "/slow" } do
+      assert(client:get(path))
+      await_open(0)
+    end
+    local server <close> = assert(rpc.serve("127.0.0.1:0", { handle = handle }))
+    local peer <close> = rpc.peer(server:address())
+    assert.equal("done", peer:call "handle")
+    await_open(0)
+  end)
+
+  test("frees its place in the pool when a deadline interrupts it", function(connect)
+    local options, task = { pool_size = 1, backlog = 1 }, world.task
+    local first = connect(options)
+    assert.equal("ETIMEDOUT", select(3, task.with_timeout(0.001, connect, options)))
+    local waiter = task.spawn(function() return connect(options):getreusedtimes() end)
+    assert.equal("ETIMEDOUT", select(3, task.with_timeout(0.001, first.receive, first)))
+    assert.equal(0, waiter:join(30))
+  end)
+
+  test("is not pooled while a reply may still arrive", function(connect, await_open)
+    local socket = connect()
+    local receiver = world.task.spawn(socket.receive, socket, 1)
+    world.task.yield()
+    assert.same({ nil, "socket busy reading" }, { socket:setkeepalive() })
+    socket:send "x"
+    assert.equal("x", receiver:join())
+    socket:settimeout(1)
+    assert.equal("timeout", select(2, socket:receive()))
+    assert.same({ nil, "invalid connection" }, { socket:setkeepalive() })
+    await_open(0)
+  end)
+
+  test("is not pooled after its version's pools have closed", function(connect, await_open, environment)
+    local first, second = connect(), connect()
+    first:setkeepalive()
+    environment.pools:close()
+    assert.equal(1, second:setkeepalive())
+    await_open(0)
+  end)
+
+  test("refuses a Unix socket in place of a host", function(_, _, environment)
+    local connect = environment.ngx.socket.connect
+    assert.same({ nil, "host or service not provided, or not known" }, { connect("unix:@lunode-socket-spec", 80) })
+    assert.same({ nil, "missing the port number" }, { connect "localhost" })
+  end)
+
+  if not world.simulated then
+    test("closes when it is collected", function(connect, await_open)
+      connect { pool_size = 1, backlog = 0 }
+      collectgarbage()
+      await_open(0)
+      connect({ pool_size = 1, backlog = 0 }):close()
+    end)
+  end
+end)
+
+it("a connection in a pool is no leak of a test", function()
+  local other = require("spec.support.lunode").kv()
+  assert.equal(1, assert(environments.new().ngx.socket.connect(other.host, other.port)):setkeepalive())
+  assert.is_nil(require("lunode.test.runner.handles").left())
+end)
+
+sim_it("the pools keep at most 1,000 connections, and progress restarts a timeout", { seeds = 1 }, function(world)
+  local open = 0
+  world:node("server", function()
+    local task = require "lunode.task"
+    assert(task.listen("0.0.0.0", 80, {}, function(stream)
+      open = open + 1
+      while stream:read() do
+        for _ = 1, 3 do
+          task.sleep(0.6)
+          stream:write "x"
+        end
+      end
+      open = open - 1
+    end))
+  end)
+  local node = world:node("client", function()
+    require("lunode.openresty").install()
+    require("lunode.task").spawn(function()
+      local socket = ngx.socket.tcp() -- luacheck: ignore 113
+      for pool = 1, 1001 do
+        assert(socket:connect("server", 80, { pool = pool }))
+        assert(socket:setkeepalive())
+      end
+      socket:settimeout(1000)
+      socket:connect("server", 80, { pool = 1 })
+      socket:send "go"
+      print(socket:receive(3))
+      require("lunode.task").sleep(100)
+    end)
+  end)
+  world:run(20)
+  assert.same({ 1000, "xxx\n" }, { open, node:output() })
+end)
+
+it("the modules that OpenResty implements with ffi work", function()
+  local modules, crypto = environments.MODULES, require "lunode.crypto"
+  for _, name in ipairs { "md5", "sha1", "sha256", "sha512" } do
+    local digest = modules["resty." .. name]:new()
+    assert.is_true(digest:update "earlier" and digest:reset() and digest:update "a" and digest:update "b")
+    assert.equal(crypto.hex(crypto.digest(name, "ab")), modules["resty.string"].to_hex(digest:final()))
+  end
+  for _, count in ipairs { 0, 1, 1024, 2049 } do
+    assert.equal(count, #modules["resty.random"].bytes(count))
+  end
+  local object = modules["table.new"](1, 1)
+  object[1], object.key = 1, 2
+  modules["table.clear"](object)
+  assert.same({}, object)
+end)
