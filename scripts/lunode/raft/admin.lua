@@ -33,7 +33,8 @@ local CHANGE_PATIENCE = 10
 ---@field on_apply_failure? fun(save_earlier: fun(machine: lunode.raft.machine)): boolean?  the argument restores and
 ---  saves the state before that entry, or raises an error. The member stops, unless the result is true
 ---@field origin? fun(): string?  the release of the code that is calling `propose`
----@field accepts? fun(origin: string): boolean  whether a leader may log a proposal of that release now
+---@field fingerprint? fun(origin: string?): string?  of that release, for a leader that may not have run it
+---@field accepts? fun(origin: string, fingerprint: any): boolean  whether a leader may log its proposal now
 ---@field takes_earlier? fun(name: string, has_boundary: boolean?): boolean?  whether the release that a leader is about
 ---  to log may get the commands of the one that it replaces
 ---@field may_apply? fun(version: integer): boolean  whether the machine's code is right for the next command

@@ -146,6 +146,57 @@ describe("a proposal of replaced code", function()
   end)
 end)
 
+describe("a proposal of a release with the same `apply`, or with no other change,", function()
+  -- `edit` changes only the body of the machine's own `apply`.
+  local function deploy_edited(edit)
+    local files = apps.files(run.kind, first)
+    local head = run.kind.name == "table machine" and "payload, entry%)" or "function apply%(entry%)"
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub(head, "%0 tostring(" .. edit .. ")")
+    assert.equal(0, (finish(begin_deploy(files))))
+  end
+
+  for _, kind in ipairs { "table machine", "snapshot machine", "store machine" } do
+    it("is applied after a rollback, and after two deploys: " .. kind, function()
+      start(kind)
+      run.keeps_apply = true
+      for _, deploy_one in ipairs { deploy_edited, function() deploy(run:new_app()) end } do
+        deploy(first)
+        deploy_one(1)
+        run:write()
+        assert.same(APPLIED, propose_across(function() deploy(nil, "--rollback") end))
+        assert.same(APPLIED, propose_across(function()
+          deploy_one(2)
+          deploy_one(3)
+        end))
+      end
+    end)
+  end
+
+  it("is applied by a leader that has not run that release, unless the follower sends no fingerprint", function()
+    start()
+    run.keeps_apply = true
+    local function count_refusals(sends)
+      deploy(run:new_app())
+      local outcomes = propose_across(function()
+        local name = run.runtimes[members[1].node].releases.store.name
+        deploy(nil, "--rollback")
+        for _, member in ipairs(members) do
+          local runtime = run.runtimes[member.node]
+          if runtime.driver:is_leader() or not sends then
+            runtime.releases.node.replicated.fingerprints[name] = nil
+          end
+        end
+      end)
+      local count = 0
+      for _, outcome in ipairs(outcomes) do
+        count = count + (outcome == "ECANCELED" and 1 or 0)
+      end
+      return count
+    end
+    assert.same({ 1, 3 }, { count_refusals(true), count_refusals(false) })
+  end)
+end)
+
 describe("a proposal of a machine with check_proposals = false", function()
   local function files_of(app)
     local files = apps.files(run.kind, app)
@@ -639,8 +690,8 @@ describe("a proposal of code on trial", function()
     return files
   end
 
-  local function is_applied(statement, ...)
-    local app = run:new_app { weight = first.weight }
+  local function is_applied(statement, weight, ...)
+    local app = run:new_app { weight = weight }
     members[3].env.OBJECTS_TO = tostring(app.number)
     world:fault { kind = "latency", nodes = { members[3].node }, latency = 0.2, duration = 10 }
     assert.equal(1, (finish(begin_deploy(with_proposal(app, statement), ...))))
@@ -649,12 +700,17 @@ describe("a proposal of code on trial", function()
   end
 
   for name, statement in pairs { start = "propose()", leader_task = "lead = propose" } do
-    it("reaches the old code only with --no-hold: " .. name, function()
+    it("reaches another `apply` only with --no-hold: " .. name, function()
       start()
-      assert.is_false(is_applied(statement))
-      assert.is_true(is_applied(statement, "--no-hold"))
+      assert.is_false(is_applied(statement, first.weight + 1))
+      assert.is_true(is_applied(statement, first.weight + 1, "--no-hold"))
     end)
   end
+
+  it("reaches the old code if that has the same `apply`", function()
+    start()
+    assert.is_true(is_applied("propose()", first.weight))
+  end)
 end)
 
 describe("a deploy with a slow `start`", function()

@@ -320,7 +320,21 @@ local function correct_through_survivor(run)
   assert(run:deploy(run:new_app(), { is_disturbed = true }) == 0, "a correction is refused")
 end
 
+-- The handlers of each release outlast the next commands.
+local function keep_apply(run)
+  run:check()
+  run:deploy(run:new_app())
+  run:check()
+  run.keeps_apply, run.same_apply_since = true, run.world.now
+  for i = 1, 3 do
+    run:start_late_writes(0.8)
+    run:deploy(i < 3 and run:new_app() or nil)
+  end
+  run.world:run(1)
+end
+
 local SEQUELS = {
+  { "two edits and a rollback that keep apply", is_machine, keep_apply },
   { "a rollback", always, roll_back },
   { "an edit and a rollback", always, function(run)
     run:check()

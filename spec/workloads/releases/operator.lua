@@ -33,6 +33,7 @@ local function append(self, member, seconds)
     self.model:acknowledge(place_of(self, member, key), token, length, self.world.now)
   elseif self.kind.is_machine and err.message:find "made this proposal" then
     assert(began < self.calm_since, "a write fails although no code was withdrawn")
+    assert(began < self.same_apply_since, "a write fails although `apply` is the same")
     self.model:refuse(token)
   end
 end
@@ -90,6 +91,12 @@ function methods:start_calls()
   end)
 end
 
+local function check_commands(self)
+  for _, member in ipairs(self.cluster.members) do
+    assert(not member.node:output "stderr":find "an unknown command", "a member has stopped at an unknown command")
+  end
+end
+
 ---Calls an operation on each member until it succeeds.
 ---@return table results  by member
 function methods:ask(name, members, text)
@@ -99,6 +106,7 @@ function methods:ask(name, members, text)
       results[member] = self.cluster:call(member, name, clusters.KEYS[member.shard], text)
     until results[member] or member.node.exit_code or self.client:require("lunode.task").sleep(0.2)
   end, members)
+  check_commands(self)
   for _, member in ipairs(members or self.cluster.members) do
     assert(not member.node.exit_code, ("a member does not start: %s"):format(member.node:output "stderr":sub(-800)))
     assert(has_answered or results[member], ("a member does not serve: %s"):format(member.node.last_output))
@@ -118,9 +126,9 @@ end
 -- ---------------------------------------------------------------- members
 
 function methods:start_all()
+  check_commands(self)
   for _, member in ipairs(self.cluster.members) do
     if member.node.state ~= "up" then
-      assert(not member.node:output "stderr":find "an unknown command", "a member has stopped at an unknown command")
       self.world:restart(member.node)
     end
   end
@@ -226,6 +234,14 @@ function methods:new_app(fields, states)
   }, fields or {})
 end
 
+---Starts a write through each member, whose handler waits for so many seconds before it proposes.
+function methods:start_late_writes(seconds)
+  for _, member in ipairs(self.cluster.members) do
+    spawn(self, function() append(self, member, seconds) end)
+  end
+  self.world:run(0.05)
+end
+
 local function words_for(app)
   if not app then
     return { "deploy", "--rollback" }, {}
@@ -275,6 +291,7 @@ local function conclude(self, app, command, is_disturbed)
   local is_refused = code == 1 or code == 130 and not output:find "switched"
     and (output:find "the old code stays" or output:find "nothing was committed")
   local is_bad = app and (app.flaw == "objection" or app.flaw == "worker")
+  check_commands(self)
   assert(code ~= 2 and (is_disturbed or code == 0 or code == 1), "a command fails without a fault: " .. output)
   self.is_warned = self.is_warned or output:find "acknowledged writes" ~= nil
   if code == 0 and not (app and app.is_dry_run) then
@@ -373,6 +390,7 @@ function M.start(world, kind)
     world = world, kind = kind, first = first, model = models.new(first), random = world:stream "operator",
     last = 0, tokens = 0, commands = {}, runtimes = {},
     calm_since = math.huge, -- when the running command began, if that is a forward deploy without faults
+    same_apply_since = math.huge, -- since when all releases have had the same `apply`
   }, { __index = methods })
   self.shares = self.random:chance(0.6) and self.random:pick(apps.SHARED) or nil
   world:on_load(function(node, name, module)

@@ -8,9 +8,11 @@
 -- or runs the earlier release up to the boundary. That alone is correct. The leader also holds proposals during a
 -- trial, so that a member normally switches once.
 --
--- Each proposal carries the release of the code that has made it. The leader logs it only behind that release, or
--- behind the successor of a forward deploy, so older code never gets a newer command.
+-- Each proposal carries the release of the code that has made it. The leader logs it only behind that release, behind
+-- the successor of a forward deploy, or behind a compatible release (fingerprint.lua), so no `apply` gets a command
+-- that it cannot expect.
 
+local fingerprints = require "lunode.node.custom.fingerprint"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local messages = require "lunode.node.release.messages"
@@ -110,14 +112,21 @@ end
 
 ---Whether this member, which leads, may log a proposal of that release now.
 ---@param origin string
+---@param fingerprint any  of that release, according to the follower that has forwarded the proposal
 ---@return boolean
-function methods:accepts(origin)
+function methods:accepts(origin, fingerprint)
   local store, logged = self.member.store, self.driver:config().release
   if origin == name_of(logged) or logged and origin == logged.predecessor then
     return true
   end
   -- After a deploy to stopped members or a restore, a release applies entries before the log names it.
   if origin == store.name and is_newer(store, logged) and not (logged and store.has_boundary) then
+    return true
+  end
+  -- A fingerprint can depend on the member, as when `apply` logs its id, so this member's own record counts too.
+  local known = self.replicated.fingerprints
+  local current = known[name_of(logged)]
+  if fingerprints.is_compatible(known[origin], current) or fingerprints.is_compatible(fingerprint, current) then
     return true
   end
   if self.refused ~= origin then -- a client that reads no reply cannot report it
