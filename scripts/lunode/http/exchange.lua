@@ -5,6 +5,7 @@ local collections = require "lunode.collections"
 local handshake = require "lunode.http.handshake"
 local loop = require "lunode.loop"
 local networks = require "lunode.networks"
+local scheduler = require "lunode.task.scheduler"
 local task = require "lunode.task"
 local task_streams = require "lunode.task.stream"
 local wire = require "lunode.http.wire"
@@ -53,6 +54,16 @@ local refuse = M.refuse
 ---@return boolean
 function M.is_refusal(err)
   return getmetatable(err) == refusal_metatable
+end
+
+---The message handler for a request. A refusal gets no traceback, which would cost ten times as much as the request.
+---@param err any
+---@return any err
+function M.on_raise(err)
+  if M.is_refusal(err) then
+    return err
+  end
+  return scheduler.on_raise(err)
 end
 
 ---@class lunode.http.exchange

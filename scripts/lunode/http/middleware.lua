@@ -2,7 +2,6 @@
 
 local exchanges = require "lunode.http.exchange"
 local handshake = require "lunode.http.handshake"
-local scheduler = require "lunode.task.scheduler"
 local suggest = require "lunode.options.suggest"
 local wire = require "lunode.http.wire"
 
@@ -49,7 +48,7 @@ local function wrap(list, handler, rescue, server)
       has_proceeded = true
       local ok, body, status, headers = xpcall(function()
         return complete(run(request, at + 1))
-      end, scheduler.on_raise)
+      end, exchanges.on_raise)
       if not ok then
         return complete(rescue(server, request, body))
       end

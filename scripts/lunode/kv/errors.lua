@@ -62,7 +62,7 @@ function M.quoting(format, ...)
   for i, text in ipairs(quoted) do
     quoted[i] = text:match("^[^\0]*")
   end
-  return resp.error((format:format(table.unpack(quoted)):gsub("^[\r\n]+", ""):gsub("[\r\n]+$", "")))
+  return resp.error(format:format(table.unpack(quoted)):match "[^\r\n].*[^\r\n]")
 end
 
 ---What a subcommand says whose arguments cannot be.

@@ -148,7 +148,7 @@ function M.header(text)
   if not line or select(2, line:gsub('"', "")) % 2 == 1 then
     error(BAD_METADATA, 0)
   end
-  local engine, options = line:match("^#!(%S*)%s*(.-)%s*$")
+  local engine, options = line:match("^#!(%S*)(.*)")
   local name
   for option in options:gmatch("%S+") do
     local value = option:match("^[Nn][Aa][Mm][Ee]=(.*)$")

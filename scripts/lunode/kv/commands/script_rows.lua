@@ -140,7 +140,7 @@ function M.header(text)
   if not line then
     error(resp.error("ERR Invalid script shebang"), 0)
   end
-  local engine, options = line:match("^(%S+)%s*(.-)%s*$")
+  local engine, options = line:match("^(%S+)(.*)")
   if engine ~= "#!lua" then
     error(errors.quoting("ERR Unexpected engine in script shebang: %s", engine), 0)
   end

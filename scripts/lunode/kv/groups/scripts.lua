@@ -49,7 +49,7 @@ end
 local function text_of(name, args)
   local at = 1
   while name == "as" or name == "once" do
-    name, at = (args[at + 1] or ""):lower():match "[^%z]*$", at + 2
+    name, at = (args[at + 1] or ""):lower():match "%f[^%z][^%z]*$", at + 2
   end
   return (name == "eval" or name == "eval_ro") and args[at] or nil
 end
