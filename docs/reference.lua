@@ -227,25 +227,23 @@ local function put_table(rows)
   put ""
 end
 
--- A table of the fields that have a description, and a list of those whose name and type say enough.
+-- A table of the fields whose name and type say enough, and one of those that have a description. The prompt's help
+-- and some specs read the fields from these rows.
 local function put_fields(fields)
-  local rows, undescribed = { { "field", "type", "description" } }, {}
+  local described, undescribed = { { "field", "type", "description" } }, { { "field", "type" } }
   for _, field in ipairs(fields) do
     local name = "`" .. field.name .. (field.optional and "?" or "") .. "`"
     local shown_type = show_type(annotations.bare(field.type))
     if field.text == "" then
-      table.insert(undescribed, ("%s (%s)"):format(name, shown_type))
+      table.insert(undescribed, { name, shown_type })
     else
-      table.insert(rows, { name, shown_type, field.text })
+      table.insert(described, { name, shown_type, field.text })
     end
   end
-  local has_table = #rows > 1
-  if has_table then
-    put_table(rows)
-  end
-  if #undescribed > 0 then
-    put("%s: %s.", has_table and "Other fields" or "Fields", table.concat(undescribed, ", "))
-    put ""
+  for _, rows in ipairs { undescribed, described } do
+    if #rows > 1 then
+      put_table(rows)
+    end
   end
 end
 

@@ -64,7 +64,7 @@ describe("docs/reference", function()
     for _, name in ipairs(sorted.keys(committed)) do
       local page = committed[name]:gsub("^# %S+\n\n(## %S+_module\n)", "%1") -- that type describes the module
       for heading, line in ("\n" .. page .. "\n"):gmatch "\n#+ ([^\n]*)\n\n([^\n]*)" do
-        local is_only_type = line:find "^`[^`]*`$" or line:find "^It also has the fields" or line:find "^Fields: "
+        local is_only_type = line:find "^`[^`]*`$" or line:find "^It also has the fields"
         if line == "" or line:find "^[#|-]" or is_only_type then
           undescribed[#undescribed + 1] = name .. ": " .. heading
         end

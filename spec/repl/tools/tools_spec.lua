@@ -31,6 +31,10 @@ describe("help", function()
     assert.falsy(out:find("repair", 1, true))
   end)
 
+  it("finds a field that has no description", function()
+    assert.matches("cache_hits: integer\n  a field of lunode.store_stats", repl [[help "cache_hits"]], 1, true)
+  end)
+
   it("finds the methods of ctx, and the fields of types", function()
     local out = repl [[help "ctx:wait" help "ctx.store:put" help "ctx.now" help "migrate_row" help "keys"]]
     for _, text in ipairs {
