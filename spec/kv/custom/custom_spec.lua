@@ -289,22 +289,22 @@ for _, sync in ipairs { "no", "always" } do
     end)
 
     it("needs only permission to read its keys if it cannot write", function()
-      local function run(ctx, ...)
-        return ctx:call("STRLEN", (select(-1, ...)))
+      local function run(ctx, _, key)
+        return ctx:call("STRLEN", key)
       end
       call({ "ACL", "SETUSER", "ann", "on", "nopass", "%R~r*", "%W~w*", "+@all" }, { "AUTH", "ann", "any" })
       for _, declared in ipairs {
-        { keys = { 2, 2, 1 } }, { numkeys = { 1 } }, { behind = { { "1", 1 } } },
+        { keys = { 2, 2, 1 } }, { numkeys = { 1 } }, { behind = { { "1", 1 } } }, { keyword = { "1", 1 } },
         { getkeys = function() return { 2 } end }, { getkeys = function() return { { at = 2 } } end },
       } do
-        declared.arity, declared.run, declared.replace = 3, run, true
+        declared.arity, declared.run, declared.replace = 4, run, true
         for flag, expected in pairs { readonly = 0, fast = "NOPERM", write = "NOPERM" } do
           declared.flags = { flag }
           kv.command("C.LENGTH", declared)
-          local reply = call { "C.LENGTH", "1", "r" }
+          local reply = call { "C.LENGTH", "1", "r", "x" }
           assert.equal(expected, reply == 0 and 0 or reply.err:match "^%u+")
-          assert.equal(expected == 0, call { "EVAL", "return redis.call('C.LENGTH', 1, 'r')", "0" } == 0)
-          assert.matches("^NOPERM", call { "C.LENGTH", "1", "w" }.err)
+          assert.equal(expected == 0, call { "EVAL", "return redis.call('C.LENGTH', 1, 'r', 'x')", "0" } == 0)
+          assert.matches("^NOPERM", call { "C.LENGTH", "1", "w", "x" }.err)
         end
       end
       for _, declared in ipairs { { access = "RW" }, { effect = "write" } } do
