@@ -1,6 +1,7 @@
 #include "loop_impl.h"
 
 #include "clock.h"
+#include "loop_activity.h"
 #include "loop_background.h"
 #include "loop_idle.h"
 
@@ -120,6 +121,14 @@ bool ln_loop_alive(const struct ln_loop *loop) {
 void ln_loop_add_background(struct ln_loop *loop, int count) {
     loop->background += count;
     ln_loop_changed(loop);
+}
+
+bool ln_loop_has_timers(const struct ln_loop *loop) {
+    return loop->timers > 0;
+}
+
+bool ln_loop_has_work(const struct ln_loop *loop) {
+    return loop->active > loop->timers || jobs_queued(loop);
 }
 
 int64_t ln_loop_due(const struct ln_loop *loop) {

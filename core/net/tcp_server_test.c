@@ -1,4 +1,5 @@
 #include "tcp_server.h"
+#include "tcp_server_extras.h"
 #include "tcp_test.h"
 #include "test_dir.h"
 
@@ -101,6 +102,39 @@ static void accepting_pauses_when_descriptors_run_out_and_recovers(void **state)
     assert_true(turns < 10); /* it waits, it does not spin */
     WAIT_FOR(accepted_count == 1);
     close(fd);
+}
+
+static int failure;
+
+static void keep_failure(int status, void *arg) {
+    (void)arg;
+    failure = status;
+}
+
+static void assert_that_the_loop_sleeps(void) {
+    int turns = 0;
+    int64_t until = ln_loop_now(loop) + LN_SECOND / 4;
+    for (; ln_loop_now(loop) < until; turns++)
+        assert_int_equal(ln_loop_step(loop, LN_SECOND / 4), LN_OK);
+    assert_true(turns < 20);
+}
+
+/* epoll reports such a socket for ever, and accept fails for ever. */
+static void a_destroyed_listener_is_reported_and_does_not_spin(void **state) {
+    (void)state;
+    struct ln_tcp_server_options options = many_options();
+    options.max_connections = 1;
+    int fd = dup(0);
+    close(fd); /* the listener gets it */
+    struct ln_addr addr = listen_locally(&options);
+    ln_tcp_server_watch_failures(listener, keep_failure);
+    connect_to(addr, &clients[0]);
+    WAIT_FOR(accepted_count == 1);
+    assert_int_equal(shutdown(fd, SHUT_RDWR), 0);
+    assert_that_the_loop_sleeps(); /* it is full */
+    ln_stream_abort(accepted[0].s, LN_OK);
+    WAIT_FOR(failure == -EINVAL);
+    assert_that_the_loop_sleeps();
 }
 
 static int lowest_free_file(void) {
@@ -279,6 +313,7 @@ int main(void) {
         TEST(hundreds_that_connect_at_once_are_all_accepted),
         TEST(past_the_limit_clients_wait_until_one_leaves),
         TEST(accepting_pauses_when_descriptors_run_out_and_recovers),
+        TEST(a_destroyed_listener_is_reported_and_does_not_spin),
         TEST(connections_leave_descriptors_for_others),
         TEST(a_port_in_use_is_refused_with_its_code),
         TEST(a_closed_server_refuses_while_its_connections_go_on),

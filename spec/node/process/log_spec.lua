@@ -44,6 +44,50 @@ describe("messages of the log", function()
     assert.is_truthy(text:find("^" .. STAMP))
   end)
 
+  describe("include a plain script's unhandled error", function()
+    local JOURNAL = { "sh", "-c", 'JOURNAL_STREAM=$(stat -Lc %d:%i /dev/stderr) exec "$@"', "sh" }
+
+    for name, text in pairs {
+      ["in its main chunk"] = 'error "boom"',
+      ["in a callback"] = 'loop.defer(function() error "boom" end)',
+      ["in a task, whatever the logger's sink"] = [[require("lunode.logger").sink = print
+        require("lunode.task").spawn(error, "boom")]],
+      ["after its handler is removed"] = [[assert(loop.on_error(print) == nil)
+        loop.on_error(nil)
+        loop.defer(function() error "boom" end)]],
+      ["and its handler's"] = 'loop.on_error(function() error "boom" end) loop.defer(function() error "boom" end)',
+    } do
+      it(name, function()
+        local file = tmp.write(tmp.dir() .. "/fails.lua", 'local loop = require "lunode.loop"\n' .. text)
+        local _, _, log = lunode.run { "run", "--log-format=json", file }
+        assert.matches("boom", log)
+        for line in log:gmatch "[^\n]+" do
+          assert.equal("error", json.decode(line).level)
+        end
+        _, _, log = lunode.run { "run", file, wrapper = JOURNAL }
+        assert.matches("boom", log)
+        assert.equal("", (log:gsub("<3>[^\n]*\n", "")))
+        _, _, log = lunode.run { "run", file }
+        assert.matches("^lunode: [^\n]*boom\nstack traceback:\n\t", log)
+      end)
+    end
+
+    it("unless its handler takes it", function()
+      local file = tmp.write(tmp.dir() .. "/handles.lua", [[local loop = require "lunode.loop"
+        loop.on_error(function() print "handled" end)
+        loop.defer(error)]])
+      assert.same({ 0, "handled\n", "" }, { lunode.run { "run", "--log-format=json", file } })
+    end)
+  end)
+
+  it("name the signal that ends a plain script", function()
+    local file = tmp.write(tmp.dir() .. "/ends.lua", [[local loop = require "lunode.loop"
+      os.execute("kill " .. loop.process().pid)
+      loop.timer(60, print)]])
+    local code, _, log = lunode.run { "run", "--log-format=json", file }
+    assert.same({ 143, { level = "info", message = "terminated by SIGTERM" } }, { code, json.decode(log) })
+  end)
+
   it("of a node are in the form that its option says", function()
     local node = lunode.kv { "--log-format=json" }
     assert.equal(0, node:stop())

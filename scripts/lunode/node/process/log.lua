@@ -30,30 +30,44 @@ local function stamp()
 end
 
 local FORMS = {
-  text = function(level, text, in_journal)
-    return in_journal and text or ("%s %s %s"):format(stamp(), level, text) -- the journal has the time itself
+  text = function(level, text, is_for_journal)
+    return is_for_journal and text or ("%s %s %s"):format(stamp(), level, text) -- the journal has the time itself
   end,
   json = function(level, text)
     return json.encode { time = stamp(), level = level, message = text }
   end,
 }
 
-local format = "text"
+local format, in_journal = "text", false
 
----Sends what lunode.logger is told to the standard error.
+local function write(level, text)
+  text = FORMS[format](level, text, in_journal)
+  if in_journal then
+    local priority = ("<%d>"):format(PRIORITIES[level])
+    text = priority .. text:gsub("\n", "\n" .. priority)
+  end
+  supervisor.log(text .. "\n")
+end
+
+---Writes an error that the script has not handled, whatever the script has done to lunode.logger. Where a program
+---reads the log, bare text would be no JSON and have no level.
+---@param traceback string
+function M.write_error(traceback)
+  if format == "json" or in_journal then
+    write("error", logger.format_traceback(traceback))
+  else
+    supervisor.log(("lunode: %s\n"):format(traceback))
+  end
+end
+
+---Sends the messages of lunode.logger, and the errors that no loop.on_error handles, to the standard error.
 ---@param wanted? string  one of FORMATS (default the one that it has, text at first)
 function M.open(wanted)
   format = wanted or format
-  local form, in_journal = FORMS[format], is_journal()
+  in_journal = is_journal()
   supervisor.use_json(format == "json")
-  logger.sink = function(level, text)
-    text = form(level, text, in_journal)
-    if in_journal then
-      local priority = ("<%d>"):format(PRIORITIES[level])
-      text = priority .. text:gsub("\n", "\n" .. priority)
-    end
-    supervisor.log(text .. "\n")
-  end
+  supervisor.log_errors_with(M.write_error)
+  logger.sink = write
 end
 
 return M
