@@ -17,6 +17,8 @@ local ownership = require "lunode.node.code.ownership"
 local rpc_handlers = require "lunode.rpc.handlers"
 local scheduler = require "lunode.task.scheduler"
 local task = require "lunode.task"
+local task_streams = require "lunode.task.stream"
+local unsent = require "lunode.node.unsent"
 
 local M = {}
 
@@ -76,6 +78,29 @@ local caller, owners = ownership.caller, ownership.owners
 local in_use = {} ---@type lunode.node.resources[]  the sets of code that has opened something
 local used = setmetatable({}, WEAK_KEYS) ---@type table<table, lunode.node.resources[]>  by member
 
+local shutdown_ends ---@type number?  when --shutdown-grace is over
+
+---The streams of the tasks of `task.listen`.
+---@type table<lunode.task, any>
+M.streams = setmetatable({}, WEAK_KEYS)
+
+---Starts the time of --shutdown-grace, unless it is running.
+function M.begin_shutdown()
+  shutdown_ends = shutdown_ends or loop.now() + (M.shutdown_grace or 0)
+end
+
+---The seconds for a step of the shutdown: the rest of --shutdown-grace. If the earlier steps have used that up, the
+---step still gets the time that it has without the option.
+---@param default number
+---@return number
+function M.grace_left(default)
+  if not M.shutdown_grace then
+    return default
+  end
+  M.begin_shutdown()
+  return math.max(shutdown_ends - loop.now(), math.min(default, M.shutdown_grace))
+end
+
 ---Is called when the code of a set is rejected, or is replaced in a service. node/code/loader sets it.
 ---@type fun(set: lunode.node.resources)
 M.on_dismissed = function() end
@@ -119,6 +144,19 @@ local function is_running(holder)
 end
 
 M.release, M.cancel, M.is_running = release, cancel, is_running
+
+---Ends a task of `task.listen` if it waits for input, and sends what it has written. Any other may be answering a
+---request. Only the reload of a service cancels that too.
+---@param one lunode.task
+function M.stop_stream(one)
+  local stream, set = M.streams[one], owners[one]
+  if stream.reader == one then
+    task_streams.keep_output(stream)
+    cancel(one)
+  elseif not (set.is_whole or set.is_shutting_down) then
+    cancel(one)
+  end
+end
 
 ---Tracks an object, and returns it with the other results of the function that has opened it.
 ---@param stop? fun(object: any, seconds: number?)
@@ -340,7 +378,8 @@ local function log_cut_off(self, requests, seconds, event)
   table.sort(names)
   if names[1] then
     logger.warn("the %s cuts off %d request%s after %g s (--%s-grace): %s", event, #names, names[2] and "s" or "",
-      seconds, event, table.concat(names, ", ", 1, math.min(#names, MAX_NAMED)))
+      event == "shutdown" and M.shutdown_grace or seconds, event,
+      table.concat(names, ", ", 1, math.min(#names, MAX_NAMED)))
   end
 end
 
@@ -373,10 +412,49 @@ local function has_waiting_client(self)
   return false
 end
 
+local function stop_idle_streams(self)
+  for _, one in ipairs(self:running()) do
+    if M.streams[one] and is_running(one) then
+      M.stop_stream(one)
+    end
+  end
+end
+
+local function cut_off_streams(self)
+  local conns = {}
+  for _, one in ipairs(self:running()) do
+    if M.streams[one] and is_running(one) then
+      conns[#conns + 1] = M.streams[one].conn
+      cancel(one)
+    end
+  end
+  unsent.cut_off(conns)
+end
+
+-- `close_all` would drop the output of the connections that are closing.
+local function finish_output(self)
+  local conns = {}
+  for _, resource in ipairs(self.opened) do
+    local object = object_of(self, resource)
+    if type(object) == "userdata" and getmetatable(object).__name == "lunode.conn" then
+      conns[#conns + 1] = object:stats().state == "closing" and object or nil
+    end
+  end
+  for _, conn in ipairs(conns) do
+    while unsent.is_sending(conn) and loop.now() < self.deadline do
+      task.sleep(POLL)
+    end
+  end
+  unsent.cut_off(conns)
+end
+
 local function finish(self, has_handlers, last)
   local grace = loop.now() + M.GRACE
   while self.borrowers > 0 or has_handlers() and (loop.now() < self.deadline or has_waiting_client(self)) do
     task.sleep((self.borrowers > 0 or loop.now() < self.deadline) and POLL or SLOW_POLL)
+    if self.is_shutting_down then
+      stop_idle_streams(self)
+    end
     if loop.now() >= grace and loop.now() < self.deadline then
       cancel_background(self)
       grace = loop.now() + M.GRACE
@@ -386,11 +464,17 @@ local function finish(self, has_handlers, last)
     self.cut_off.timer:close()
     self.cut_off = nil
   end
+  if self.is_shutting_down then
+    cut_off_streams(self)
+  end
   task.with_deadline(math.min(grace, self.deadline), wait_for_tasks, self)
   if last then
     cancel_tasks(self)
     last()
     task.with_timeout(M.GRACE, wait_for_tasks, self)
+  end
+  if self.is_shutting_down then
+    finish_output(self)
   end
   self.is_closed = true
   close_all(self)
@@ -421,6 +505,11 @@ function methods:close(seconds, last, is_replaced)
     old.is_shutting_down = self.is_shutting_down
     old:close(seconds, old.ending.last)
   end
+  for _, one in ipairs(self.is_shutting_down and self:running() or {}) do
+    if M.streams[one] then -- a reload of a custom node gives these only GRACE
+      self.handlers[one] = true
+    end
+  end
   local watched = self.watched or watch_handlers(self)
   local has_handlers, requests = watched.has_handlers, watched.requests
   local event = is_replaced and "reload" or self.is_shutting_down and "shutdown"
@@ -437,7 +526,7 @@ end
 
 ---Limits the handlers of replaced code, which is draining, to the time of --shutdown-grace.
 function methods:cut_short()
-  local seconds = M.shutdown_grace or M.GRACE
+  local seconds = M.grace_left(M.GRACE)
   if loop.now() + seconds >= self.deadline then
     return
   end
@@ -453,7 +542,7 @@ end
 ---@return lunode.task
 function methods:shut_down(last)
   self.is_shutting_down = true
-  return self:close(M.shutdown_grace, last)
+  return self:close(M.grace_left(M.GRACE), last)
 end
 
 -- The set permanently keeps a port that it has opened after it has taken over.

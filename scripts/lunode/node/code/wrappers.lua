@@ -19,7 +19,6 @@ local M = {}
 
 local cancel, release = resources.cancel, resources.release
 local receivers = setmetatable({}, { __mode = "k" }) ---@type table<lunode.udp_socket, function>
-local streams = setmetatable({}, { __mode = "k" }) ---@type table<lunode.task, any>  of the tasks of `task.listen`
 
 local function close(object)
   object:close()
@@ -102,15 +101,14 @@ local function in_set(set, handler, stop, has_conn, route)
   end or handler
 end
 
--- A connection that waits for input is idle, and ends at once. Any other may be answering a request.
-local function cancel_idle(one)
-  return streams[one].reader == one and cancel(one)
-end
-
-local function with_grace(set, handler)
+local function stream_handler(set, handler)
+  local as_request = in_set(set, handler, resources.stop_stream)
   return type(handler) == "function" and function(stream)
-    streams[task.current()] = stream
-    set:adopt(task.current(), cancel_idle)
+    resources.streams[task.current()] = stream
+    if not set.is_whole then
+      return as_request(stream)
+    end
+    set:adopt(task.current(), resources.stop_stream)
     return handler(origins.keep_in("on_hangup", set, stream))
   end or handler
 end
@@ -424,8 +422,7 @@ local WRAPPERS = {
       return set:adopt(fn(origins.pass_on(body), ...), (set.is_loading or not set.is_whole) and cancel or nil)
     end,
     listen = function(set, fn, host, port, options, handler)
-      return listen_on_port(set, "", fn, host, port, options, set.is_whole and with_grace(set, handler)
-        or in_set(set, handler, cancel))
+      return listen_on_port(set, "", fn, host, port, options, stream_handler(set, handler))
     end,
   },
   ["lunode.tcp_server"] = {

@@ -184,11 +184,10 @@ end
 M.stop = methods.stop
 
 ---Also closes the connections, once their output is sent.
----@param how? "close"|"abort"  "abort" drops the output
-function methods:close(how)
+function methods:close()
   self:stop()
   for conn in pairs(self.conns or {}) do -- each closes later, in the loop's order
-    conn[how or "close"](conn)
+    conn:close()
   end
 end
 

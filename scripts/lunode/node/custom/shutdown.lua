@@ -3,6 +3,7 @@
 local loop = require "lunode.loop"
 local resources = require "lunode.node.code.resources"
 local task = require "lunode.task"
+local unsent = require "lunode.node.unsent"
 
 local M = {}
 
@@ -17,20 +18,30 @@ local function wait_while(self, deadline, test)
   end
 end
 
--- Closes the connections, and waits for their `on_close`. A client that does not read is cut off.
+local function await_disconnects(self, seconds)
+  wait_while(self, loop.now() + seconds, function(port) return next(port.conns) end)
+end
+
+-- Closes the connections, and waits for their `on_close`. A client that does not read in time is cut off.
 local function disconnect(self)
-  for _, how in ipairs { "close", "abort" } do
-    for _, port in ipairs(self:clients()) do
-      port:close(how)
-    end
-    wait_while(self, loop.now() + resources.GRACE, function(port) return next(port.conns) end)
+  for _, port in ipairs(self:clients()) do
+    port:close()
   end
+  await_disconnects(self, resources.grace_left(resources.GRACE))
+  local conns = {}
+  for _, port in ipairs(self:clients()) do
+    for conn in pairs(port.conns) do -- each closes later, in the loop's order
+      conns[#conns + 1] = conn
+    end
+  end
+  unsent.cut_off(conns)
+  await_disconnects(self, resources.GRACE)
 end
 
 ---In a task. REQUIRES: the member no longer accepts clients.
 ---@param self table  the member
 function M.run(self)
-  local deadline, code = loop.now() + (resources.shutdown_grace or resources.GRACE), self.code
+  local deadline, code = loop.now() + resources.grace_left(resources.GRACE), self.code
   for set in pairs(self.draining) do -- the order does not show
     set:cut_short()
   end

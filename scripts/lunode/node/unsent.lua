@@ -1,0 +1,36 @@
+-- The output that connections still have to deliver when a node stops. A request has ended when its bytes are sent.
+
+local logger = require "lunode.logger"
+
+local M = {}
+
+---Whether a connection has queued output, or is closing and waits for its peer to take the rest.
+---@param conn lunode.conn
+---@return boolean
+function M.is_sending(conn)
+  local stats = conn:stats()
+  return stats.queued > 0 or stats.state == "closing"
+end
+
+---Closes connections at once. Those with queued output are reset, because an orderly end could look like the end of a
+---reply.
+---@param conns lunode.conn[]
+function M.cut_off(conns)
+  local count, bytes = 0, 0
+  for _, conn in ipairs(conns) do
+    local queued = conn:stats().queued
+    if queued > 0 then
+      conn:reset()
+      count = count + 1
+      bytes = bytes + queued
+    else
+      conn:abort()
+    end
+  end
+  if count > 0 then
+    logger.warn("the shutdown cuts off %d connection%s with %d bytes of unsent output (--shutdown-grace)", count,
+      count > 1 and "s" or "", bytes)
+  end
+end
+
+return M

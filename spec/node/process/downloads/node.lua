@@ -1,0 +1,11 @@
+local listeners = require "listeners"
+
+return require("lunode.node").define {
+  name = "downloads",
+  settings = { port = 7100 },
+  start = function(self)
+    self:serve { body = listeners.body }
+    self:listen("port", { decoder = "line", on_message = listeners.body })
+    listeners.open()
+  end,
+}

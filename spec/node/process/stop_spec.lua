@@ -1,0 +1,123 @@
+-- How long the stop of a node takes, for whole simulated processes. downloads_spec.lua has the downloads that complete.
+
+local cli = require "spec.support.simulated_cli"
+local sim = require "lunode.sim"
+
+local HEAD = [[
+local http, loop, task = require "lunode.http", require "lunode.loop", require "lunode.task"
+local function body() return ("x"):rep(16 << 20) end
+local OPTIONS = { decoder = "line", cap = 32 << 20, on_message = body }
+local function listen()
+  assert(require("lunode.tcp_server").listen("0.0.0.0", 81, OPTIONS))
+  assert(require("lunode.rpc").serve("0.0.0.0:82", { body = body }, { max_message = 32 << 20 }))
+  assert(task.listen("0.0.0.0", 84, { cap = 32 << 20 }, function(stream) stream:write(body()) end))
+  assert(task.listen("0.0.0.0", 83, {}, function(stream)
+    for seconds in function() return stream:read_line() end do
+      task.sleep(tonumber(seconds))
+      stream:write "done"
+    end
+  end))
+end
+]]
+
+local KINDS = {
+  {
+    name = "a service",
+    words = { "run", "./app.lua" },
+    script = [[return require("lunode.service").define { name = "app", read = { get = function() end }, serve = listen,
+      settings = { port = 80 }, protocol = { port = "port", decoder = "line", request = body } }]],
+    own = { 80, "body\n" },
+  },
+  {
+    name = "a custom node",
+    words = { "run", "./app.lua" },
+    script = [[return require("lunode.node").define { name = "app", settings = { port = 80 }, start = function(self)
+      self:listen("port", OPTIONS)
+      listen()
+    end }]],
+    own = { 80, "body\n" },
+  },
+  {
+    name = "kv",
+    words = { "kv", "--load=./app.lua" },
+    script = "listen()",
+    own = { 7000, [[EVAL "return string.rep('x', 16000000)" 0]] .. "\r\n" },
+  },
+}
+
+local RPC_REQUEST = require("lunode.msgpack").encode { 0, 1, "body", require("lunode.msgpack").array {} }
+
+-- Sends a request, and reads once a second.
+local function slow_client(port, request, seen)
+  local loop = require "lunode.loop"
+  local conn = require("lunode.tcp_client").connect("a", port, {
+    on_read = function(conn, data)
+      seen(data:sub(1, 4))
+      conn:pause()
+    end,
+    on_close = function(_, _, code) seen(code or "end") end,
+  })
+  conn:write(request)
+  loop.timer(1, function() conn:resume() end, 1)
+end
+
+for _, kind in ipairs(KINDS) do
+  describe("the stop of " .. kind.name, function()
+    local world, node
+
+    before_each(function()
+      local words = { kind.words[1], kind.words[2], "--data=/a", "--listen=0.0.0.0:7000", "--shutdown-grace=20" }
+      words[#words + 1] = kind.name == "kv" and "--protected=no" or nil
+      world = sim.new()
+      node = cli.start(world, "a", words, { files = { ["./app.lua"] = HEAD .. kind.script } })
+      world:run(3)
+    end)
+
+    local function connect(port, request)
+      local seen = {}
+      world:node("client" .. port, slow_client, { port, request, function(text) seen[#seen + 1] = text end })
+      world:run(0.5)
+      return seen
+    end
+
+    local function stop()
+      local began = world.now
+      node:signal "TERM"
+      assert(world:run_until(function() return node.exit_code end, 200))
+      assert.equal(0, node.exit_code)
+      return world.now - began
+    end
+
+    it("does not wait for a stray timer", function()
+      node:require("lunode.loop").timer(0.5, function() end, 0.5)
+      assert.is_true(stop() < 0.5)
+      assert.not_matches("warn", node:output "stderr")
+    end)
+
+    it("waits three seconds for a stray listener", function()
+      assert(node:require("lunode.tcp_server").listen("0.0.0.0", 90, {}))
+      assert.equal(3, stop() // 1)
+      assert.matches("exiting although connections are still open", node:output "stderr")
+    end)
+
+    it("lets a handler of task.listen answer, and ends with that", function()
+      local seen = connect(83, "10\n")
+      assert.equal(9, stop() // 1)
+      world:run(3)
+      assert.same({ "done", "end" }, seen)
+    end)
+
+    local clients = {
+      ["its own port"] = kind.own, tcp_server = { 81, "body\n" }, rpc = { 82, RPC_REQUEST }, task = { 84, "" },
+    }
+    for name, client in pairs(clients) do
+      it("resets a download from " .. name .. " at the deadline that a handler has partly used", function()
+        local seen = connect(client[1], client[2])
+        connect(83, "10\n")
+        assert.near(20, stop(), 0.5)
+        assert.matches("cuts off 1 connection with %d+ bytes of unsent output", node:output "stderr")
+        assert(world:run_until(function() return seen[#seen] == "ECONNRESET" end, 200))
+      end)
+    end
+  end)
+end
