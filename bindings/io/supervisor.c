@@ -2,6 +2,7 @@
  * files, and its state by the protocol of sd_notify(3). Types in lunode.meta.lua. */
 #include "common.h"
 #include "error_stream.h"
+#include "loop_activity.h"
 #include "lua_loop.h"
 
 #include <dirent.h>
@@ -81,11 +82,23 @@ static int supervisor_open_files(lua_State *L) {
     return 1;
 }
 
+static int supervisor_activity(lua_State *L) {
+    const struct ln_loop *loop = ln_lua_loop(L);
+    lua_pushboolean(L, ln_loop_has_work(loop));
+    lua_pushboolean(L, ln_loop_has_timers(loop));
+    return 2;
+}
+
 static const luaL_Reg functions[] = {
-    {"notify", supervisor_notify},         {"log", supervisor_log},
-    {"use_json", supervisor_use_json},     {"log_errors_with", supervisor_log_errors_with},
-    {"dropped", supervisor_dropped},       {"open_files", supervisor_open_files},
-    {"set_urgent", supervisor_set_urgent}, {NULL, NULL},
+    {"notify", supervisor_notify},
+    {"log", supervisor_log},
+    {"use_json", supervisor_use_json},
+    {"log_errors_with", supervisor_log_errors_with},
+    {"activity", supervisor_activity},
+    {"dropped", supervisor_dropped},
+    {"open_files", supervisor_open_files},
+    {"set_urgent", supervisor_set_urgent},
+    {NULL, NULL},
 };
 
 int luaopen_lunode_supervisor(lua_State *L) {

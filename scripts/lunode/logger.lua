@@ -109,23 +109,16 @@ function M.error(format, ...)
   log("error", format, ...)
 end
 
----Turns a traceback into a message, as `traceback` logs it.
----@param text string
----@return string
-function M.format_traceback(text)
-  local lines = {}
-  for line in (secrets.redact(tostring(text)) .. "\n"):gmatch("(.-)\n") do
-    lines[#lines + 1] = M.escape((line:gsub("\t", "  ")))
-  end
-  return table.concat(lines, "\n    ")
-end
-
 ---Logs a traceback as an error. It is the only multi-line message; lines after the first are indented, so that they
 ---cannot be mistaken for separate messages.
 ---@param text string
 function M.traceback(text)
+  local lines = {}
+  for line in (secrets.redact(tostring(text)) .. "\n"):gmatch("(.-)\n") do
+    lines[#lines + 1] = M.escape((line:gsub("\t", "  ")))
+  end
   if is_told("error") then
-    tell("error", M.format_traceback(text))
+    tell("error", table.concat(lines, "\n    "))
   end
 end
 

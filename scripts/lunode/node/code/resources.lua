@@ -436,8 +436,9 @@ local function finish_output(self)
   local conns = {}
   for _, resource in ipairs(self.opened) do
     local object = object_of(self, resource)
-    if type(object) == "userdata" and getmetatable(object).__name == "lunode.conn" then
-      conns[#conns + 1] = object:stats().state == "closing" and object or nil
+    local is_conn = type(object) == "userdata" and getmetatable(object).__name == "lunode.conn"
+    if is_conn and (object --[[@as lunode.conn]]):stats().state == "closing" then
+      conns[#conns + 1] = object
     end
   end
   for _, conn in ipairs(conns) do

@@ -54,7 +54,10 @@ end
 ---@param traceback string
 function M.write_error(traceback)
   if format == "json" or in_journal then
-    write("error", logger.format_traceback(traceback))
+    local sink = logger.sink
+    logger.sink = write
+    logger.traceback(traceback)
+    logger.sink = sink
   else
     supervisor.log(("lunode: %s\n"):format(traceback))
   end

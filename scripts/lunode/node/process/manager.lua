@@ -38,7 +38,7 @@ local function send_all()
 end
 
 function retry()
-  local has_work, has_timers = loop.activity()
+  local has_work, has_timers = supervisor.activity()
   if has_work or has_timers then
     send_all()
   else -- the process is about to exit, which the manager notices
