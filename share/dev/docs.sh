@@ -20,6 +20,7 @@ generate_docs() {
 	build/release/bin/lunode run docs/commands.lua >build/commands.md
 	mv build/commands.md docs/commands.md
 	build/release/bin/lunode test --rewrite spec/metrics/reference_spec.lua
+	build/release/bin/lunode test --rewrite --filter "manual's table" spec/contract/replaced_spec.lua
 	build_site
 	say 'the manual is in build/site; search needs a server: python3 -m http.server --bind 127.0.0.1 -d build/site'
 }

@@ -1,12 +1,15 @@
 -- Each function that the simulator replaces, with all combinations of some arguments: a script gets the same results
 -- and errors under `lunode run` and in a simulated node. An error may name the type that it got in other words.
--- The accepted differences are those in the manual.
+-- The manual's table of the accepted differences comes from here: `./dev docs`, or `lunode test --rewrite`.
 
 local collections = require "lunode.collections"
+local diff = require "lunode.test.diff"
 local lunode = require "spec.support.lunode"
 local sim = require "lunode.sim"
 local sorted = require "lunode.sorted"
 local tmp = require "lunode.test.tmp"
+
+local PAGE = "docs/guide/simulation.md"
 
 local SCRIPT = [==[
 loop, store = require "lunode.loop", require "lunode.store"
@@ -26,7 +29,7 @@ local function show(ok, ...)
   for i = 1, select("#", ...) do
     local value = select(i, ...)
     local is_shown = not ok or not shows_types and type(value) ~= "table" and type(value) ~= "userdata"
-    words[i] = is_shown and tostring(value):match "[^\n]*" or math.type(value) or keys_of(value)
+    words[i] = io.type(value) or is_shown and tostring(value):match "[^\n]*" or math.type(value) or keys_of(value)
   end
   return (ok and "returns " or "raises ") .. table.concat(words, ", ")
 end
@@ -52,6 +55,8 @@ debug.traceback 2, debug.gethook 1, debug.sethook 1, debug.setmetatable({}) 2,
 coroutine.create 1, coroutine.wrap 1, coroutine.resume 2, coroutine.close 1,
 os.getenv 1, os.clock 1 types, os.time 1 types, os.date 2 types, os.setlocale 2,
 io.write 2, io.type 1, io.flush 0, io.output 0, io.stdout:write 2, io.stdout.write 1,
+io.open 2, io.close 1, io.read 1, io.input 1, io.lines 1, io.tmpfile 0, os.remove 1, os.rename 2, os.tmpname 0 types,
+io.tmpfile():read 2, io.tmpfile():write 1, io.tmpfile():seek 2, io.tmpfile():setvbuf 1,
 io.stdout:setvbuf 2, io.stdout:flush 0, io.stdout:close 0,
 loop.now 1 types, loop.clock 1 types, loop.time 1 types, loop.random 2 types, loop.trim 1, loop.stop 1, loop.step 1,
 loop.handles 1, loop.process 1, loop.durations 1, store.inspect 1, store.remove 2,
@@ -72,35 +77,94 @@ local CALLS = {
   "(function(t) for key in next, t do t[key] = nil next(t) end return next(t) end) { a = 1, b = 2, c = 3 }",
 }
 
--- For each function in the manual's table, an expression whose value shows the difference.
-local DIFFERENCES = {
-  collectgarbage = 'collectgarbage "count" > 0',
-  setmetatable = '(function(weak) collectgarbage() return #weak end)(setmetatable({ {} }, { __mode = "v" }))',
-  pairs = "pairs { 1 } == next",
-  next = "pcall(next, { [type] = 1, [select] = 2 })",
-  tostring = "#tostring {}",
-  ["string.format"] = '#("%p"):format {}',
-  ["string.rep"] = false, -- it would take a process more than 1 GiB
-  ["table.sort"] = [[(function(list)
+-- The rows of the manual's table: the text, and for each function an expression whose value shows the difference.
+local ROWS = {
+  { "Returns constants.", collectgarbage = 'collectgarbage "count" > 0' },
+  { "No finalizer runs, and no weak entry disappears if `__mode` precedes the call.",
+    setmetatable = '(function(weak) collectgarbage() return #weak end)(setmetatable({ {} }, { __mode = "v" }))' },
+  { "The order follows from the seed. They raise an error if several keys are plain tables, functions or foreign "
+    .. "userdata, and one of those is userdata or a C function such as `type`. The function that `pairs` returns "
+    .. "serves one traversal.",
+    pairs = "pairs { 1 } == next", next = "pcall(next, { [type] = 1, [select] = 2 })" },
+  { "Objects have serial numbers instead of addresses, also `cjson.null`. `%p` accepts a precision.",
+    tostring = "#tostring {}", ["string.format"] = '#("%p"):format {}' },
+  { "Refuses a result of more than 1 GiB.", ["string.rep"] = false }, -- a process would need that much
+  { "For more than 100 elements, the comparison may yield, and without `explore` the sort is stable.",
+    ["table.sort"] = [[(function(list)
     for i = 1, 200 do list[i] = { i } end
     table.sort(list, function() return false end)
     for i = 1, 200 do if list[i][1] ~= i then return false end end
-  end)({})]],
-  ["math.random"] = "math.randomseed(1) and math.random(0)",
-  ["os.clock"] = "(function(began) for _ = 1, 1e6 do end return os.clock() > began end)(os.clock())",
-  ["os.date"] = 'os.date("%H", 0)',
-  ["os.time"] = "os.time { year = 2000, month = 1, day = 1 }",
-  ["os.getenv"] = 'os.getenv "TZ"',
-  ["os.setlocale"] = 'os.setlocale "C.UTF-8"',
-  ["debug.getinfo"] = "debug.getinfo(print).what",
-  ["debug.sethook"] = 'debug.sethook(print, "")',
-  ["debug.setmetatable"] = "debug.setmetatable(1, nil)",
-  ["io.output"] = "io.output(io.stderr) and io.output(io.stdout) and 1",
-  ["io.stdin"] = "type(io.stdin)",
-  loadfile = "type(loadfile())",
-  dofile = "dofile()",
-  require = 'type(require "lfs")',
+  end)({})]] },
+  { "The numbers follow from the world's seed, also after `math.randomseed`.",
+    ["math.random"] = "math.randomseed(1) and math.random(0)" },
+  { "Returns the virtual time since the node's start, so it is 0 in the main chunk.",
+    ["os.clock"] = "(function(began) for _ = 1, 1e6 do end return os.clock() > began end)(os.clock())" },
+  { "The time zone is UTC, which `%Z` calls GMT. `isdst` is ignored.",
+    ["os.date"] = 'os.date("%H", 0)', ["os.time"] = "os.time { year = 2000, month = 1, day = 1 }" },
+  { "Has only the variables of the node's option `env`.", ["os.getenv"] = 'os.getenv "TZ"' },
+  { "Has only the C locale.", ["os.setlocale"] = 'os.setlocale "C.UTF-8"' },
+  { "Has only the node's [own files](outside.md#in-the-simulator), by their exact names. A handle is a table. A power "
+    .. "failure can undo the changes of the last 30 seconds.", ["io.open"] = 'io.type(io.open "/dev/null")' },
+  { "Is empty.", ["io.stdin"] = "type(io.stdin)" },
+  { "Read the node's own file, or else the real one.", loadfile = false, dofile = false },
+  { "Refuses C modules other than bit, cjson, lpeg, mime.core, rex_pcre2 and those in the option `pure`.",
+    require = 'type(require "lfs")' },
+  { "Is a function that raises an error, except in the script of a service or a custom node.",
+    ["package.searchers"] = "type(package.searchers)" },
+  { "Reports most replaced functions as Lua functions.", ["debug.getinfo"] = "debug.getinfo(print).what" },
+  { "Refuse to set a hook, or the metatable of a whole type.",
+    ["debug.sethook"] = 'debug.sethook(print, "")', ["debug.setmetatable"] = "debug.setmetatable(1, nil)" },
 }
+
+local DIFFERENCES = {}
+for _, row in ipairs(ROWS) do
+  collections.merge(DIFFERENCES, row)[1] = nil
+end
+
+-- Random calls on a few files, each through one handle at a time. It prints their results.
+local FILES = [==[
+local state, file = tonumber((...)), io.tmpfile()
+local function pick(list)
+  state = state * 6364136223846793005 + 1442695040888963407
+  return list[(state >> 33) % #list + 1]
+end
+local NAMES = { "a", "b", "missing/c" }
+local TEXTS = { "", "line\n", "\n", 12, 2.5, " 0x1p4 ", "-1e2", "1e", ".", "word" }
+local function show(name, ...)
+  local values = table.pack(...)
+  for i = 1, values.n do
+    values[i] = io.type(values[i]) or type(values[i]) == "string" and ("%q"):format(values[i]) or tostring(values[i])
+  end
+  print(name, (table.concat(values, " "):gsub("\n", "n"):gsub("[^ \"]*main.lua:%d+: ", "")))
+  return ...
+end
+local function close()
+  return io.type(file) == "file" and file:close()
+end
+local STEPS = {
+  function()
+    close()
+    file = show("open", io.open(pick(NAMES), pick { "r", "w", "a", "r+", "w+", "a+", "rb" })) or io.tmpfile()
+  end,
+  function() show("write", file:seek() and file:write(pick(TEXTS), pick(TEXTS))) end,
+  function() show("write", file:seek() and io.output(file) and io.write(pick(TEXTS))) end,
+  function() show("read", file:seek() and file:read(pick { "l", "L", "n", 2 }, pick { "l", "n", "a", 0, 3 })) end,
+  function() show("read", file:seek "set" and io.input(file) and io.read(pick { "*l", "*n" })) end,
+  function() show("seek", file:seek(pick { "set", "cur", "end" }, pick { 0, 0, 2, -1 })) end,
+  function() show("lines", file:seek() and file:lines "L"()) end,
+  function() show("buffer", file:setvbuf "full", io.type(file), pick { true, false, false } and io.close(file)) end,
+  function() show("remove", os.remove(pick(NAMES))) end,
+  function() show("rename", os.rename(pick(NAMES), pick(NAMES))) end,
+  function()
+    close()
+    for line in io.lines(pick(NAMES), pick { "l", "L", 4 }) do show("line", line) end
+  end,
+}
+for _ = 1, 1500 do
+  local ok, err = pcall(io.type(file) == "file" and pick(STEPS) or pick { STEPS[1], pick(STEPS) })
+  if not ok then show("raised", err) end
+end
+]==]
 
 -- Further differences of those functions, which show in UTC too.
 local MINOR_DIFFERENCES = {
@@ -126,7 +190,7 @@ local function run_both(script, args, zone)
   tmp.write(dir .. "/module.lua", module)
   local code, out, err = lunode.run { cwd = dir, env = { TZ = zone or "UTC" }, "run", path, table.unpack(args) }
   assert.equal(0, code, err)
-  local node = world:node("n", path, args, { env = {}, files = { ["module.lua"] = module } })
+  local node = world:node("n", path, args, { files = { ["module.lua"] = module } })
   world:run(60)
   return lines_of(out), lines_of(node:output())
 end
@@ -148,7 +212,7 @@ end]]
 
 -- Returns the functions of the standard library that a node has in another form, and those that it refuses.
 local function survey()
-  local own, replaced, refused = sim.new():node("n", nil, {}, { env = {} }).env, {}, {}
+  local own, replaced, refused = sim.new():node("n", nil).env, {}, {}
   local script = "for name, value in pairs(_G) do print(type(value) == 'function' and name or '') end"
   for name in select(2, lunode.run { "run", tmp.write(tmp.dir() .. "/main.lua", script) }):gmatch "%S+" do
     replaced[name] = name ~= "assert" and own[name] ~= _G[name] or nil -- busted has replaced `assert` here
@@ -166,7 +230,7 @@ end
 
 describe("the simulator's", function()
   for call, most, types in FUNCTIONS:gmatch "(%S+) (%d) ?(%a*)," do
-    local name, first = call:match "^(.+)%((.*)%)$"
+    local name, first = call:match "^(.+)%((.+)%)$"
     name = name or call
     it(name .. " behaves as the real one", function()
       local real, simulated = run_both(SCRIPT, { name, most, first or "", types ~= "" and types or nil })
@@ -200,15 +264,32 @@ describe("the simulator's", function()
     end
   end)
 
-  it("differences and refusals are those in the manual", function()
-    local section = tmp.read("docs/guide/simulation.md"):match "\n## Differences from a real process\n(.-)\n## "
-    local listed = {}
-    for cell in section:gmatch "\n|([^|]*)|" do
-      for name in cell:gmatch "`(.-)`" do
-        listed[name] = true
-      end
+  it("files behave as real ones", function()
+    for seed = 1, 3 do
+      local real, simulated = run_both(FILES, { tostring(seed) })
+      assert.is_true(#real > 1000)
+      assert_alike(real, simulated)
     end
-    local _, refused = survey()
-    assert.same(sorted.keys(collections.merge(refused, DIFFERENCES)), sorted.keys(listed))
+  end)
+
+  it("differences and refusals are the manual's table", function()
+    local lines = { "| function | in the simulator |", "|---|---|" }
+    local function add(names, text)
+      lines[#lines + 1] = ("| `%s` | %s |"):format(table.concat(sorted.keys(names), "`, `"), text)
+    end
+    for _, row in ipairs(ROWS) do
+      local names = collections.merge({}, row)
+      names[1] = nil
+      add(names, row[1])
+    end
+    add(select(2, survey()), "Raise an error, because they reach outside of the node.")
+    local page = assert(tmp.read(PAGE))
+    local first, after = page:match "\n## Differences from a real process\n.-\n()|.-|\n()\n"
+    local wanted = page:sub(1, first - 1) .. table.concat(lines, "\n") .. "\n" .. page:sub(after)
+    if (os.getenv "LUNODE_REWRITE" or "") ~= "" then
+      tmp.write(PAGE, wanted)
+    elseif wanted ~= page then
+      error("`./dev docs` updates the page:\n" .. diff.lines(page, wanted, "shown", "compared"))
+    end
   end)
 end)

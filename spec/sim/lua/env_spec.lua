@@ -15,9 +15,8 @@ describe("a node's globals", function()
     local said = output(function()
       for _, library in ipairs { os, io, debug, package } do
         for _, name in ipairs {
-          "getenv", "remove", "rename", "tmpname", "execute", -- os
-          "open", "popen", "lines", "read", "tmpfile", "input", -- io
-          "sethook", "getlocal", "getregistry", "setmetatable", -- debug
+          "execute", "popen", -- os, io
+          "sethook", "getregistry", "setmetatable", -- debug
           "loadlib", "searchers", -- package
         } do
           if library[name] and not (library == debug and name == "getinfo") then
@@ -33,8 +32,12 @@ describe("a node's globals", function()
       count = count + 1
       assert.matches("^false\t.*node n, virtual time 0.000%d+ s: .* use ", line)
     end
-    assert.equal(18, count, said)
-    assert.matches("io.open is not available in the simulated world; use lunode.store", said)
+    assert.equal(8, count, said)
+    assert.matches("io.popen is not available in the simulated world; use lunode.process", said)
+  end)
+
+  it("have no environment variable unless the spec sets it", function()
+    assert.equal("nil\n", (output(function() print(os.getenv "PATH") end)))
   end)
 
   it("have a clock and random numbers that follow the world", function()

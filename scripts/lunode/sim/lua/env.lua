@@ -10,6 +10,7 @@ local libraries = require "lunode.sim.lua.library"
 local marks = require "lunode.sim.lua.marks"
 local order = require "lunode.sim.lua.order"
 local output = require "lunode.sim.lua.output"
+local simulated_io = require "lunode.sim.lua.io"
 local text_file = require "lunode.text_file"
 local watchdog = require "lunode.watchdog"
 
@@ -19,19 +20,14 @@ local M = {}
 
 -- What to use instead.
 local REMEDIES = {
-  os = {
-    getenv = "the node's option env, as in world:node(name, script, args, { env = { NAME = \"value\" } })",
-    default = "a simulated module: lunode.loop, lunode.tcp_client, lunode.tcp_server, lunode.udp, lunode.log, "
-      .. "lunode.store",
-  },
-  io = { default = "lunode.store for data, print or io.write for output" },
-  debug = { default = "debug.traceback and debug.getinfo, which a node has" },
-  package = { default = "require" },
+  os = "lunode.process",
+  io = "lunode.process for programs, and io.open for files",
+  debug = "debug.traceback and debug.getinfo, which a node has",
+  package = "require",
 }
 
 local function forbid(node, library, name)
-  local remedies = REMEDIES[library]
-  local remedy = remedies[name] or remedies.default
+  local remedy = REMEDIES[library]
   return function()
     error(("%s: %s.%s is not available in the simulated world; use %s"):format(node:where(), library, name, remedy), 2)
   end
@@ -41,7 +37,7 @@ end
 local function guard(node, library, present)
   return setmetatable(present, {
     __index = function(_, name)
-      if REMEDIES[library][name] or (_ENV[library] or {})[name] ~= nil then
+      if (_ENV[library] or {})[name] ~= nil then
         return forbid(node, library, name)
       end
     end,
@@ -51,14 +47,14 @@ end
 -- ---------------------------------------------------------------- libraries
 
 local function os_library(node)
-  local env = node.options.env
+  local env = node.options.env or {}
   return guard(node, "os", collections.merge(libraries.clock(node), {
     setlocale = function(locale, category)
       locale = locale ~= nil and errors.check_string(locale, 1, "setlocale") or "C"
       local _ = os.setlocale(nil, category) -- raises for an unknown category
       return (locale == "" or locale == "C" or locale == "POSIX") and "C" or nil
     end,
-    getenv = env and function(name)
+    getenv = function(name)
       return env[errors.check_string(name, 1, "getenv")]
     end,
     exit = function(status)
@@ -75,7 +71,10 @@ local STRINGS = getmetatable ""
 -- Libraries remove the hook and the metatable of strings while they load data, and emulate setfenv with upvalues.
 local function debug_library(node, orders)
   local library = { traceback = errors.traceback, gethook = function() return nil end }
-  for _, name in ipairs { "getinfo", "getmetatable", "getupvalue", "setupvalue", "upvaluejoin" } do
+  for _, name in ipairs {
+    "getinfo", "getlocal", "getmetatable", "getupvalue", "getuservalue", "setcstacklimit", "setlocal", "setupvalue",
+    "setuservalue", "upvalueid", "upvaluejoin",
+  } do
     library[name] = debug[name]
   end
   function library.sethook(first, second)
@@ -251,6 +250,7 @@ function M.new(node, doors, globals)
   output.add(node, environment, orders, function(name)
     return forbid(node, "io", name)
   end)
+  simulated_io.add(node, environment)
   function environment.load(chunk, name, mode, ...)
     if select("#", ...) > 0 then
       local is_script = type(chunk) == "string" and mode == "t" and tostring(name):find "^@"
@@ -264,11 +264,11 @@ function M.new(node, doors, globals)
     return load(chunk, name, mode, environment)
   end
   function environment.loadfile(path, mode, ...) -- the node's own file, or else the project's, as `require` reads it
-    if path == nil then
-      return forbid(node, "io", "stdin")()
-    end
-    path = errors.check_string(path, 1, "loadfile")
+    path = path ~= nil and errors.check_string(path, 1, "loadfile") or nil
     mode = mode ~= nil and errors.check_string(mode, 2, "loadfile") or nil
+    if not path then -- the standard input is empty
+      return load("", "=stdin", mode)
+    end
     local files = node.disk.files or node.options.files or {}
     local text, err = files[path], nil
     if not text then

@@ -158,17 +158,8 @@ function M.add(node, environment, orders, forbid)
       write(node, "print", 1, ...)
       return stdout
     end,
-    flush = function()
-      return true
-    end,
     type = function(...)
       return (... == stdout or ... == stderr) and "file" or io.type(...)
-    end,
-    output = function(file)
-      if file ~= nil and file ~= stdout then
-        forbid "output"()
-      end
-      return stdout
     end,
   }, {
     __index = function(_, name)

@@ -22,6 +22,7 @@ local SYNC_MIN, SYNC_MAX = 0.0005, 0.002 -- seconds
 ---@field journals table<string, lunode.sim.journal>
 ---@field faults table[]  active ones: { kind, seconds, effect }
 ---@field flipped integer  bits that have flipped, and that no read has met yet
+---@field unsynced table<string, {old: string?, safe_at: number}>  changes of plain files, by path
 ---@field free integer?  bytes that remain for log entries; unlimited by default
 ---@field accesses integer  reads, writes and syncs so far
 ---@field failed boolean  the node's current process has met an error
@@ -44,7 +45,7 @@ local metatable = { __index = methods, __name = "lunode.sim.disk" }
 ---@return lunode.sim.disk
 function M.new(node)
   local self = setmetatable({
-    node = node, journals = {}, names = {}, faults = {}, flipped = 0, accesses = 0,
+    node = node, journals = {}, names = {}, faults = {}, flipped = 0, accesses = 0, unsynced = {},
   }, metatable)
   self.rng = node.world:stream("disk " .. node.name)
   return self
@@ -354,7 +355,7 @@ end
 ---Replaces the disk's contents. The node must be down.
 ---@param copy table  from `copy`, for one use; an empty table gives a new disk
 function methods:restore(copy)
-  self.journals, self.names, self.files, self.flipped = {}, {}, copy.files, 0
+  self.journals, self.names, self.files, self.flipped, self.unsynced = {}, {}, copy.files, 0, {}
   for i, saved in ipairs(copy) do
     local journal, count = saved.journal, #saved.records
     journal.records, journal.corrupt, journal.base, journal.view = saved.records, saved.corrupt, saved.base, nil
@@ -425,9 +426,29 @@ function methods:drop_future()
   end
 end
 
+local WRITEBACK = 30 -- seconds after which Linux writes a dirty page
+
+---Changes a plain file as Lua's `io` does: a power cut within the time of the writeback may undo that.
+---@param path string
+---@param text string?  nil removes it
+function methods:write_unsynced(path, text)
+  local now, change = self.node.world.now, self.unsynced[path]
+  if not change or change.safe_at <= now then
+    self.unsynced[path] = { old = self.files[path], safe_at = now + WRITEBACK }
+  end
+  self.files[path] = text
+end
+
 ---The power has failed.
 function methods:cut()
   local now = self.node.world.now
+  for _, path in ipairs(sorted.keys(self.unsynced)) do
+    if self.unsynced[path].safe_at > now and self.rng:chance(0.5) then
+      self.files[path] = self.unsynced[path].old
+      self.node:note("disk", path .. ": its unsynced changes are lost")
+    end
+  end
+  self.unsynced = {}
   for _, name in ipairs(self.names) do
     local journal = self.journals[name]
     local safe = self:safe_count(journal)

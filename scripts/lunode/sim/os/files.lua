@@ -22,6 +22,15 @@ local function describe(path, code)
   return text
 end
 
+M.MESSAGES, M.describe = MESSAGES, describe
+
+---@param node lunode.sim.node
+---@return table<string, string>  the contents of its files, by path
+function M.of(node)
+  node.disk.files = node.disk.files or collections.merge({}, node.options.files)
+  return node.disk.files
+end
+
 local function as_directory(path)
   return (((path .. "/"):gsub("//+", "/")):gsub("^%./", ""))
 end
@@ -29,9 +38,7 @@ end
 ---@param node lunode.sim.node
 ---@return table
 function M.module(node)
-  local disk = node.disk
-  disk.files = disk.files or collections.merge({}, node.options.files)
-  local files = disk.files
+  local disk, files = node.disk, M.of(node)
 
   local queue = {} -- operations run one at a time, in the order of the calls
 
@@ -104,7 +111,7 @@ function M.module(node)
     end,
     write = function(path, text, _, callback)
       finish(path, "write", callback, function()
-        files[path] = text
+        files[path], disk.unsynced[path] = text, nil
         return true
       end)
     end,

@@ -1,0 +1,205 @@
+-- The functions of `io` and `os` that work on files, for one life of a simulated node. The files are those of
+-- lunode.file, but nothing syncs them. The standard input is empty.
+
+local errors = require "lunode.sim.lua.errors"
+local handles = require "lunode.sim.lua.file"
+local plain_files = require "lunode.sim.os.files"
+
+local M = {}
+
+local NUMBERS = { ENOENT = 2, EIO = 5, ENOSPC = 28 }
+
+local function failure(path, code)
+  return nil, plain_files.describe(path, code), NUMBERS[code]
+end
+
+---@param node lunode.sim.node
+---@param path string?  nil: the file has no name
+---@return lunode.sim.inode|table
+local function new_inode(node, path)
+  local inode = { path = path, text = "" }
+  function inode.get()
+    return inode.path and plain_files.of(node)[inode.path] or inode.text
+  end
+  function inode.set(text)
+    local code = node.disk:failure "write"
+    if code then
+      return plain_files.MESSAGES[code], NUMBERS[code]
+    elseif inode.path then
+      node.disk:write_unsynced(inode.path, text)
+    else
+      inode.text = text
+    end
+  end
+  return inode
+end
+
+---Adds what works on names: io.open and io.tmpfile, and os.remove, os.rename and os.tmpname.
+---@param node lunode.sim.node
+---@param io table
+---@param os table
+local function add_names(node, io, os)
+  local inodes, writers, temporary_count = {}, {}, 0
+
+  local function open(inode, mode)
+    local file, stream = handles.new(inode, mode)
+    writers[#writers + 1] = stream.is_writable and stream or nil
+    return file
+  end
+
+  -- An open file outlives its name.
+  local function unlink(path)
+    local inode = inodes[path]
+    if inode then
+      inode.text = inode.get()
+      inode.path, inodes[path] = nil, nil
+    end
+    node.disk:write_unsynced(path, nil)
+  end
+
+  function node.flush_files()
+    for _, stream in ipairs(writers) do
+      handles.flush(stream)
+    end
+  end
+
+  function io.open(path, mode)
+    path = errors.check_string(path, 1, "open")
+    mode = mode == nil and "r" or errors.check_string(mode, 2, "open")
+    if not mode:find "^[rwa]%+?b*$" then
+      error "bad argument #2 to 'open' (invalid mode)"
+    end
+    local exists = plain_files.of(node)[path] ~= nil
+    local code = node.disk:read()
+    if not exists and (mode:find "^r" or path == "" or not node.disk:has_parent(path)) then
+      code = "ENOENT"
+    end
+    if code then
+      return failure(path, code)
+    elseif not exists or mode:find "^w" then
+      node.disk:write_unsynced(path, "")
+    end
+    inodes[path] = inodes[path] or new_inode(node, path)
+    return open(inodes[path], mode)
+  end
+
+  function io.tmpfile()
+    return open(new_inode(node, nil), "w+")
+  end
+
+  function os.tmpname()
+    local path
+    repeat
+      temporary_count = temporary_count + 1
+      path = ("/tmp/lua_%06d"):format(temporary_count)
+    until not plain_files.of(node)[path]
+    node.disk:write_unsynced(path, "")
+    return path
+  end
+
+  function os.remove(path)
+    path = errors.check_string(path, 1, "remove")
+    if not plain_files.of(node)[path] then
+      return failure(path, "ENOENT")
+    end
+    unlink(path)
+    return true
+  end
+
+  function os.rename(from, to)
+    from, to = errors.check_string(from, 1, "rename"), errors.check_string(to, 2, "rename")
+    local text, inode = plain_files.of(node)[from], inodes[from]
+    if not (text and node.disk:has_parent(to)) then
+      return nil, plain_files.MESSAGES.ENOENT, NUMBERS.ENOENT
+    elseif from ~= to then
+      unlink(from)
+      unlink(to)
+      node.disk:write_unsynced(to, text)
+      if inode then
+        inode.path, inodes[to] = to, inode
+      end
+    end
+    return true
+  end
+end
+
+---Adds what works on the default input and output.
+---@param node lunode.sim.node
+---@param io table
+local function add_defaults(node, io)
+  local stdin, stream = handles.new(new_inode(node, nil), "r")
+  local defaults, open, type_of_standard = { input = stdin, output = io.stdout }, io.open, io.type
+  io.stdin, stream.is_standard = stdin, true
+
+  local function type_of(...)
+    return handles.type((...)) or type_of_standard(...)
+  end
+  io.type = type_of
+
+  local function default(name)
+    if type_of(defaults[name]) ~= "file" then
+      error(("default %s file is closed"):format(name))
+    end
+    return defaults[name]
+  end
+
+  local function open_or_raise(path, mode)
+    local file, err = open(path, mode)
+    return file or error(("cannot open file '%s' (%s)"):format(path, err:sub(#tostring(path) + 3)))
+  end
+
+  for name, mode in pairs { input = "r", output = "w" } do -- into another table
+    io[name] = function(file)
+      if type(file) == "string" or type(file) == "number" then
+        file = open_or_raise(file, mode)
+      elseif file ~= nil and type_of(file) == "closed file" then
+        error "attempt to use a closed file"
+      elseif file ~= nil and not type_of(file) then
+        error(("bad argument #1 to '%s' (FILE* expected, got %s)"):format(name, type(file)))
+      end
+      defaults[name] = file or defaults[name]
+      return defaults[name]
+    end
+  end
+
+  local write_standard, stdout = io.write, io.stdout
+  function io.write(...)
+    if defaults.output == stdout then
+      return write_standard(...)
+    end
+    return default("output"):write(...)
+  end
+
+  function io.read(...)
+    return handles.read(default "input", 1, ...)
+  end
+
+  function io.flush()
+    return default("output"):flush()
+  end
+
+  function io.close(...)
+    local file = select("#", ...) == 0 and defaults.output or ...
+    if not type_of(file) then
+      error(("bad argument #1 to 'close' (FILE* expected, got %s)"):format(type(file)))
+    end
+    return file:close()
+  end
+
+  function io.lines(path, ...)
+    if path == nil then
+      return handles.lines(defaults.input, false, ...)
+    end
+    local file = open_or_raise(errors.check_string(path, 1, "lines"))
+    return handles.lines(file, true, ...), nil, nil, file
+  end
+end
+
+---@param node lunode.sim.node
+---@param environment table  with the `io` of sim/lua/output
+function M.add(node, environment)
+  add_names(node, environment.io, environment.os)
+  add_defaults(node, environment.io)
+end
+
+return M

@@ -1,0 +1,70 @@
+-- What becomes of the files of a simulated node's `io` when it ends. spec/contract/replaced_spec.lua has the calls.
+
+local sim = require "lunode.sim"
+
+-- Runs `write` in a first life, ends that with `stop`, and returns what the second life reads.
+local function survivor(write, stop, seed)
+  local world, text = sim.new { seed = seed or 1 }, nil
+  local node = world:node("n", function()
+    if text == nil then
+      text = false
+      write(assert(io.open("notes", "a")))
+      require("lunode.loop").timer(100, function() end)
+    else
+      text = assert(require("lunode.file_io").read_now("notes", 1 << 20))
+    end
+  end, {}, { files = { notes = "old " } })
+  world:run(1)
+  stop(world, node)
+  world:restart(node)
+  world:run(1)
+  return text
+end
+
+local function kill(world, node)
+  world:kill(node)
+end
+
+describe("a file of a simulated node", function()
+  it("loses its buffer when the process is killed, and not when it exits", function()
+    local function write(file)
+      file:write "flushed ":flush()
+      file:write "buffered"
+    end
+    assert.equal("old flushed ", survivor(write, kill))
+    assert.equal("old flushed buffered", survivor(write, function(world) world:run(200) end))
+  end)
+
+  it("is written at once if its buffer is full or off, or at the end of a line", function()
+    local long = ("x"):rep(4096)
+    for mode, expected in pairs { no = "a\nb", line = "a\n", full = "" } do
+      assert.equal("old " .. long .. expected, survivor(function(file)
+        file:setvbuf(mode)
+        file:write(long, "a\n", "b")
+      end, kill))
+    end
+  end)
+
+  it("can lose its recent changes in a power failure", function()
+    for seconds, expected in pairs { [0] = { ["old "] = true, ["old new"] = true }, [30] = { ["old new"] = true } } do
+      local seen = {}
+      for seed = 1, 10 do
+        seen[survivor(function(file) file:write "new":close() end, function(world, node)
+          world:run(seconds)
+          world:crash(node)
+        end, seed)] = true
+      end
+      assert.same(expected, seen)
+    end
+  end)
+
+  it("reports a full disk", function()
+    local world = sim.new()
+    local node = world:node("n", function()
+      require("lunode.loop").timer(1, function() print(io.open("notes", "w"):write "text":close()) end)
+    end)
+    world:fault { kind = "disk_enospc", nodes = { "n" }, duration = 5 }
+    world:run(2)
+    assert.equal("nil\tNo space left on device\t28\n", node:output())
+  end)
+end)
