@@ -13,6 +13,7 @@ local msgpack = require "lunode.msgpack"
 local rows = require "lunode.service.state.rows"
 local runners = require "lunode.runner"
 local scheduler = require "lunode.task.scheduler"
+local service_globals = require "lunode.service.code.globals"
 local secrets = require "lunode.secrets"
 
 local type, unpack = type, table.unpack
@@ -102,6 +103,7 @@ function methods:resume()
   self.slices, self.failures = self.slices + 1, self.op.machine.store:failures()
   contexts.enter(self.op)
   scheduler.forbid_waiting(CANNOT_WAIT)
+  service_globals.set_in_operation(true)
   if self.globals then
     self.globals:redo()
   end
@@ -109,6 +111,7 @@ function methods:resume()
   if self.globals then
     self.globals:undo()
   end
+  service_globals.set_in_operation(false)
   scheduler.forbid_waiting(nil)
   contexts.enter()
   self.is_suspended = not (ok and result) -- a runner that has raised has to be aborted, too
