@@ -38,6 +38,10 @@ describe("an installed library", function()
     end
   end)
 
+  it("may use installed C modules without a warning", function()
+    assert.same({ { "big" }, {}, "" }, { pack('require "big"', 0, 'require "cjson"') })
+  end)
+
   it("is found after the operator `..`, but not in a call of a field", function()
     assert.same({ "big" }, (pack('return x..require"big"', 0)))
     assert.same({}, (select(2, pack('if jit then return x..require"ffi".os end', 0))))
@@ -261,4 +265,12 @@ describe("the samples of releases with notes", function()
     assert.same({ ["m.lua"] = "return 3" }, old.decode(WITH_NOTES).files)
     assert.matches("needs a newer lunode", select(2, old.decode(PROJECT)))
   end)
+end)
+
+it("a module that lunode.openresty provides need not be in the release", function()
+  local function needs(text)
+    return (select(2, packs.pack(project { ["s.lua"] = text } .. "/s.lua", {})))
+  end
+  assert.same({ "resty.sha256" }, needs 'require "resty.sha256"')
+  assert.same({ "lunode.openresty" }, needs 'require "lunode.openresty" require "resty.sha256"')
 end)

@@ -397,11 +397,12 @@ end
 local function check_absent(self, name, path)
   local is_own = within(self, path) or not path:find "^/"
   local is_certain = path == self.script and not self.changes_search
-  if self.is_directory and is_in_directory(self, name) then
+  local is_provided = self.required["lunode.openresty"] and require("lunode.openresty.environment").MODULES[name]
+  if is_provided or self.is_directory and is_in_directory(self, name) then
     return
   elseif is_certain or is_own and loaders.is_installed(name) then
     self.needs[name] = true
-  else
+  elseif is_own or not loaders.is_installed(name) then
     warn(self, "%s may need the module %s, which is not in the release; if so, each member must have it",
       within(self, path) or path, name)
   end
