@@ -37,6 +37,12 @@ for _, kind in ipairs { "server", "node", "service" } do
       passes("--real", "--strict")
     end)
 
+    it("passes luacheck", function()
+      assert.equal(0, (lunode.run { "new", kind, "inventory", cwd = kit.dir }))
+      local code, out = process.run { cwd = kit.dir .. "/inventory", "luacheck", "." }
+      assert.equal(0, code, out)
+    end)
+
     it("passes under busted", function()
       local env = { PATH = lunode.bin:match "^(.*)/" .. ":" .. os.getenv "PATH", LUNODE_FULL = false }
       local code, out, err = process.run { cwd = dir, seconds = 200, env = env, "busted" }

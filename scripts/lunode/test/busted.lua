@@ -8,3 +8,4 @@ if type(core) ~= "table" or type(core.safe) ~= "function" then
 end
 
 require("lunode.test.harness").extend(core)
+require("lunode.test.luacov").attach(core)

@@ -9,6 +9,7 @@
 --   { kind = "found", name, message }             a seed has failed; the test's result follows after shrinking
 --   { kind = "plain", name, features }            the test's plain and stream runs are left to a second process
 --   { kind = "real" }                             a real_it is left to a second process of the file
+--   { kind = "input", is_waiting }                it begins or ends a wait for the terminal
 --   { kind = "more" }                             in a search: a test has seeds left
 --   { kind = "coverage", path, lines }            executions of a source file's lines, by line
 --   { kind = "line", pid, source, line }          with --mutate: a line has run, in any process of the spec

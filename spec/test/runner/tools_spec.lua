@@ -48,6 +48,61 @@ describe("the busted command", function()
     kit.has("5 successes / 0 failures / 0 errors", out)
   end)
 
+  it("takes further modules with -m, and a further helper", function()
+    assert(require("lunode.fs").make_directories(dir .. "/lib"))
+    tmp.write(dir .. "/lib/prices.lua", "return 7")
+    tmp.write(dir .. "/helper.lua", 'HELPED = require("lunode.json").encode(8)')
+    tmp.write(dir .. "/one_spec.lua", [[sim_it("runs", { seeds = 1 }, function()
+      assert.same({ 7, "8" }, { (require "prices"), HELPED })
+    end)]])
+    local code, out = busted("-m", "lib/?.lua", "--helper", "helper.lua", "one_spec.lua")
+    assert.equal(0, code, out)
+    kit.has("1 success / 0 failures / 0 errors", out)
+  end)
+
+  -- Debian has no luacov. This one has its hook and its data, and prints the counts of one file.
+  local LUACOV = [[
+    local runner = { initialized = true, data = {}, configuration = { exclude = {} } }
+    runner.file_included = function(path) return path:find "shop" end
+    local create = coroutine.create
+    local function count(_, line)
+      local name = debug.getinfo(2, "S").source:sub(2)
+      if name:find "shop" then
+        runner.data[name] = runner.data[name] or { max = 0, max_hits = 0 }
+        runner.data[name][line] = (runner.data[name][line] or 0) + 1
+      end
+    end
+    function coroutine.create(fn)
+      local thread = create(fn)
+      debug.sethook(thread, count, "l")
+      return thread
+    end
+    return setmetatable(runner, { __call = function() end, __gc = function()
+      local stats = runner.data["app/shop.lua"]
+      print("counts", stats[2], stats[4], stats[6], stats.max, runner.data["shop.lua"])
+    end })]]
+
+  it("gives luacov the lines of a service's script", function()
+    assert(require("lunode.fs").make_directories(dir .. "/app"))
+    os.remove(dir .. "/shop.lua")
+    assert(require("lunode.fs").make_directories(dir .. "/luacov"))
+    tmp.write(dir .. "/luacov/runner.lua", LUACOV)
+    tmp.write(dir .. "/app/shop.lua", [[return require("lunode.service").define { name = "s", read = { get = function()
+      return 1
+    end, unused = function()
+      return 2
+    end }, serve = function(self)
+      self:call "get"
+    end }]])
+    tmp.write(dir .. "/one_spec.lua", [[sim_it("runs", { seeds = 1 }, function(world)
+      require("lunode.service").simulate(world, "app/shop.lua", 1)
+      world:run(1)
+    end)]])
+    local code, out = busted("-c", "one_spec.lua")
+    assert.equal(0, code, out)
+    assert.matches("counts\t1\tnil\t%d\t7\tnil", out)
+  end)
+
   it("needs only the guide's .busted if the modules are on Lua's path", function()
     local prefix = lunode.bin:match "^(.*)/bin/"
     paths.lua = ("%s/share/lua/5.4/?.lua;%s/share/lua/5.4/?/init.lua;;"):format(prefix, prefix)

@@ -67,6 +67,7 @@ end
 
 ---Starts recording. REQUIRES: called on the main thread, before the spec file is loaded.
 ---@return fun(): lunode.test.hits stop
+---@return table<string, string> path_of_name  the files of the chunks whose names are not their paths, so far
 function M.record()
   local path_of_name = track_chunks()
   line_counts.start()
@@ -78,7 +79,7 @@ function M.record()
       end
     end
     return hits
-  end
+  end, path_of_name
 end
 
 -- ---------------------------------------------------------------- reporting

@@ -79,7 +79,10 @@ function methods:skipped(file, result)
 end
 
 ---What the specs themselves wrote.
-function methods:output(_, text)
+function methods:output(_, text, is_prompt)
+  if is_prompt then
+    return self.screen:write(text)
+  end
   self.screen:print((text:gsub("\n$", "")))
 end
 

@@ -66,11 +66,16 @@ function methods:clear()
   end
 end
 
+---@param text string
+function methods:write(text)
+  self:clear()
+  self.file:write(text)
+  self.file:flush()
+end
+
 ---@param text string  one or more lines
 function methods:print(text)
-  self:clear()
-  self.file:write(text, "\n")
-  self.file:flush()
+  self:write(text .. "\n")
 end
 
 -- The first columns of a text; a character that is wide where it is shown may take more.
