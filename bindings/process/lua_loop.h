@@ -23,6 +23,9 @@ bool ln_protect(lua_State *L, lua_CFunction fn, void *p, int nargs);
 /* The registry's key of the function that logs an error which no loop.on_error handles. */
 #define LN_ERROR_LOGGER "lunode.error_logger"
 
+/* Logs the string at a positive index, in the log's format if there is a function for that. */
+void ln_log_error(lua_State *L, int index);
+
 /* Hands the error on top of the stack, which stays there, to loop.on_error. */
 void ln_report(lua_State *L);
 

@@ -210,6 +210,12 @@ struct ln_process *ln_simulator_process(lua_State *L, struct ln_store_sim *sim) 
     return lua_touserdata(L, -1);
 }
 
+void ln_simulator_exit(lua_State *L, struct ln_store_sim *sim, const char *cause) {
+    push_method(L, sim, "exit");
+    lua_pushstring(L, cause);
+    lua_call(L, 2, 0);
+}
+
 uint64_t ln_simulator_loan_period(struct ln_store_sim *sim) {
     return (uint64_t)ask(sim, "loan_period");
 }

@@ -21,6 +21,9 @@ void ln_simulator_await(lua_State *L, struct ln_store_sim *sim, int fn, int anch
 /* Pushes the process of the store's node. */
 struct ln_process *ln_simulator_process(lua_State *L, struct ln_store_sim *sim);
 
+/* Ends that process with code 1. Raises, as a simulated os.exit does. */
+void ln_simulator_exit(lua_State *L, struct ln_store_sim *sim, const char *cause);
+
 /* The period that the host has drawn for ln_store_allow_loan. */
 uint64_t ln_simulator_loan_period(struct ln_store_sim *sim);
 

@@ -3,6 +3,7 @@
 #include "clock.h"
 #include "loop_activity.h"
 #include "loop_background.h"
+#include "loop_commit.h"
 #include "loop_idle.h"
 
 #include <errno.h>
@@ -48,6 +49,7 @@ static int open_loop(int process, struct ln_loop **out) {
     list_init(&loop->closing);
     list_init(&loop->last);
     loop->hooks.prev = loop->hooks.next = &loop->hooks;
+    loop->last_hooks.prev = loop->last_hooks.next = &loop->last_hooks;
     loop->asyncs.prev = loop->asyncs.next = &loop->asyncs;
     loop->async_io.fd = -1;
     loop->signals.prev = loop->signals.next = &loop->signals;
@@ -201,12 +203,20 @@ static bool run_jobs(struct ln_job *queue) {
 
 /* ---- hooks */
 
-void ln_hook_add(struct ln_loop *loop, struct ln_hook *hook, ln_hook_fn fn) {
+static void append_hook(struct ln_hook *list, struct ln_hook *hook, ln_hook_fn fn) {
     hook->fn = fn;
-    hook->prev = loop->hooks.prev;
-    hook->next = &loop->hooks;
+    hook->prev = list->prev;
+    hook->next = list;
     hook->prev->next = hook;
-    loop->hooks.prev = hook;
+    list->prev = hook;
+}
+
+void ln_hook_add(struct ln_loop *loop, struct ln_hook *hook, ln_hook_fn fn) {
+    append_hook(&loop->hooks, hook, fn);
+}
+
+void ln_hook_add_last(struct ln_loop *loop, struct ln_hook *hook, ln_hook_fn fn) {
+    append_hook(&loop->last_hooks, hook, fn);
 }
 
 void ln_hook_remove(struct ln_loop *loop, struct ln_hook *hook) {
@@ -219,8 +229,12 @@ void ln_hook_remove(struct ln_loop *loop, struct ln_hook *hook) {
     hook->prev = hook->next = NULL;
 }
 
-static void run_hooks(struct ln_loop *loop) {
-    for (struct ln_hook *hook = loop->hooks.next; hook != &loop->hooks; hook = loop->next_hook) {
+static bool has_hooks(const struct ln_loop *loop) {
+    return loop->hooks.next != &loop->hooks || loop->last_hooks.next != &loop->last_hooks;
+}
+
+static void run_hooks(struct ln_loop *loop, struct ln_hook *list) {
+    for (struct ln_hook *hook = list->next; hook != list; hook = loop->next_hook) {
         loop->next_hook = hook->next;
         hook->fn(hook);
     }
@@ -334,7 +348,7 @@ static int run_sockets(struct ln_loop *loop, int64_t max_wait) {
                      (loop->ran ? ln_loop_clock(loop) : loop->now) - loop->woke);
 
     /* Hooks see what timers and deferred calls have done before the loop sleeps. */
-    bool at_once = max_wait == 0 || (loop->ran && loop->hooks.next != &loop->hooks);
+    bool at_once = max_wait == 0 || (loop->ran && has_hooks(loop));
     if (!at_once && max_wait < 0 && ln_loop_on_idle && !jobs_queued(loop))
         max_wait = ln_loop_on_idle(loop->now);
     int timeout = at_once ? 0 : wait_ms(loop, max_wait);
@@ -369,7 +383,8 @@ static inline int run_phase(struct ln_loop *loop, int phase, int64_t max_wait) {
         ln_loop_run_asyncs(loop);
         break;
     case HOOKS:
-        run_hooks(loop);
+        run_hooks(loop, &loop->hooks);
+        run_hooks(loop, &loop->last_hooks);
         break;
     case FLUSH:
         run_jobs(&loop->flush);

@@ -34,7 +34,7 @@ struct ln_loop {
     uint32_t slot_count, slot_cap, free_slot;
 
     struct ln_job deferred, deliver, flush, after_flush, closing, last; /* list heads */
-    struct ln_hook hooks;                                               /* list head */
+    struct ln_hook hooks, last_hooks;                                   /* list heads */
     struct ln_hook *next_hook;                                          /* next hook to be called */
 
     struct ln_io async_io;

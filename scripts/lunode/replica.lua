@@ -145,7 +145,12 @@ function methods:expect_log()
   end
 end
 
-local function accept_standalone(rows, dir)
+---The default of the internal option `accept`.
+---@param rows lunode.store_handle
+---@param dir string
+---@return string? guard
+---@return string? err, lunode.code? code, string? reason
+function M.accept_standalone(rows, dir)
   if is_members(rows) then
     return nil, ("%s belongs to a member of a cluster"):format(dir), "EFOREIGN", "member"
   elseif is_custom_nodes(rows) then
@@ -161,6 +166,7 @@ end
 local OPTIONS = {
   "apply", "cache", "dir", "engine", "hold", "limit", "on_failure", "on_room", "overlay", "release", "segment", "sync",
   "accept", -- internal: decides whose store it is, and returns the guard of the log, or nil and the error
+  "for_node", -- internal: as for store.open
 }
 
 ---Opens the store and the log in a directory. Call `recover` next.
@@ -204,6 +210,7 @@ function M.open(options)
     engine = options.engine,
     overlay = options.overlay,
     limit = options.limit,
+    for_node = options.for_node,
     grows = not (options.overlay or options.limit), -- a bound that was given is kept exactly
     on_flushed = function(flush_err, _, index)
       self:flushed(flush_err, index)
@@ -214,7 +221,7 @@ function M.open(options)
     return nil, err, code
   end
   local guard, reason
-  guard, err, code, reason = (options.accept or accept_standalone)(self.store, options.dir)
+  guard, err, code, reason = (options.accept or M.accept_standalone)(self.store, options.dir)
   if guard then
     self.log, err, code = guarded_log.open(options.dir .. "/log",
       { segment_size = options.segment, create = guard ~= "expected" }, guard)

@@ -22,6 +22,8 @@
 
 #define DAMAGED_ENGINE "db.damaged"
 
+#define KIND "KIND"
+
 enum { FORMAT_NUMBER = 2 };
 
 struct dir {
@@ -223,23 +225,50 @@ static int check_owner(struct dir *d, bool *finished) {
     return rc == -ENOENT ? check_unfinished(d) : rc;
 }
 
-static int write_format(struct dir *d) {
-    char line[96];
-    int len = snprintf(line, sizeof line, FORMAT_PREFIX "%d\n" ENGINE_PREFIX "%s%s\n",
-                       FORMAT_NUMBER, d->engine, d->has_log ? LOG_SUFFIX : "");
+/* Atomically. */
+static int write_file(struct dir *d, const char *name, const char *text) {
+    size_t len = strlen(text);
     int fd = openat(d->fd, "FORMAT.tmp", O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC,
                     ln_new_file_mode(d->fd));
     if (fd < 0)
         return fail_errno(d, "write to");
     errno = ENOSPC; /* what a short write means */
     int rc = LN_OK;
-    if (write(fd, line, (size_t)len) != len || fsync(fd) != 0)
+    if (write(fd, text, len) != (ssize_t)len || fsync(fd) != 0)
         rc = fail_errno(d, "write to");
     if (close(fd) != 0 && rc == LN_OK)
         rc = fail_errno(d, "write to");
-    if (rc == LN_OK && (renameat(d->fd, "FORMAT.tmp", d->fd, "FORMAT") != 0 || fsync(d->fd) != 0))
+    if (rc == LN_OK && (renameat(d->fd, "FORMAT.tmp", d->fd, name) != 0 || fsync(d->fd) != 0))
         rc = fail_errno(d, "write to");
     return rc;
+}
+
+static int write_format(struct dir *d) {
+    char text[96];
+    (void)snprintf(text, sizeof text, FORMAT_PREFIX "%d\n" ENGINE_PREFIX "%s%s\n", FORMAT_NUMBER,
+                   d->engine, d->has_log ? LOG_SUFFIX : "");
+    return write_file(d, "FORMAT", text);
+}
+
+int ln_store_dir_give_to_script(const char *path, struct ln_detail *detail) {
+    struct dir d = {.path = path, .fd = -1, .lock = -1, .detail = detail};
+    int rc = make_and_open(&d, false);
+    if (rc == LN_OK)
+        rc = write_file(&d, KIND, "script 1\n");
+    if (d.fd >= 0)
+        close(d.fd);
+    return rc;
+}
+
+int ln_store_dir_check_for_node(const char *path, struct ln_detail *detail) {
+    char kind[PATH_MAX];
+    if (snprintf(kind, sizeof kind, "%s/" KIND, path) >= (int)sizeof kind ||
+        access(kind, F_OK) != 0)
+        return LN_OK;
+    return ln_detail_set(detail, LN_EFOREIGN,
+                         "directory %s belongs to a plain script, which created it with "
+                         "store.open; give another directory",
+                         path);
 }
 
 /* ---- who has it */
@@ -470,8 +499,8 @@ int ln_store_mend(const char *path, bool reset, struct ln_detail *detail) {
 static int remove_contents(struct dir *d) {
     static const char *const trees[] = {
         "db", LN_STORE_NEW_ENGINE, DAMAGED_ENGINE, "log", "data-0", "data-1"};
-    static const char *const files[] = {"releases",   "releases.next", "LOGGED", "METADATA",
-                                        "FORMAT.tmp", "FORMAT",        "LOCK"};
+    static const char *const files[] = {"releases", "releases.next", "LOGGED", "METADATA",
+                                        KIND,       "FORMAT.tmp",    "FORMAT", "LOCK"};
     for (size_t i = 0; i < sizeof trees / sizeof *trees; i++)
         if (remove_tree(d->fd, trees[i], REMOVE_DEPTH) != 0)
             return fail_errno(d, "remove");

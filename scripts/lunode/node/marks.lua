@@ -5,6 +5,24 @@ M.FORMAT_ROW = "\xFFformat"
 M.UNFINISHED = "unfinished" -- the value of FORMAT_ROW until a backup is complete
 M.SAVED_ROW = "\xFFsaved" -- when the backup was made
 M.SHARD_ENTRY = 4 -- the type of the log entries in the backup of a kv shard; Raft has the types 1 to 3
+M.KIND_FILE = "/KIND" -- of a plain script's directory; in a backup, it takes the place of SAVED_ROW
+
+---@param milliseconds integer  since the epoch: when the backup was made
+---@return string text  of KIND_FILE
+function M.script_kind(milliseconds)
+  return ("script 1\nsaved %d\n"):format(milliseconds)
+end
+
+---Whether a store has any row except the mark of a backup, and no read of it has failed.
+---@param rows lunode.store_handle
+---@return boolean
+function M.has_data(rows)
+  local is_readable, keys = pcall(rows.collect, rows, "", nil, "keys", 2)
+  if not is_readable or rows:failures() > 0 then
+    return false
+  end
+  return #keys > (keys[1] == M.SAVED_ROW and 1 or 0)
+end
 
 ---@param milliseconds integer  since the epoch
 ---@return string value  of SAVED_ROW

@@ -17,7 +17,7 @@ function M.is_due(options)
   if not adopt.founds_alone(options.id, options.cluster.init) or not stores.inspect(options.dir) then
     return false
   end
-  local handle = stores.open(options.dir, { create = false, cache = 1 << 20 })
+  local handle = stores.open(options.dir, { create = false, cache = 1 << 20, for_node = true })
   if not handle then
     return false -- opening it as a member's will say why
   end

@@ -198,6 +198,8 @@ local function accept(self, rows)
     return nil, select(2, rows:failures())
   elseif owner and owner[1] > format.WITH_LOG or not owner and rows:get(format.IDENTITY) then
     return nil, ("%s was written by a newer release of lunode; upgrade this one"):format(dir)
+  elseif not owner and marks.has_data(rows) then
+    return nil, ("%s belongs to a plain script; choose another --data"):format(self.path)
   elseif owner and (owner[2] ~= self.name or owner[3] ~= id) then
     return nil, ("%s belongs to member %s of %s, not to %s of %s; choose another --data"):format(dir, owner[3],
       owner[2], id, self.name)
@@ -278,8 +280,8 @@ end
 function M.open(options, name)
   local dir, path = options.dir, options.dir .. "/store"
   if stores.inspect(dir) then
-    return nil, ("%s belongs to `lunode kv` or a service, or is a backup; choose another --data, or restore the backup "
-      .. "with `lunode restore %s DATA`"):format(dir, dir)
+    return nil, ("%s belongs to a plain script, `lunode kv` or a service, or is a backup; choose another --data, or "
+      .. "restore the backup with `lunode restore %s DATA`"):format(dir, dir)
   end
   local self = setmetatable({
     options = options, name = name, path = path, writes = {}, bytes = 0, is_open = false, mark = 0, synced = 0,

@@ -68,7 +68,7 @@ local function copy(options)
     return nil, err, code
   end
   local to
-  to, err, code = stores.open(dir, { engine = options.rows:stats().engine, cache = 1 << 20 })
+  to, err, code = stores.open(dir, { engine = options.rows:stats().engine, cache = 1 << 20, for_node = true })
   if not to then
     return nil, err, code
   end

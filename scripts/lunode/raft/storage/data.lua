@@ -62,7 +62,7 @@ local function open_store(self, name, create, on_room)
   local handle, err, code
   local o = self.options.store or {}
   handle, err, code = stores.open(self.dir .. "/" .. name, {
-    create = create, cache = o.cache, engine = o.engine, overlay = o.overlay, limit = o.limit,
+    create = create, cache = o.cache, engine = o.engine, overlay = o.overlay, limit = o.limit, for_node = true,
     grows = not (o.overlay or o.limit), -- a bound that was given is kept exactly
     on_flushed = function(failure, failure_code, index)
       if self.storage.is_closed then

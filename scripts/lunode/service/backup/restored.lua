@@ -68,7 +68,8 @@ end
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
 function M.adopt(options)
-  local rows = stores.inspect(options.dir) and stores.open(options.dir, { create = false, cache = 1 << 20 })
+  local rows = stores.inspect(options.dir)
+    and stores.open(options.dir, { create = false, cache = 1 << 20, for_node = true })
   if not rows then
     return true -- opening it as a member's will say why
   end

@@ -24,7 +24,7 @@ local EXAMPLES = 5
 local PAUSE, PROGRESS = 0.001, 1 -- seconds between two time slices, and between two reports
 local SLICE = 500 -- rows that are compared without a pause
 local DELETED = "" -- in the temporary store; no record or index entry is empty
-local SCRATCH, SCRATCH_OPTIONS = "/dry-run", { cache = 4 << 20, overlay = 4 << 20, limit = 12 << 20 }
+local SCRATCH, SCRATCH_OPTIONS = "/dry-run", { cache = 4 << 20, overlay = 4 << 20, limit = 12 << 20, for_node = true }
 
 ---@class lunode.service.findings  the first few of them
 ---@field count integer

@@ -132,6 +132,12 @@ function methods:process()
   return self.loop.process
 end
 
+---@param cause string
+function methods:exit(cause)
+  self.node.env.io.stderr:write("lunode: ", cause, "\n")
+  self.node:exit(1)
+end
+
 function methods:on_jobs()
   self.loop:complete(core.jobs, self.handle)
 end
