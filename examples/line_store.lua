@@ -1,4 +1,4 @@
--- A key-value store with a primary and backups, on only tcp_server, tcp_client and lunode.store.
+-- A key-value store with a primary and backups, on tcp_server, tcp_client and lunode.store.
 --
 --   lunode run examples/line_store.lua data1 127.0.0.1:7001 &
 --   lunode run examples/line_store.lua data2 127.0.0.1:7002 127.0.0.1:7001 &
@@ -7,13 +7,16 @@
 --
 -- A request is a line, and so is its reply:
 --   SET key value → OK      GET key → VALUE value, or NONE      DEL key → OK      INFO → the role and the log's length
--- A backup sends "FOLLOW index", receives the writes after that index, and confirms them with "ACK index".
+-- A backup sends "FOLLOW index epoch" for its last write, and receives each later one as "epoch line". Once it has
+-- them all, it receives "ROUND number", and answers "ACK number".
 --
--- A write is acknowledged once it is on the disks of the primary and of one backup. There is no election and no
--- authentication, and the log is never truncated. docs/guide/tutorial-server.md explains the code.
+-- A request is answered once a backup has confirmed that it follows this primary, and has all writes on its disk. There
+-- is no election and no authentication, and the log is never truncated.
+-- docs/guide/tutorial-server.md explains the code.
 
 local loop = require "lunode.loop"
 local store = require "lunode.store"
+local task = require "lunode.task"
 local tcp_client = require "lunode.tcp_client"
 local tcp_server = require "lunode.tcp_server"
 
@@ -29,29 +32,42 @@ local function split_address(text)
   return assert(host, "expected HOST:PORT, got " .. text), tonumber(port)
 end
 
+local function exit(cause)
+  io.stderr:write(cause, "\n")
+  os.exit(1)
+end
+
 -- ---------------------------------------------------------------- the data and the log
 
--- After a disk error, only a restart shows what the disk holds. Exiting also drops the unsent replies.
-local function check(result, err)
-  if err then
-    io.stderr:write(err, "\n")
-    os.exit(1)
-  end
-  return result
+local host, port = split_address(address)
+local db = assert(store.open(dir, { group_commit = true })) -- output is sent once the writes before it are on disk
+
+local function get(row)
+  local value, err = db:get(row)
+  if err then exit(err) end
+  return value
 end
 
-local db = check(store.open(dir))
-local last = tonumber(check(db:get "last") or 0) -- the index of the newest write
+local last = tonumber(get "last" or 0) -- the index of the newest write
+
+-- Each start of a primary has its own epoch. If two logs have the same epoch at an index, they are equal up to there.
+local own_epoch = loop.random(1, math.maxinteger)
+
+local function epoch_at(index)
+  return get("epoch/" .. index) or "0"
+end
 
 local function parse(line)
-  return line:match "^([^ ]*) ?([^ ]*) ?(.*)$"
+  local command, key, value_start = line:match "^([^ ]*) ?([^ ]*) ?()"
+  return command, key, line:sub(value_start)
 end
 
-local function append(line)
+local function append(epoch, line)
   local command, key, value = parse(line)
   last = last + 1
   db:put("last", last)
   db:put("log/" .. last, line)
+  db:put("epoch/" .. last, epoch)
   if command == "SET" then
     db:put("key/" .. key, value)
   else
@@ -59,64 +75,35 @@ local function append(line)
   end
 end
 
--- Group commit: one sync for all writes of an iteration, before any of its output is sent.
-loop.before_sleep(function()
-  if db:pending() > 0 then check(db:commit(true)) end
-end)
-
--- ---------------------------------------------------------------- lines
-
--- A read can hold several lines, and can end within one.
-local function each_line(conn, data, fn)
-  local input, position = conn.data.rest .. data, 1
-  while conn:is_open() do
-    local newline = input:find("\n", position, true)
-    if (newline or #input + 1) - position > MAX_LINE then return conn:close() end
-    if not newline then break end
-    fn(input:sub(position, newline - 1))
-    position = newline + 1
-  end
-  conn.data.rest = input:sub(position)
-end
-
-local function send(conn, line)
-  if not conn:write(line .. "\n") then conn.data.is_full = true end -- until on_writable
-end
-
 -- ---------------------------------------------------------------- the primary
 
-local backups = {} -- by connection: the index of the last write that it was sent
-local waiting = {} -- the connections that have unsent replies
-local copied = 0 -- a backup has the log up to this index
+local backups = {} -- by connection: the index and the round that it was last sent, and whether its queue is full
+local round, confirmed = 0, 0 -- each request starts a round, and an ACK confirms all rounds up to its own
+local progress = task.event() -- resolves when `confirmed` grows
 
 -- A backup has no queue but the log, so it catches up in constant memory.
-local function send_log(conn)
-  while backups[conn] and backups[conn] < last and not conn.data.is_full do
-    backups[conn] = backups[conn] + 1
-    send(conn, check(db:get("log/" .. backups[conn])))
+local function send_log(conn, backup)
+  while backup.index < last and not backup.is_full do
+    backup.index = backup.index + 1
+    backup.is_full = not conn:write { epoch_at(backup.index), " ", get("log/" .. backup.index), "\r\n" }
+  end
+  if backup.round < round and not backup.is_full then
+    backup.round = round
+    backup.is_full = not conn:write("ROUND " .. round .. "\n")
   end
 end
 
-local function send_replies(conn)
-  local replies = conn.data.replies
-  while replies[1] and replies[1].index <= copied and not conn.data.is_full do
-    send(conn, table.remove(replies, 1).line)
-  end
-  waiting[conn] = replies[1] and true
-  if waiting[conn] then conn:pause() else conn:resume() end -- which bounds the list
-end
-
--- Each returns its reply, and the index that a backup must have before that is sent.
+-- Each returns its reply, and true if a backup must confirm that.
 local handlers = {}
 
 function handlers.GET(_, key)
-  local value = check(db:get("key/" .. key))
-  return value and "VALUE " .. value or "NONE", last -- a client must not see a write that can still be lost
+  local value = get("key/" .. key)
+  return value and "VALUE " .. value or "NONE", true -- the write may not be copied yet, or this primary be replaced
 end
 
 function handlers.SET(_, _, line)
-  append(line)
-  return "OK", last
+  append(own_epoch, line)
+  return "OK", true
 end
 
 handlers.DEL = handlers.SET
@@ -126,17 +113,20 @@ function handlers.INFO()
 end
 
 function handlers.ACK(conn, word)
-  local index = math.tointeger(tonumber(word))
-  if not (index and backups[conn] and index <= backups[conn]) then return conn:close() end
-  copied = math.max(copied, index)
-  for client in pairs(waiting) do send_replies(client) end
+  local number = math.tointeger(tonumber(word))
+  if not (number and backups[conn] and number <= backups[conn].round) then return conn:close() end
+  if number > confirmed then
+    local reached = progress
+    confirmed, progress = number, task.event()
+    reached:resolve()
+  end
 end
 
-function handlers.FOLLOW(conn, word)
-  local index = math.tointeger(tonumber(word))
+function handlers.FOLLOW(conn, word, line)
+  local index, epoch = math.tointeger(tonumber(word)), select(3, parse(line))
   if not index or index < 0 or index > last then return "ERR the primary's log has no such index" end
-  backups[conn] = index
-  handlers.ACK(conn, word)
+  if epoch ~= epoch_at(index) then return "ERR the primary's log has other writes" end
+  backups[conn] = { index = index, round = 0, is_full = false }
 end
 
 local function execute(conn, line)
@@ -147,27 +137,31 @@ local function execute(conn, line)
   return handlers[command](conn, key, line)
 end
 
-local host, port = split_address(address)
+local function answer(conn, lines)
+  local replies, needed = {}, 0
+  for i, line in ipairs(lines) do
+    local reply, needs_backup = execute(conn, line)
+    replies[i] = reply
+    if needs_backup then
+      round = round + 1
+      needed = round
+    end
+  end
+  for other, backup in pairs(backups) do send_log(other, backup) end
+  while confirmed < needed do progress:wait() end
+  return replies
+end
+
 assert(tcp_server.listen(host, port, {
-  keepalive = KEEPALIVE,
-  on_connect = function(conn)
-    conn.data = { rest = "", replies = {}, is_full = false }
-  end,
-  on_read = function(conn, data)
-    each_line(conn, data, function(line)
-      local reply, index = execute(conn, (line:gsub("\r$", "")))
-      if reply then table.insert(conn.data.replies, { line = reply, index = index or 0 }) end
-    end)
-    send_replies(conn)
-    for backup in pairs(backups) do send_log(backup) end
-  end,
+  decoder = "line", max_line = MAX_LINE, keepalive = KEEPALIVE,
+  on_message = task.handler(answer, { batch = 256 }),
   on_writable = function(conn)
-    conn.data.is_full = false
-    send_replies(conn)
-    send_log(conn)
+    if not backups[conn] then return end
+    backups[conn].is_full = false
+    send_log(conn, backups[conn])
   end,
   on_close = function(conn)
-    backups[conn], waiting[conn] = nil, nil
+    backups[conn] = nil
   end,
 }))
 
@@ -176,19 +170,17 @@ assert(tcp_server.listen(host, port, {
 local function follow(delay)
   local primary_host, primary_port = split_address(primary)
   tcp_client.connect(primary_host, primary_port, { -- returns at once
-    connect_timeout = 2, keepalive = KEEPALIVE, user_timeout = 4,
+    decoder = "line", max_line = 2 * MAX_LINE, connect_timeout = 2, keepalive = KEEPALIVE, user_timeout = 4,
     on_connect = function(conn, err)
       if err then return end -- on_close follows
       delay = FIRST_RETRY
-      conn.data = { rest = "" }
-      conn:write("FOLLOW " .. last .. "\n")
+      conn:write(("FOLLOW %d %s\n"):format(last, epoch_at(last)))
     end,
-    on_read = function(conn, data)
-      each_line(conn, data, function(line)
-        if line:find "^ERR " then check(nil, line) end
-        append(line)
-      end)
-      conn:write("ACK " .. last .. "\n") -- sent after the group commit
+    on_message = function(_, line)
+      local word, rest_start = line:match "^([^ ]*) ?()"
+      if word == "ERR" then exit(line) end
+      if word == "ROUND" then return "ACK " .. line:sub(rest_start) end -- sent after the group commit
+      append(word, line:sub(rest_start))
     end,
     on_close = function()
       loop.timer(delay, function() follow(math.min(2 * delay, LAST_RETRY)) end)

@@ -93,6 +93,34 @@ describe("line_store.lua", function()
     assert_has(start(primary), count)
   end)
 
+  it("answers no read without a backup, because the primary may have been replaced", function()
+    local primary = start {}
+    local backup = start({}, primary)
+    assert.equal("OK", ask(primary, "SET fruit old"))
+    kill(backup)
+    local reader <close> = assert(task.connect("127.0.0.1", primary.port))
+    reader:write "GET fruit\n"
+    local read = task.spawn(reader.read_line, reader)
+    for _ = 1, 3 do -- each takes longer than the read would
+      assert.equal("primary 1", ask(primary, "INFO"))
+    end
+    assert.not_equal("done", read:status())
+    start(backup, primary)
+    assert.equal("VALUE old", read:join())
+  end)
+
+  it("refuses a backup whose log has the same length, but other writes", function()
+    local primaries, backups = { start {}, start {} }, {}
+    for i, primary in ipairs(primaries) do
+      backups[i] = start({}, primary)
+      assert.equal("OK", ask(primary, "SET fruit " .. i))
+    end
+    kill(backups[1])
+    local stranger = start(backups[1], primaries[2])
+    assert.equal(1, stranger.process:wait())
+    assert.matches("other writes", stranger.process:stderr())
+  end)
+
   it("sends a late backup more than its send queue holds", function()
     local primary = start {}
     start({}, primary)

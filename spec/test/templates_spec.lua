@@ -52,6 +52,20 @@ for _, kind in ipairs { "server", "node", "service" } do
   end)
 end
 
+describe("the spec of a new server", function()
+  it("fails if the commits are not synced", function()
+    assert.equal(0, (lunode.run { "new", "server", "app", cwd = kit.dir }))
+    local path = kit.dir .. "/app/app.lua"
+    local text, count = tmp.read(path):gsub("group_commit = true", "")
+    assert.equal(1, count)
+    local hook = 'require("lunode.loop").before_sleep(function() if not db:commit() then os.exit(1) end end)'
+    tmp.write(path, text .. hook)
+    local code, out = lunode.run { cwd = kit.dir .. "/app", env = kit.env(), seconds = 200, "test" }
+    assert.equal(1, code, out)
+    kit.has("is not linearizable", out)
+  end)
+end)
+
 describe("a property that needs the simulator", function()
   local SPEC = [[%s("a", function(world)
     local cluster = world:cluster("app.lua", 1)

@@ -5,33 +5,23 @@ local M = {}
 M["NAME.lua"] = [[
 -- A key-value server. A request is a line, and so is its reply:
 --   SET key value → OK      GET key → VALUE value, or NONE      DEL key → OK
-local loop = require "lunode.loop"
+local repl = require "lunode.repl"
 local store = require "lunode.store"
 local tcp_server = require "lunode.tcp_server"
 
 local MAX_LINE = 4096 -- bytes
 local dir, address = arg[1] or "data", arg[2] or "127.0.0.1:7000"
+local host, port = address:match "^(.+):(%d+)$"
+assert(host and not dir:find "^%-", "usage: lunode run NAME.lua DIR ADDRESS; an address must be HOST:PORT")
 
--- After a disk error, only a restart shows what the disk holds. Exiting also drops the unsent replies.
-local function check(result, err)
-  if err then
-    io.stderr:write(err, "\n")
-    os.exit(1)
-  end
-  return result
-end
-
-local db = check(store.open(dir))
-
--- Group commit: one sync for all writes of an iteration, before any of its output is sent.
-loop.before_sleep(function()
-  if db:pending() > 0 then check(db:commit(true)) end
-end)
+local db = assert(store.open(dir, { group_commit = true })) -- a reply is sent once the writes before it are on disk
+assert(repl.listen(dir .. "/console.sock")) -- for `lunode attach` and `lunode backup`
 
 local handlers = {}
 
 function handlers.GET(key)
-  local value = check(db:get(key))
+  local value, err = db:get(key)
+  if err then return "ERR " .. err end
   return value and "VALUE " .. value or "NONE"
 end
 
@@ -46,38 +36,14 @@ function handlers.DEL(key)
 end
 
 local function execute(line)
-  local command, key, value = line:match "^([^ ]+) ([^ \r]+) ?(.-)\r?$"
+  local command, key, value_start = line:match "^([^ ]+) ([^ ]+) ?()"
   if not handlers[command] then return "ERR expected a command and a key" end
-  return handlers[command](key, value)
+  return handlers[command](key, line:sub(value_start))
 end
 
--- A read can hold several lines, and can end within one.
-local function each_line(conn, data, fn)
-  local input, position = conn.data.rest .. data, 1
-  while conn:is_open() do
-    local newline = input:find("\n", position, true)
-    if (newline or #input + 1) - position > MAX_LINE then return conn:close() end
-    if not newline then break end
-    fn(input:sub(position, newline - 1))
-    position = newline + 1
-  end
-  conn.data.rest = input:sub(position)
-end
-
-local host, port = address:match "^(.+):(%d+)$"
-assert(host, "usage: lunode run NAME.lua DIR HOST:PORT")
 assert(tcp_server.listen(host, tonumber(port), {
-  on_connect = function(conn)
-    conn.data = { rest = "" }
-  end,
-  on_read = function(conn, data)
-    each_line(conn, data, function(line)
-      if conn:write(execute(line) .. "\n") == false then conn:pause() end -- the send queue is full
-    end)
-  end,
-  on_writable = function(conn)
-    conn:resume()
-  end,
+  decoder = "line", max_line = MAX_LINE,
+  on_message = function(_, line) return execute(line) end,
 }))
 print("listening on " .. address)
 ]]
@@ -115,7 +81,8 @@ local function call(address, operation, key, value)
   stream:write(operation == "write" and ("SET %s %s\n"):format(key, value) or ("GET %s\n"):format(key))
   local reply, why = stream:read_line()
   if not reply then return nil, why or "closed" end
-  assert.not_matches("^ERR", reply)
+  assert.not_matches("^ERR expected", reply)
+  if reply:find "^ERR" then return nil, reply end -- a disk error
   return reply:match "^VALUE (.*)"
 end
 
@@ -137,6 +104,8 @@ lunode test --real     # run the spec on real processes
 busted                 # run the spec with busted's own command
 lunode run NAME.lua    # listen on 127.0.0.1:7000, with the data in ./data
 lunode repl            # then: tcp("7000"):talk(), and type SET a 1
+lunode attach data     # a prompt inside the running server; try rows()
+lunode backup data OUT # copy the store, also while the server runs
 ```
 
 See docs/guide/tutorial-server.md in lunode's documentation for more.
