@@ -7,13 +7,17 @@ local M = {}
 
 ---Opens a console: a Unix socket through which `lunode attach` gets a prompt inside this process. Only this user can
 ---access the socket (mode 0600), and each evaluation is logged. The console keeps the loop alive until it is closed.
+---At DATA/console.sock, it also lets `lunode backup`, `check` and `dump` read the script's store in DATA.
 ---@param path string  the socket's path
 ---@param objects? table  values by name that are available at the prompt, in addition to the globals
 ---@param options? lunode.repl.console_options
 ---@return lunode.repl.console? console
 ---@return string? err, lunode.code? code
 function M.listen(path, objects, options)
-  return require("lunode.repl.console").listen(path, objects, options)
+  return require("lunode.repl.console").listen(path, objects, options, {
+    tools = { rows = function(prefix) return require("lunode.repl.script_stores").rows(prefix) end },
+    backup = function(ctx, console) return require("lunode.repl.script_stores").backup(ctx, console) end,
+  })
 end
 
 ---Opens a prompt on the terminal, in this process. It keeps the loop alive until the user exits with Ctrl-D.

@@ -212,7 +212,7 @@ describe("lunode backup", function()
 
   it("that was killed at its very beginning holds nothing, and is no backup", function()
     local dir = tmp.dir()
-    assert(store.open(dir .. "/out")):close()
+    assert(store.open(dir .. "/out", { for_node = true })):close()
     refused("contains no data", "restore", dir .. "/out", dir .. "/new")
     refused("contains no data", "backup", dir .. "/out", dir .. "/new")
     local code, report = lunode.run { "check", dir .. "/out" }

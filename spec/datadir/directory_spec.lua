@@ -35,7 +35,7 @@ local function run_driver(value, dir, key)
 end
 
 local function set_rows(dir, rows)
-  local handle <close> = assert(store.open(dir))
+  local handle <close> = assert(store.open(dir, { for_node = true }))
   for key, value in pairs(rows) do
     (value and handle.put or handle.delete)(handle, key, value or nil)
   end

@@ -20,7 +20,7 @@ end
 -- A copy made at `copy.at` with the entries up to `copy.index`; further entries were written at the listed times.
 local function add_copy(out, copy)
   local dir = out .. os.date("!/%Y-%m-%dT%H%M%SZ", NOON + copy.at)
-  local rows <close> = assert(store.open(dir))
+  local rows <close> = assert(store.open(dir, { for_node = true }))
   rows:put(keys.SAVED_ROW, keys.saved_value(ms(copy.at)))
   rows:advance(copy.index)
   assert(rows:commit(true))

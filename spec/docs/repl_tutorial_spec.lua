@@ -83,11 +83,11 @@ local function stop(server)
 end
 
 -- A server runs until the page starts the next one.
-local function follow(page, dir)
+local function follow(page, dir, on_lua)
   local server
   for kind, block in shell_page.on_own_address(page):gmatch "```(%a+)\n(.-)```" do
     if kind == "lua" then
-      write_block(dir, block)
+      (on_lua or write_block)(dir, block)
     elseif starts_server(block) then
       if server then
         stop(server)
@@ -114,13 +114,18 @@ describe("docs/guide/tutorial-server.md", function()
 
   it("quotes the template and the example", function()
     local sources = require("lunode.cli.new_server")["NAME.lua"] .. tmp.read "examples/line_store.lua"
-    for block in page:gmatch "```lua\n(.-)```" do
+    for block in page:gsub("\n## Framing by hand\n.-\n## ", ""):gmatch "```lua\n(.-)```" do
       assert.matches(block, sources, 1, true)
     end
   end)
 
   it("queries a server, and finds its bug", function()
-    follow(page:match("^(.*)\n## Adding backups"):gsub("```lua\n.-```", ""), tmp.dir())
+    follow(page:match "^(.*)\n## Adding backups", tmp.dir(), function(dir, block)
+      local path = dir .. "/notes/notes.lua"
+      if block:find "on_read" then
+        tmp.write(path, (tmp.read(path):gsub("assert%(tcp_server.listen.-\n}%)%)\n", block)))
+      end
+    end)
   end)
 
   it("restarts a primary", function()

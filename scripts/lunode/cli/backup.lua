@@ -7,6 +7,7 @@ local interruptible = require "lunode.command.interruptible"
 local layouts = require "lunode.command.up_layout"
 local online = require "lunode.datadir.online"
 local parts = require "lunode.datadir.parts"
+local script_kind = require "lunode.datadir.kinds.script"
 
 local M = {}
 
@@ -25,6 +26,8 @@ entries that the cluster never committed. The backup of a member of kv or of a s
 OUT is a data directory: `lunode kv --data OUT` runs from it, `lunode check OUT` checks it, and
 `lunode restore OUT DATA` restores it. An interrupted or failed backup is deleted. If that is impossible (SIGKILL, power
 loss), nodes refuse to start from the incomplete directory. A custom node runs only from a restored backup.
+
+The store of a plain script is copied row for row. While the script runs, that needs a console (repl.listen).
 
 If DATA is the directory of `lunode up`, the command backs up one running member. A sharded cluster is backed up as by
 `lunode cluster backup`, and each member of a custom node is backed up to OUT/ID.
@@ -58,7 +61,10 @@ local function run_continuous(source, out, on_interrupt, keep)
     source, out = "./data", source
   end
   local path = online.console(source)
-  if parts.of(path:match "^(.*)/" or ".") then
+  local dir = path:match "^(.*)/" or "."
+  if script_kind.record(dir) then
+    return files.complain "a plain script has no log that can be followed; omit --continuous"
+  elseif parts.of(dir) then
     return files.complain "a custom node has no log that can be followed; omit --continuous"
   end
   return require("lunode.datadir.continuous").run(path, out, days, online.copy, on_interrupt)

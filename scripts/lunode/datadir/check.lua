@@ -1,6 +1,7 @@
 -- Looks for damage in a data directory, and prints a report. Changes nothing.
 
 local deploys = require "lunode.datadir.deploys"
+local directory = require "lunode.datadir.directory"
 local each_store = require "lunode.datadir.each_store"
 local files = require "lunode.command.files"
 local history = require "lunode.datadir.history"
@@ -31,7 +32,7 @@ local function place(found)
 end
 
 -- Returns an error if the log is that of a later release.
-local function check_log(report, kind)
+local function check_log(report, kind, is_script)
   local damages, commands, foreign = {}, 0, 0
   local damage = scan.collector(damages)
   local result, err, code = log.check(report.dir .. "/log", function(found)
@@ -62,6 +63,8 @@ local function check_log(report, kind)
   elseif result then
     result.damages, result.ok, result.commands = nil, nil, commands
     report.log, report.foreign = result, foreign > 0 and foreign or nil
+  elseif code == "ENOENT" and is_script then
+    report.notes[#report.notes + 1] = "the directory belongs to a plain script, so its rows are only checked as bytes"
   elseif code == "ENOENT" then
     report.notes[#report.notes + 1] = "there is no log: the directory is a backup, or no node has run from it"
   else
@@ -84,11 +87,11 @@ local function check_releases(report, node_dir)
 end
 
 -- What has to be so between the two.
-local function check_both(report)
+local function check_both(report, is_script)
   local entries, rows = report.log, report.store
   if report.member and not report.member.dir then -- these are the member's own rows, which no log entry has written
     rows.unknown, rows.keys = 0, 0
-  elseif rows.rows == 0 and rows.unreadable == 0 and not entries then
+  elseif rows.rows == 0 and rows.unreadable == 0 and not entries and not is_script then
     report.damages[#report.damages + 1] =
       "the directory is empty: no node has run from it, or a backup was interrupted at its start"
   elseif entries and report.member and entries.last < rows.applied then
@@ -114,6 +117,7 @@ local function check_rows(report, opened, config, poll)
       report.damages[i] = "store: " .. text
     end
     result.damages = nil
+    result.saved = result.saved or opened.script and opened.script.saved
     report.store = result
     report.not_checked[1] = skipped and "the service's own check, because " .. skipped
   end
@@ -125,8 +129,12 @@ local function check_store(report, opened, config, poll)
     report.notes[1] = "this member's data differ from other members'; run `lunode cluster verify`"
   end
   if opened.code == "EBUSY" then
-    local remedy = parts.is_replicated(opened.dir) and "stop the member first" -- a part cannot be backed up alone
-      or ("make a backup (lunode backup %s OUT) and check that"):format(opened.dir)
+    local remedy = ("make a backup (lunode backup %s OUT) and check that"):format(opened.dir)
+    if parts.is_replicated(opened.dir) then -- a part cannot be backed up alone
+      remedy = "stop the member first"
+    elseif directory.has_running_script(opened.dir) then
+      remedy = each_store.NO_CONSOLE
+    end
     report.not_checked[1] = ("the store, because process %s has it open: %s"):format(opened.info.pid or "?", remedy)
   elseif opened.err then
     report.damages[1] = "store: " .. opened.err
@@ -140,7 +148,7 @@ end
 
 local AS_MEMBER = "; but if other members of its cluster are sound, start it: it repairs itself or names the remedy"
 
-local function print_text(report)
+local function print_text(report, is_script)
   local entries, rows = report.log, report.store
   if entries then
     print(("log: %s in %s, %s; entries %d to %d, %s"):format(files.count(entries.records, "record"),
@@ -170,7 +178,7 @@ local function print_text(report)
       .. "If records are missing, restore a backup"
   else
     verdict = "damaged; restore a backup (lunode restore BACKUP NEW_DATA)"
-    if report.member or not report.store or parts.is_replicated(report.dir) then
+    if report.member or not (report.store or is_script) or parts.is_replicated(report.dir) then
       verdict = verdict .. AS_MEMBER
     end
   end
@@ -207,19 +215,20 @@ end
 -- Returns the exit code, and the span of a base backup whose store and log can be read.
 local function run(found, format, config, is_base)
   local report = { dir = found.path, damages = {}, notes = {}, not_checked = {} }
-  local kind, start
+  local kind, start, is_script
   local code = each_store.open(found, function(opened, poll)
     if not (opened.info or found.node or opened.code == "ECORRUPT") then
       return files.complain(opened.err)
     end
     kind, start = opened.kind, is_base and start_of(found.path)
+    is_script = opened.kind_name == "script" or directory.has_running_script(found.path)
     check_store(report, opened, config, poll)
     return 0
   end)
   if code ~= 0 then
     return code
   end
-  local err = check_log(report, kind)
+  local err = check_log(report, kind, is_script)
   if err then
     return files.complain(err)
   end
@@ -230,7 +239,7 @@ local function run(found, format, config, is_base)
   if found.is_online and report.store then
     report.store.saved = nil -- that of the temporary backup
   elseif report.store then
-    check_both(report)
+    check_both(report, is_script)
   end
   report.dir = found.name
   describe_store(report)
@@ -238,7 +247,7 @@ local function run(found, format, config, is_base)
   if format == "json" then
     print((require("lunode.repl.json").encode(report)))
   else
-    print_text(report)
+    print_text(report, is_script)
   end
   return report.ok and 0 or files.EXIT_FAILURE, report.span
 end

@@ -1,6 +1,8 @@
 -- The kind of a data directory without the note of a member. A backup or a standalone node has a row that only its kind
--- writes. Only for a member that no release after 0.6.0 has started is it a guess, as its script may write any row.
+-- writes. Only for a member that no release after 0.6.0 has started is it a guess, as its script may write any row. The
+-- same holds for a plain script's directory of 0.10.0 or earlier, which has rows but no trace of any node.
 
+local files = require "lunode.command.files"
 local format = require "lunode.node.custom.store_format"
 local kv_text = require "lunode.datadir.kinds.kv_text"
 local log = require "lunode.log"
@@ -9,6 +11,7 @@ local marks = require "lunode.node.marks"
 local msgpack = require "lunode.msgpack"
 local parts = require "lunode.datadir.parts"
 local posix = require "lunode.posix"
+local replica = require "lunode.replica"
 local service_followed = require "lunode.service.backup.followed"
 local show = require "lunode.datadir.show"
 
@@ -43,6 +46,18 @@ local function from_entry(entry, must_be_certain)
   end
 end
 
+local function is_scripts(dir, rows)
+  if files.exists(dir .. replica.LOGGED) or rows:get(marks.FORMAT_ROW) == marks.UNFINISHED then
+    return false
+  end
+  return marks.has_data(rows)
+end
+
+-- A script may have called its directory "store", as a custom node does.
+local function is_named_store(dir, rows)
+  return not rows:get(format.IDENTITY) and not parts.is_replicated(dir) and is_scripts(dir, rows)
+end
+
 ---@param dir string
 ---@param rows lunode.store_handle?  with the data; nil if they are not open, so that nothing is copied
 ---@param is_member boolean
@@ -50,8 +65,10 @@ end
 return function(dir, rows, is_member)
   local path = posix.realpath(dir) or dir
   if parts.is_part(dir) or parts.is_part(path) then
-    local is_raft = is_member or path:find "raft$"
-    return is_raft and "machine" or "custom"
+    if is_member or path:find "raft$" then
+      return "machine"
+    end
+    return rows and is_named_store(dir, rows) and "script" or "custom"
   end
   local kind = rows and from_rows(rows, is_member)
   if not kind then -- the store of a node that was killed early is still empty
@@ -62,6 +79,10 @@ return function(dir, rows, is_member)
       assert(not kind) -- only an error ends the reading
     end)
   end
-  local default = is_member and "machine" or "kv"
-  return kind or default
+  if kind then
+    return kind
+  elseif is_member then
+    return "machine"
+  end
+  return rows and is_scripts(dir, rows) and "script" or "kv"
 end

@@ -40,6 +40,13 @@ function M.value(value, width)
   return width and text or (text:gsub("\n%s*", " "))
 end
 
+---@param row string
+---@param value string
+---@return string
+function M.bytes(row, value)
+  return ("row %s %s"):format(M.quote(row), M.quote(value))
+end
+
 ---A row that has no meaning to its kind of node, or that marks a backup.
 ---@param row string
 ---@param value string
@@ -50,7 +57,7 @@ function M.row(row, value)
   elseif row == marks.SAVED_ROW and #value == 8 then
     return "saved " .. M.time(marks.saved(value))
   end
-  return ("row %s %s"):format(M.quote(row), M.quote(value))
+  return M.bytes(row, value)
 end
 
 ---@param found lunode.log_finding

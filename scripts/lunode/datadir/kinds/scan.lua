@@ -25,6 +25,7 @@ local MAX_DAMAGES = 100 -- that are listed
 ---@field report lunode.datadir.rows_report
 ---@field damage fun(format: string, ...)
 ---@field check_row fun(self: lunode.datadir.scan, row: string, value: string)
+---@field has_no_marks? boolean  no row marks a backup
 ---@field resume? fun(last: string, distance: integer): string?  the row at which to continue after a read has failed
 
 ---@param list string[]  empty
@@ -59,7 +60,10 @@ end
 ---@param yield lunode.datadir.yield
 ---@return lunode.datadir.rows_report? report  nil if it was interrupted
 function M.run(self, explain, yield)
-  local saved = self.store:get(marks.SAVED_ROW) or ""
+  local function mark(row)
+    return not self.has_no_marks and self.store:get(row) or ""
+  end
+  local saved = mark(marks.SAVED_ROW)
   local report = {
     rows = 0, bytes = 0, keys = 0, expires = 0, unknown = 0, orphans = 0, unreadable = 0, damages = {},
     applied = self.store:applied(), saved = #saved == 8 and marks.saved(saved) or nil,
@@ -80,7 +84,7 @@ function M.run(self, explain, yield)
     distance = self.last == from and distance * 2 or 1 -- so that a large hole takes few attempts
     from = self.resume and self.resume(self.last, distance)
   end
-  if self.store:get(marks.FORMAT_ROW) == marks.UNFINISHED then
+  if mark(marks.FORMAT_ROW) == marks.UNFINISHED then
     self.damage "it is a backup that was never finished; make the backup again"
   end
   return report

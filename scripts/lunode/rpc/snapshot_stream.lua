@@ -1,7 +1,7 @@
 -- Sends the rows of a store snapshot over an RPC stream, and presents them as a snapshot at the other end. A backup
 -- takes this path when the node cannot write the destination itself.
 --
---   first chunk = "rows INDEX TIME TOTAL ENGINE"
+--   first chunk = "rows INDEX TIME TOTAL ENGINE", with "script" in place of "rows" for a plain script's store
 --   then        = (key_length:u32be value_length:u32be key value)*, split into chunks at arbitrary positions
 
 local buggify = require "lunode.buggify"
@@ -19,6 +19,7 @@ local CHUNK = buggify.value("snapshot stream chunk", 64 << 10, 50)
 ---@field time integer   when the snapshot was taken, in milliseconds since the epoch
 ---@field total integer  estimated number of rows
 ---@field engine string
+---@field is_script? boolean
 
 ---Identifies the user and the mounts of this process. If two processes agree on it, a path names the same directory for
 ---both, with the same permissions. Runs in a task.
@@ -36,7 +37,8 @@ end
 ---@param header lunode.node.stream_header
 ---@return { rows: integer, bytes: integer, index: integer } result  for the handler to return
 function M.send(ctx, snapshot, header)
-  ctx:send(("rows %d %d %d %s"):format(header.index, header.time, header.total, header.engine))
+  local kind = header.is_script and "script" or "rows"
+  ctx:send(("%s %d %d %d %s"):format(kind, header.index, header.time, header.total, header.engine))
   local parts, pending, rows, bytes = {}, 0, 0, 0
   local function flush()
     local data = table.concat(parts)
@@ -60,9 +62,10 @@ end
 ---@param chunk string  the first chunk of a stream
 ---@return lunode.node.stream_header? header  nil if the stream does not carry a snapshot
 function M.parse_header(chunk)
-  local index, time, total, engine = chunk:match "^rows (%d+) (%d+) (%d+) (%w+)$"
+  local kind, index, time, total, engine = chunk:match "^(%l+) (%d+) (%d+) (%d+) (%w+)$"
   return index and {
     index = tonumber(index, 10), time = tonumber(time, 10), total = tonumber(total, 10), engine = engine,
+    is_script = kind == "script",
   }
 end
 

@@ -1,0 +1,223 @@
+-- The directory of a plain script: its recorded kind, and backups of it. spec/formats/script_spec.lua has those of
+-- earlier versions.
+
+local data = require "spec.support.data"
+local log = require "lunode.log"
+local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
+local store = require "lunode.store"
+local task = require "lunode.task"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local home
+before_each(function()
+  home = tmp.dir()
+end)
+
+local function run(...)
+  local code, out, err = lunode.run { cwd = home, ... }
+  return code, out .. err
+end
+
+local function succeeds(...)
+  local code, output = run(...)
+  assert.equal(0, code, output)
+  return output
+end
+
+local function fails(...)
+  local code, output = run(...)
+  assert.equal(1, code, output)
+  return output
+end
+
+local function fill(name, rows)
+  local db <close> = assert(store.open(home .. "/" .. name))
+  for key, value in pairs(rows) do
+    db:put(key, value)
+  end
+  assert(db:commit(true))
+end
+
+local function rows_in(name)
+  local db <close> = assert(store.open(home .. "/" .. name, { create = false }))
+  local rows = {}
+  for key, value in db:scan "" do
+    rows[key] = value
+  end
+  return rows
+end
+
+local function start(text)
+  tmp.write(home .. "/app.lua", 'local repl, store = require "lunode.repl", require "lunode.store"\n' .. text
+    .. '\nprint "ready" io.stdout:flush()')
+  local script = lunode.start { "run", "app.lua", cwd = home }
+  wait.till(function() return assert(script:is_alive(), script:stderr()) and script:stdout():find "ready" end)
+  return script
+end
+
+describe("a directory that store.open has created", function()
+  local NODE_ROWS = {
+    ["\xFFformat"] = "unfinished", ["\xFFsaved"] = "12345678", identity = "\x93\x09\xA1a\xA1b", machine = "\x91\x63",
+    c = "\x93\xA1a\xA1b\x90",
+  }
+
+  it("keeps rows that look like those of nodes, through every tool", function()
+    fill("data", NODE_ROWS)
+    assert.not_matches("backup", succeeds("check", "data"))
+    assert.equal(5, select(2, succeeds("dump", "data"):gsub('row "', "")))
+    succeeds("backup", "data", "stopped")
+    local script = start 'db = store.open "data" repl.listen "data/console.sock"'
+    succeeds("backup", "data", "running")
+    script:kill "KILL"
+    for _, name in ipairs { "stopped", "running" } do
+      succeeds("restore", name, name .. ".restored")
+      assert.same(NODE_ROWS, rows_in(name .. ".restored"))
+    end
+  end)
+
+  it("is a script's even without rows", function()
+    fill("data", {})
+    succeeds("check", "data")
+    succeeds("backup", "data", "copy")
+    succeeds("restore", "copy", "restored")
+    assert.same({}, rows_in "restored")
+    assert.matches("belongs to a plain script", fails("kv", "--data", "data", "--listen", "127.0.0.1:0"))
+  end)
+
+  it("is not the store of a custom node, although it has that name", function()
+    data.sh("mkdir %s", home .. "/data")
+    fill("data/store", { a = "1" })
+    tmp.write(home .. "/node.lua", 'return require("lunode.node").define { name = "a", start = function() end }')
+    for _ = 1, 2 do -- the second time as an earlier version has left it
+      assert.matches("belongs to a plain script", fails("run", "node.lua", "--data", "data", "--listen", "127.0.0.1:0"))
+      assert.same({ a = "1" }, rows_in "data/store")
+      os.remove(home .. "/data/store/KIND")
+    end
+  end)
+
+  it("is backed up with the script's own log", function()
+    fill("data", { a = "1" })
+    local entries = assert(log.open(home .. "/data/log"))
+    assert(entries:append(1, "my own entry"))
+    entries:close()
+    succeeds("check", "data")
+    succeeds("backup", "data", "copy")
+    assert.matches('entry 1 term 0: "my own entry"', succeeds("dump", "copy"))
+  end)
+
+  it("is refused if its record has a later format", function()
+    fill("data", { a = "1" })
+    tmp.write(home .. "/data/KIND", "script 2\n")
+    assert.matches("run a newer lunode", fails("backup", "data", "copy"))
+  end)
+
+  it("is deleted by store.remove", function()
+    fill("data", {})
+    assert(store.remove(home .. "/data"))
+    assert.is_false(data.exists(home .. "/data"))
+  end)
+end)
+
+describe("a script's directory of an earlier version", function()
+  it("is no member's because of a row named identity", function()
+    fill("data", { identity = "server one" })
+    assert(os.remove(home .. "/data/KIND"))
+    succeeds("check", "data")
+    succeeds("backup", "data", "copy")
+    assert.same({ identity = "server one" }, rows_in "copy")
+  end)
+
+  it("is read through the console while the script runs", function()
+    fill("data", { a = "1" })
+    assert(os.remove(home .. "/data/KIND"))
+    start 'db = store.open "data" repl.listen "data/console.sock"'
+    assert.equal('row "a" "1"\n', succeeds("dump", "data"))
+  end)
+end)
+
+describe("a node's directory", function()
+  it("stays the node's after store.open, and is not copied as a script's", function()
+    local node = lunode.kv { dir = home .. "/data" }
+    node:client():call("SET", "fruit", "red")
+    node:stop()
+    local script = start 'db = store.open "data" repl.listen "data/console.sock"'
+    assert.matches("may belong to a node", fails("backup", "data", "copy"))
+    script:kill "KILL"
+    script:wait()
+    node:start()
+    assert.equal("red", node:client():call("GET", "fruit"))
+  end)
+end)
+
+describe("a running script", function()
+  it("is backed up without its uncommitted writes, which it can still roll back", function()
+    start 'db = store.open "data" db:put("a", "1") db:commit() db:put("b", "2") repl.listen "data/console.sock"'
+    succeeds("backup", "data", "copy")
+    assert.same({ a = "1" }, rows_in "copy")
+    assert.equal("1\n", succeeds("attach", "data", "-e", "db:rollback() return #rows()"))
+  end)
+
+  it("with two stores is backed up from the one that has the console", function()
+    start [[
+      for _, name in ipairs { "a", "b" } do
+        _G[name] = store.open(name, { group_commit = true })
+        _G[name]:put(name, "1")
+      end
+      repl.listen "b/console.sock"
+      repl.listen "other.sock"]]
+    succeeds("backup", "b", "copy")
+    assert.same({ b = "1" }, rows_in "copy")
+    assert.matches("2 open stores", fails("backup", "unix:other.sock", "other"))
+    assert.matches('"a" +"1"\n"b" +"1"', succeeds("attach", "b", "-e", "rows()"))
+    assert.matches("give it a console", succeeds("check", "a"))
+    assert.matches("give it a console", fails("dump", "a"))
+  end)
+
+  it("keeps its own `rows` and its own backup method", function()
+    start [[
+      rows, db = "mine", store.open "data"
+      repl.listen("data/console.sock", {}, { methods = { backup = function() error(rows .. db:count "") end } })]]
+    assert.equal('"mine"\n', succeeds("attach", "data", "-e", "rows"))
+    assert.matches("mine0", fails("backup", "data", "copy"))
+  end)
+end)
+
+describe("the server template", function()
+  it("is backed up under load, and is restored with the same rows", function()
+    succeeds("new", "server", "notes")
+    local port = ports.free()
+    local server = lunode.start {
+      "run", "notes/notes.lua", "data", "127.0.0.1:" .. port, cwd = home, env = { NOTIFY_SOCKET = home .. "/manager" },
+    }
+    lunode.port_of(server)
+    local stream <close> = assert(task.connect("127.0.0.1", port))
+    local acknowledged, is_done = 0, false
+    local writer = task.spawn(function()
+      while not is_done do
+        stream:write(("SET %06d %d\n"):format(acknowledged + 1, acknowledged + 1))
+        assert.equal("OK", stream:read_line())
+        acknowledged = acknowledged + 1
+      end
+    end)
+    wait.till(function() return acknowledged >= 20 end)
+    local before = acknowledged
+    succeeds("backup", "data", "copy")
+    is_done = true
+    writer:join()
+    server:kill "TERM"
+    server:wait()
+
+    succeeds("restore", "copy", "restored")
+    local restored, expected = rows_in "restored", {}
+    for i = 1, acknowledged do
+      local key = ("%06d"):format(i)
+      if i > before and not restored[key] then
+        break
+      end
+      expected[key] = tostring(i)
+    end
+    assert.same(expected, restored)
+  end)
+end)
