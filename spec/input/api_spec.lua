@@ -168,6 +168,8 @@ it("input that would go unused in its combination is reported, and correct input
     { "socket", 'objects["socket.tcp"]:send("a", nil, "b")', "^raised.*user.lua.*concatenate the strings" },
     { "task", 'objects["task.channel"]:try_send("a", false)', "^channel:try_send" },
     { "rpc", 'objects["rpc.peer"]:open("k"):close "x"', "^stream:close: an extra argument" },
+    { "rpc", 'require("lunode.rpc").serve("127.0.0.1:0", {}):close(30)', "^server:close: an extra argument" },
+    { "tcp_server", 'require("lunode.tcp_server").listen("127.0.0.1", 0, {}):close "soon"', "^server:close: an extra" },
     { "logger", 'logger.info("got", 5)', "^logger.info: an extra argument" },
     { "rpc.peer", 'objects["rpc.peer"].data = 1 assert(objects["rpc.peer"].data == 1)', "^$" },
     { "service.context", "ctx.user = 1 assert(ctx.user == 1)", "^ctx: [^\n]*\n$" },
