@@ -185,7 +185,7 @@ describe("a running script", function()
 end)
 
 describe("the server template", function()
-  it("is backed up under load, and is restored with the same rows", function()
+  it("survives the unit's reload, is backed up under load, and is restored with the same rows", function()
     succeeds("new", "server", "notes")
     local port = ports.free()
     local server = lunode.start {
@@ -202,6 +202,7 @@ describe("the server template", function()
       end
     end)
     wait.till(function() return acknowledged >= 20 end)
+    server:kill "HUP"
     local before = acknowledged
     succeeds("backup", "data", "copy")
     is_done = true
