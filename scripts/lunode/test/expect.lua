@@ -9,7 +9,7 @@
 -- are checked when the spec ends; wait (lunode.test.wait) for what should happen before that.
 
 local cleanup = require "lunode.test.cleanup"
-local clients = require "lunode.test.seeds.clients"
+local clients = require "lunode.sim.checks.clients"
 
 ---@param fn? fun(...): ...
 ---@param n? integer  (default 1)

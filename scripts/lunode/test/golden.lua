@@ -6,7 +6,7 @@
 -- Read what a rewrite changes before you commit it: a golden text is worth what its reader understood.
 
 local body = require "lunode.test.body"
-local clients = require "lunode.test.seeds.clients"
+local clients = require "lunode.sim.checks.clients"
 local diff = require "lunode.test.diff"
 local fs = require "lunode.fs"
 local text_file = require "lunode.text_file"

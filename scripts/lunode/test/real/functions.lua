@@ -2,7 +2,7 @@
 -- Any other one gets a process of its own. So does one that must be stopped, with a copy of its data; the test needs
 -- the simulator after all if either side then changes that data.
 
-local clients = require "lunode.test.seeds.clients"
+local clients = require "lunode.sim.checks.clients"
 local collections = require "lunode.collections"
 local fields = require "lunode.sim.fields"
 local loop = require "lunode.loop"

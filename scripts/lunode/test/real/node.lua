@@ -1,7 +1,7 @@
 -- A node of a real world: a program on a host of its own, or a function in the spec's process. It has the fields of a
 -- simulated node, and the methods that faults and workloads call: start, stop, pause, resume, signal, note and output.
 
-local clients = require "lunode.test.seeds.clients"
+local clients = require "lunode.sim.checks.clients"
 local collections = require "lunode.collections"
 local fields = require "lunode.sim.fields"
 local fs = require "lunode.fs"

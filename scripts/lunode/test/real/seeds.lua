@@ -3,7 +3,7 @@
 
 local channel = require "lunode.test.channel"
 local cleanup = require "lunode.test.cleanup"
-local clients = require "lunode.test.seeds.clients"
+local clients = require "lunode.sim.checks.clients"
 local decide = require "lunode.sim.history.decide"
 local harness = require "lunode.test.harness"
 local options_of_run = require "lunode.test.options"

@@ -2,7 +2,7 @@
 -- They fail it under --strict, except for a verdict that `check` has returned: a plain test may expect that, and has no
 -- option `allow`.
 
-local clients = require "lunode.test.seeds.clients"
+local clients = require "lunode.sim.checks.clients"
 local collections = require "lunode.collections"
 local decide = require "lunode.sim.history.decide"
 local tallies = require "lunode.test.seeds.tally"
