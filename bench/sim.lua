@@ -52,14 +52,22 @@ local function only_timers(world)
   end
 end
 
+local function calls_of(world)
+  local sum = world.calls or 0 -- until 0.10.0
+  for _, node in ipairs(world.nodes) do
+    sum = sum + (node.loop.calls or 0)
+  end
+  return sum
+end
+
 -- Every process does the same work, which takes about a second.
 local function measure(fill, seconds)
   local world = sim.new { seed = 1 }
   fill(world)
   world:run(0.1) -- all are connected
-  local calls, start = world.calls, os.clock()
+  local calls, start = calls_of(world), os.clock()
   world:run(seconds)
-  return (os.clock() - start) / (world.calls - calls)
+  return (os.clock() - start) / (calls_of(world) - calls)
 end
 
 print((measure(echo_pairs, 0.25) * measure(one_server, 0.1) * measure(only_timers, 2)) ^ (1 / 3))

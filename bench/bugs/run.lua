@@ -25,13 +25,13 @@ local known, is_false_alarm = " correct " .. table.concat(bank.BUGS, " ") .. " "
 
 local function strategy_of(world, keep)
   if not keep then
-    return world.strategy
+    return world.plans.exploration.strategy
   elseif not keep[1] or plain.id_of(keep) then
     return "plain"
   elseif futures.is_chain(keep) then
     return "chain"
   end
-  return world.marks.are_pairs and "new pair" or "future"
+  return world.plans.marks.are_pairs and "new pair" or "future"
 end
 
 -- Returns the runs, and the first that has failed. With --leave-out, it continues until a second strategy has a find,

@@ -1,6 +1,7 @@
 -- lunode.crypto, alike in both worlds. The expected values come from other implementations, which each test names.
 
 local sim = require "lunode.sim"
+local sim_kit = require "spec.sim.kit"
 local tmp = require "lunode.test.tmp"
 
 local MESSAGE = "pay 10\0"
@@ -191,7 +192,7 @@ describe("lunode.crypto in the simulator", function()
       crypto.sign(crypto.key(pem), "m")
     end)
     world:run(1)
-    local _, warning = next(world.warnings)
+    local _, warning = next(sim_kit.warnings(world))
     assert.matches("crypto_spec.lua:%d+: an ECDSA signature does not follow from the seed", warning)
   end)
 end)

@@ -379,6 +379,115 @@ describe("the folders of service", function()
   end)
 end)
 
+-- From the top down. "a/" is a folder, and the longest name that matches a file applies. Other files are the lowest.
+local SIMULATOR_LAYERS = {
+  sim = {
+    "world", "cluster faults", "workload", "workload/ properties explore", "checks explore/ endpoints",
+    "checks/ node swarm", "patches fault kinds kinds/ net net/ os/", "etcd etcd/ html html/", "report/ trace",
+    "history history/ code lua/ os/files",
+  },
+  test = {
+    "both busted cluster_prompt luacov real simulated", "mutate/ real/", "runner seeds", "debug", "harness saved/",
+    "runner/ seeds/", "explain", "explain/ mutate/plant real/sandbox",
+  },
+}
+
+-- The Lua files below a folder of scripts/lunode, without their comments, by their relative paths.
+local function lua_sources(folder)
+  local _, paths = process.run { "find", "scripts/lunode/" .. folder, "-name", "*.lua" }
+  local sources = {}
+  for path, name in paths:gmatch("(scripts/lunode/" .. folder .. "([^\n]+)%.lua)") do
+    sources[name] = assert(tmp.read(path)):gsub("%f[^\n\0]%s*%-%-[^\n]*", ""):gsub(" %-%- [^\n]*", "")
+  end
+  return sources
+end
+
+for top, layers in pairs(SIMULATOR_LAYERS) do
+  describe("the folders of " .. top, function()
+    local depths = {}
+    for i, layer in ipairs(layers) do
+      for name in layer:gmatch "%S+" do
+        depths[name] = i
+      end
+    end
+
+    local function depth_of(name)
+      local folder = name:match "^.-/"
+      return depths[name] or folder and assert(depths[folder], folder .. " has no layer") or math.huge
+    end
+
+    local function upward(sources)
+      local found = {}
+      for own, code in pairs(sources) do
+        for name in code:gmatch("require[%s(,]*[\"']lunode%." .. top .. "%.([%w_.]+)") do
+          found[own] = depth_of((name:gsub("%.", "/"))) < depth_of(own) and name or found[own]
+        end
+      end
+      return found
+    end
+
+    it("require only their own layer and those below", function()
+      local highest = layers[1]:match "%S+"
+      assert.same({ fields = highest }, upward { fields = ("require 'lunode.%s.%s'"):format(top, highest) })
+      assert.same({}, upward(lua_sources(top .. "/")))
+    end)
+  end)
+end
+
+describe("the simulated world", function()
+  local sources, fields, known
+
+  setup(function()
+    sources, fields, known = lua_sources "", {}, {}
+    local class = tmp.read("scripts/lunode/sim/world.lua"):match "@class lunode%.sim%.world\n(.-)\nlocal"
+    for name in class:gmatch "@field ([%w_]+)" do
+      table.insert(fields, name)
+      known[name] = true
+    end
+  end)
+
+  it("has at most 35 fields, also after a run with faults", function()
+    assert.is_true(#fields <= 35, #fields)
+    local world = require("lunode.sim").new()
+    world:cluster("examples/glomers/unique_ids.lua", 3):workload("unique_ids", { check = false })
+    world:explore { duration = 1 }
+    world:run(1)
+    for name in pairs(world) do
+      assert(known[name], "the class lunode.sim.world lacks the field " .. name)
+    end
+  end)
+
+  -- This relies on the convention that a world is called `world`, or `self` in the files that have its methods.
+  local function assigned(code, variable)
+    local name = code:match("function " .. variable .. "%.([%w_]+)%(")
+    for targets in code:gmatch "\n([^\n=]*[^\n=~<>])= " do
+      for target in targets:gsub("^.*function%b()", ""):gsub("%b[]", "[]"):gsub("%b()", "()"):gmatch "[^%s,]+" do
+        name = not targets:find "{" and target:match("%f[%w_]" .. variable .. "%.([%w_]+)$") or name
+      end
+    end
+    return name
+  end
+
+  it("has fields that only its own file assigns", function()
+    assert.equal("a", assigned("\n  node.x, node.world.a = 1, 2", "world"))
+    assert.is_nil(assigned("\n  world.a.b, t[world.a] = 1, world.c == 2", "world"))
+    local found = {}
+    for path, code in pairs(sources) do
+      local has_methods = path == "sim/faults" or path == "sim/properties"
+      found[path] = assigned(code, "world") or has_methods and assigned(code, "self") or nil
+    end
+    assert.same({}, found)
+  end)
+
+  it("changes the modules of nodes only in sim/patches", function()
+    local found = {}
+    for path, code in pairs(sources) do
+      found[path] = (code:find ":on_load%(" or code:find ':on%("load"') and true or nil
+    end
+    assert.same({ ["sim/patches"] = true, ["sim/world"] = true }, found)
+  end)
+end)
+
 -- Layers of the same depth do not require each other.
 local RAFT_DEPTH = { driver = 1, admin = 2, repair = 2, storage = 3, links = 3, health = 4, core = 5, unflushed = 5 }
 

@@ -211,7 +211,7 @@ end
 function M.cluster(world, count, options)
   local self = setmetatable({ world = world, options = options or {}, state = {}, names = {}, all = {},
     digests = {} }, metatable)
-  world.replicas = nil -- the digests compare the members, and specs count the calls of their machines
+  world.checks.replicas = nil -- the digests compare the members, and specs count the calls of their machines
   world:on_crash(function(node)
     if self.state[node.name] then
       self.state[node.name].node = nil

@@ -2,6 +2,7 @@
 
 local kit = require "spec.test.kit"
 local sim = require "lunode.sim"
+local sim_kit = require "spec.sim.kit"
 local tmp = require "lunode.test.tmp"
 
 -- Every member forwards to n1. `extra` runs at each start, and `guard` in each call of a client.
@@ -146,10 +147,10 @@ describe("a history", function()
       h:ok(h:invoke("ann", "write", "x", { { 1 } }))
       h:ok(h:invoke("ann", "read", "x"), result)
       assert(h:check "register")
-      assert.is_nil(world.unchecked_histories[h])
+      assert.is_nil(world.checks.histories.unchecked[h])
       result[1][change[1]] = change[2]
       assert.equal("EVIOLATED", (select(3, h:check "register")))
-      assert.matches("changed after its operation had ended", world.unchecked_histories[h])
+      assert.matches("changed after its operation had ended", world.checks.histories.unchecked[h].text)
     end
   end)
 end)
@@ -179,7 +180,7 @@ describe("a member's lifecycle:", function()
         world:run(0.001)
       end
       assert(cluster:reload())
-      assert.matches("on n1", world.warnings.interrupted)
+      assert.matches("on n1", sim_kit.warnings(world).interrupted)
     end)
   end
 
@@ -187,7 +188,7 @@ describe("a member's lifecycle:", function()
     local _, world = started(AT_RELOAD:format "error 'broken'")
     world:fault { kind = "reload", nodes = { "n1" } }
     world:run(0.1)
-    assert.matches("n1 refused a reload: .*broken", world.warnings.sighup)
+    assert.matches("n1 refused a reload: .*broken", sim_kit.warnings(world).sighup)
   end)
 
   it("a Lua error in stop fails the run, and another error draws a warning", function()
@@ -195,7 +196,7 @@ describe("a member's lifecycle:", function()
       "attempt to index")
     local cluster, world = started "end, stop = function(self) error 'no quorum'"
     cluster:stop "n1"
-    assert.matches("no quorum", world.warnings.shutdown)
+    assert.matches("no quorum", sim_kit.warnings(world).shutdown)
   end)
 
   it("a member that ignores SIGTERM fails cluster:stop", function()
@@ -220,8 +221,8 @@ describe("a member's lifecycle:", function()
     local workload = cluster:workload "register"
     world:run(3)
     workload:check()
-    assert.is_true(world.exercised["the writes through n1 timed out"])
-    assert.is_false(world.exercised["the writes through n2 timed out"])
+    assert.is_true(sim_kit.goals(world)["the writes through n1 timed out"])
+    assert.is_false(sim_kit.goals(world)["the writes through n2 timed out"])
   end)
 
   it("a key whose writes all hang or are refused is reported", function()
@@ -230,8 +231,8 @@ describe("a member's lifecycle:", function()
       local workload = cluster:workload "register"
       world:run(3)
       workload:check()
-      assert.is_true(world.exercised['no write of "k1" succeeded'])
-      assert.is_false(world.exercised['no write of "k2" succeeded'])
+      assert.is_true(sim_kit.goals(world)['no write of "k1" succeeded'])
+      assert.is_false(sim_kit.goals(world)['no write of "k2" succeeded'])
     end
   end)
 
@@ -244,9 +245,9 @@ describe("a member's lifecycle:", function()
       end
       world:run(3)
     end
-    assert.is_false(world.exercised['no write of "k1" succeeded'])
+    assert.is_false(sim_kit.goals(world)['no write of "k1" succeeded'])
     workload:check()
-    assert.is_true(world.exercised['no write of "k1" succeeded'])
+    assert.is_true(sim_kit.goals(world)['no write of "k1" succeeded'])
   end)
 end)
 

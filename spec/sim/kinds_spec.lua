@@ -2,10 +2,11 @@
 -- counts as effective. The same fault of a node that has ended does not count.
 
 local collections = require "lunode.collections"
-local effects = require "lunode.sim.effects"
+local fault_check = require "lunode.sim.checks.faults"
 local kinds = require "lunode.sim.kinds"
 local real = require "spec.support.real"
 local sim = require "lunode.sim"
+local sim_kit = require "spec.sim.kit"
 local tmp = require "lunode.test.tmp"
 
 local SERVER = { "server" }
@@ -135,7 +136,7 @@ local function check_disturbs(world, name)
   local expected = { "undisturbed", "disturbed" }
   assert.same({ node = expected, client = expected, body = expected }, verdicts)
   assert.is_true(fault.effect.has_hit)
-  assert.equal(1, (effects.count(world)))
+  assert.equal(1, (fault_check.count(world)))
 end
 
 local function check_misses(world, name)
@@ -149,7 +150,7 @@ local function check_misses(world, name)
   world:run(0.1)
   fault:stop()
   world:run(0.01)
-  assert.equal(0, (effects.count(world)))
+  assert.equal(0, (fault_check.count(world)))
 end
 
 for _, kind in ipairs(kinds.list) do
@@ -164,8 +165,9 @@ for _, kind in ipairs(kinds.list) do
           world:run(0.2)
           world:explore { kinds = { name }, duration = 2 }
           world:run(2)
-          effects.judge(world)
-          has_hit = has_hit or world.exercised[("the requested fault %s hit nothing%s"):format(name, effects.IMMUNE)]
+          world:emit("finish", "here")
+          local immune = ("the requested fault %s hit nothing, although the nodes were working"):format(name)
+          has_hit = has_hit or sim_kit.goals(world)[immune]
         end
         assert.is_true(has_hit)
       end)
@@ -214,7 +216,7 @@ real.it("isolate cuts off a body that is the only client", function(world)
     return 0.3
   end))
   world:heal()
-  assert.equal(1, (effects.count(world)))
+  assert.equal(1, (fault_check.count(world)))
 end)
 
 it("a fault ends when its nodes run again, also before its planned end", function()
@@ -251,11 +253,11 @@ describe("a fault of a link", function()
 
   it("that waits for a datagram is a step that must happen", function()
     world:fault { kind = "drop_datagram", from = { "b" }, to = { "a" } }
-    local warning, has_happened = next(world.exercised)
+    local warning, has_happened = next(sim_kit.goals(world))
     assert.matches("^no event matched the drop_datagram at ", warning)
     assert.is_false(has_happened)
     world:run(3)
-    assert.is_true(world.exercised[warning])
+    assert.is_true(sim_kit.goals(world)[warning])
   end)
 end)
 

@@ -76,7 +76,8 @@ end
 
 ---Changes a row of one member without a checksum noticing.
 function methods:falsify(store, row, value)
-  self.wrong, self.world.replicas = { row = row, value = value }, nil -- the simulator would report the row itself
+  self.wrong = { row = row, value = value }
+    self.world.checks.replicas = nil -- the simulator would report the row itself
   sim_store.corrupt(store, row, value)
 end
 

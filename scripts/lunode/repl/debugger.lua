@@ -174,9 +174,11 @@ local function compile(self, what)
 end
 
 local function evaluate(timeline, fn)
-  timeline.touched, timeline.locked, timeline.world.is_observed = true, true, true
+  timeline.touched, timeline.locked = true, true
+  timeline.world:set_observed(true)
   local ok, value = pcall(fn)
-  timeline.locked, timeline.world.is_observed = false, false
+  timeline.locked = false
+  timeline.world:set_observed(false)
   return ok, value
 end
 

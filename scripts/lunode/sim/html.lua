@@ -137,7 +137,7 @@ end
 
 -- The plots have their own list of faults, because the records may cover only the end of the run.
 local function encode_plots(world)
-  local series, intervals, faults = world.meter:series(), {}, {}
+  local series, intervals, faults = world.traffic.meter:series(), {}, {}
   for i, stats in ipairs(series.intervals) do
     intervals[i] = encode_interval(stats)
   end
@@ -153,14 +153,14 @@ local function encode_trace(world, options)
   local index, names = numbering(world)
   local all, records, content, violation = world:records(), {}, 0, nil
   local on_trail, subject
-  if world.violation then
+  if world.verdicts:violation() then
     on_trail, subject = trail.filter(world, all)
   end
   for i, record in ipairs(all) do
     local room = content < ALL_CONTENT and CONTENT or LITTLE_CONTENT
     content = content + math.min(room, record.data and #record.data or 0)
     records[i] = encode_record(record, index, room, subject and on_trail(record))
-    violation = world.violation and record == world.violation.record and i - 1 or violation
+    violation = world.verdicts:violation() and record == world.verdicts:violation().record and i - 1 or violation
   end
   return object(table.pack(
     "seed", ("%d"):format(world.seed),
@@ -170,7 +170,7 @@ local function encode_trace(world, options)
     "note", options.note,
     "violation", violation,
     "trail", subject,
-    "plots", world.meter and encode_plots(world),
+    "plots", world.traffic.meter and encode_plots(world),
     "nodes", names,
     "records", records
   ))

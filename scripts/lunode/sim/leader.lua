@@ -6,11 +6,13 @@ local M = {}
 ---@field term integer
 ---@field leads boolean  it has also applied an entry of its term, and so can serve
 
----@param modules table<string, any>  the `package.loaded` of a process
----@return lunode.sim.raft_state?  nil unless the process has a running driver
-function M.state_of(modules)
-  local driver = (modules["lunode.raft.driver"] or {}).latest
-  return driver and { term = driver:term(), leads = driver:is_established() }
+---@param driver lunode.raft.driver?  the last one that a process has opened
+---@return lunode.sim.raft_state?  nil unless it runs
+function M.state_of(driver)
+  if not driver or driver.closed then
+    return nil
+  end
+  return { term = driver:term(), leads = driver:is_established() }
 end
 
 ---A leader that is cut off may not know yet that the others have begun a later term.

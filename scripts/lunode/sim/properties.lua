@@ -3,16 +3,15 @@
 
 local breaches = require "lunode.sim.checks.breach"
 local decoded = require "lunode.sim.report.decoded"
-local effects = require "lunode.sim.effects"
+local events = require "lunode.sim.events"
 local fault_objects = require "lunode.sim.fault"
 local fields = require "lunode.sim.fields"
 local invariants = require "lunode.sim.checks.invariant"
 local kinds = require "lunode.sim.kinds"
-local marks = require "lunode.sim.lua.marks"
-local oversights = require "lunode.sim.checks.oversights"
 local sorted = require "lunode.sorted"
 local traces = require "lunode.sim.trace"
 local values = require "lunode.sim.history.values"
+local warnings = require "lunode.sim.warnings"
 
 local M = {}
 
@@ -21,7 +20,9 @@ local methods = {}
 M.methods = methods
 
 local EVENTUALLY = 60 -- virtual seconds
-local NEVER_RAN = "node %s never ran; call world:run (%s)"
+local UNMATCHED = warnings.declare {
+  scope = "no seed", severity = "strict", is_step = true, text = "no event matched the world:when at %s",
+}
 local MATCH = fields.set "kind node from to text message after before"
 local IS_COMPARED = fields.set "kind node from to"
 local KINDS = fields.set("accept boot clock close connect crash deliver disk error exit failed fault invoke kill lost "
@@ -33,18 +34,7 @@ local function check(what, name, fn)
   end
 end
 
----Runs the world's checks after an event. A check that returns true is finished.
----@param checks (fun(): boolean?)[]
-function M.run_checks(checks)
-  local i = 1
-  while checks[i] do
-    if checks[i]() then
-      table.remove(checks, i)
-    else
-      i = i + 1
-    end
-  end
-end
+M.run_checks = events.run -- released specs call it
 
 ---Returns a reason or an error as a string; a plain table is shown with its contents.
 ---@param why any
@@ -64,9 +54,9 @@ local function add_check(world, what, name, fn)
   if world.is_real then
     fn = (world --[[@as lunode.test.real.world]]):guard_property(what, name, fn)
   end
-  table.insert(world.checks, fn)
-  table.insert(world.idle_checks, fn)
-  table.insert(world.final_checks, function() return world.steps > steps or fn() end)
+  world:on("step", fn)
+  world:on("idle", fn)
+  world:on("last", function() return world.steps > steps or fn() end)
 end
 
 ---Checks an invariant after each event from now on. The run fails as soon as `fn` raises an error or returns false or
@@ -79,12 +69,13 @@ end
 function methods:always(name, fn)
   check("always", name, fn)
   local watch, invariant = breaches.watch(self), invariants.new(self, name, fn)
-  self.spec_checks, self.has_invariant = self.spec_checks + 1, true
+  self:emit("expectation", "always")
   add_check(self, "always", name, function()
     local holds, why = invariant:call()
     if not holds then
-      local text = ("always %q is violated at %.6f s"):format(name, self.now)
-      self.breach = watch:explain(text, why)
+      local head = ("always %q is violated"):format(name)
+      local text = ("%s at %.6f s"):format(head, self.now)
+      self.verdicts:add { kind = "invariant", text = text, head = head, breach = watch:explain(why) }
       error(text .. reason(why), 0)
     end
     watch:note_holding()
@@ -95,11 +86,11 @@ end
 ---@param world lunode.sim.world
 ---@return number
 function M.end_of_faults(world)
-  local last = world.calm_at or 0
+  local last = world.plans.calm_at
   for _, fault in ipairs(world.schedule) do
     last = math.max(last, fault.at + (fault.duration or 0))
   end
-  return world.exploration and world.exploration.ends_early_at or last
+  return world.plans.exploration and world.plans.exploration.ends_early_at or last
 end
 
 ---Runs the world until the faults of `explore` and `swarm` have ended, and then until `fn` returns a true value. Raises
@@ -110,7 +101,7 @@ end
 ---@return any value  the result of `fn`
 function methods:eventually(name, fn, seconds)
   check("eventually", name, fn)
-  self.spec_checks, self.has_awaited = self.spec_checks + 1, true
+  self:emit("expectation", "eventually")
   seconds = seconds or EVENTUALLY
   if type(seconds) ~= "number" or not (seconds >= 0 and seconds < math.huge) then
     error(("world:eventually: expected a finite, non-negative number of seconds, got %s"):format(tostring(seconds)), 2)
@@ -123,20 +114,12 @@ function methods:eventually(name, fn, seconds)
     value, why = fn() -- time has passed since the last event
   end
   if not value then
-    local text = ("eventually %q did not hold within %g s after the faults"):format(name, seconds)
-    self.breach = { text = text, reason = why }
+    local head = ("eventually %q did not hold"):format(name)
+    local text = ("%s within %g s after the faults"):format(head, seconds)
+    self.verdicts:add { kind = "eventually", text = text, head = head, breach = { reason = why } }
     error(text .. reason(why), 2)
   end
   return value
-end
-
-local function reach(world, name, is_true)
-  local listener = is_true and world.marks and world.marks.listener
-  if listener then
-    listener(marks.new(name, ("reaches %q"):format(name)))
-  end
-  world.reached[name] = world.reached[name] or not not is_true
-  return world.reached[name]
 end
 
 ---Declares a situation that some seed should reach, such as a change of leader. `lunode test` lists those that no seed
@@ -149,10 +132,11 @@ function methods:sometimes(name, condition)
     error(("world:sometimes: expected a name, got a %s"):format(type(name)), 2)
   end
   local is_function = type(condition) == "function"
-  self.spec_checks, self.has_awaited = self.spec_checks + 1, true
-  reach(self, name, not is_function and condition)
+  self:emit("expectation", "sometimes")
+  local goals = self.checks.goals ---@type lunode.sim.checks.goals
+  goals:note(name, not is_function and condition)
   if is_function then
-    add_check(self, "sometimes", name, function() return self.reached[name] or reach(self, name, condition()) end)
+    add_check(self, "sometimes", name, function() return goals.reached[name] or goals:note(name, condition()) end)
   end
 end
 
@@ -204,48 +188,28 @@ function methods:when(match, fn)
     elseif name == "text" and not pcall(string.find, value, value) then
       error(("world:when: text is a malformed Lua pattern: %s"):format(value), 2)
     elseif name ~= "kind" and IS_COMPARED[name] then
-      table.insert(self.final_checks, function()
-        return self.by_name[value] or self.processes[value] or error("world:when: no node was ever named " .. value, 0)
+      self:on("last", function()
+        if not (self.by_name[value] or self.checks.histories.processes[value]) then
+          error("world:when: no node was ever named " .. value, 0)
+        end
       end)
     end
   end
   local seen, caller = self.log:subscribe(), debug.getinfo(2, "Sl") or {}
-  local warning = ("no event matched the world:when at %s:%s"):format(caller.short_src, caller.currentline)
+  local step = ("%s:%s"):format(caller.short_src, caller.currentline)
     .. (match.message and (" for the message %q"):format(match.message) or "") -- a loop or a helper has several
-  self.exercised[warning] = self.exercised[warning] or false
-  table.insert(self.checks, function()
+  self.warnings:note(UNMATCHED, true, step)
+  self:on("step", function()
     for _, record in ipairs(seen) do
       if matches(match, record) then
         self.log:unsubscribe(seen)
-        self.exercised[warning] = true
-        oversights.call(self, fn, record)
+        self.warnings:note(UNMATCHED, false, step)
+        self:call_spec(fn, record)
         return true
       end
     end
     table.move(seen, #seen + 1, 2 * #seen, 1)
   end)
-end
-
----Raises the error of a node that no run has raised, and adds what the test has left idle to `world.exercised`.
----@param world lunode.sim.world
----@param place string  of the test
-function M.finish(world, place)
-  local failure, exercised = world.failure, world.exercised
-  if failure then
-    error(("node %s, virtual time %.6f s: %s"):format(failure.node, failure.t, failure.text), 0)
-  end
-  for _, node in ipairs(world.nodes) do
-    exercised[NEVER_RAN:format(node.name, place)] = node.boot > 1 or node.waiting ~= "start"
-    exercised[("node %s had exited with an error at the end"):format(node.name)] = (node.exit_code or 0) == 0
-  end
-  if world.planned_at then
-    exercised["the world did not run after explore or swarm"] = world.now > world.planned_at
-    exercised["no fault of explore or swarm fired"] = world.counts.faults > 0 or world.now == world.planned_at
-  end
-  effects.judge(world)
-  for _, warning in pairs(world.unchecked_histories) do
-    world.warnings[warning] = warning
-  end
 end
 
 ---Holds back the TCP data and UDP datagrams from one node to another, including those in flight. The result's `stop()`,

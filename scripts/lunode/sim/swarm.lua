@@ -91,8 +91,7 @@ end
 ---@param world lunode.sim.world
 ---@param entry lunode.sim.planned
 function M.add(world, entry)
-  world.last_id = world.last_id + 1
-  entry.id = world.last_id
+  entry.id = world.plans:next_id()
   table.insert(world.schedule, entry)
 end
 

@@ -4,25 +4,30 @@
 -- Nodes run the code that runs on real sockets. That both worlds treat it alike is tested, not claimed: spec/contract
 -- runs the same sentences in both, and tells both the same random stories of two connected nodes.
 --
+-- The world judges nothing. It reports events (lunode.sim.events) to the checks (lunode.sim.checks), which keep their
+-- own state. Only this file assigns the world's fields.
+--
 -- The network plugs in as `lunode.sim.net`: net.new(world), net:add(node) for each new node, and net:doors(node), a
 -- table from modules' names to functions that give them, for each life of a node.
 
 local agendas = require "lunode.sim.agenda" --[[@as {new: fun(): lunode.sim.agenda}]]
+local checks = require "lunode.sim.checks"
 local collections = require "lunode.collections"
+local effects = require "lunode.sim.effects"
+local events = require "lunode.sim.events"
 local faults = require "lunode.sim.faults"
 local fields = require "lunode.sim.fields"
 local futures = require "lunode.sim.explore.futures"
-local invariants = require "lunode.sim.checks.invariant"
 local leader = require "lunode.sim.leader"
 local nodes = require "lunode.sim.node"
-local output = require "lunode.sim.lua.output"
-local oversights = require "lunode.sim.checks.oversights"
+local patches = require "lunode.sim.patches"
+local plans = require "lunode.sim.plans"
 local properties = require "lunode.sim.properties"
 local random = require "lunode.sim.random"
-local replicas = require "lunode.sim.checks.replicas"
-local sim_errors = require "lunode.sim.lua.errors"
 local spec_globals = require "lunode.sim.lua.spec_globals"
 local traces = require "lunode.sim.trace"
+local verdicts = require "lunode.sim.verdicts"
+local warnings = require "lunode.sim.warnings"
 local watchdog = require "lunode.watchdog"
 
 local M = {}
@@ -41,48 +46,38 @@ local M = {}
 ---@field seed integer
 ---@field epoch number   wall clock at its beginning, in seconds since the Unix epoch
 ---@field nodes lunode.sim.node[]  in order of creation
----@field agenda lunode.sim.agenda
----@field net lunode.sim.net  the simulated network
----@field replicas lunode.sim.replicas?
+---@field net lunode.sim.net
 ---@field schedule lunode.sim.planned[]  the faults that swarms generated, including those that were skipped
 ---@field failures {node: string, t: number, text: string}[]  errors in nodes that no loop.on_error handled
----@field current lunode.sim.node?  whose code runs
----@field watch? fun()    called now and then while it runs: for who limits the real time that it takes
----@field calls integer  into nodes' code: timers, deliveries, connects, …
+---@field options lunode.sim.options
+---@field errors "raise"|"record"  as the option; a spec may change it
+---@field calm_seeds integer  how many of every eleven seeds `explore` makes calm; a spec may change it
+---@field is_real boolean?  see lunode.test.real.world
+---@field by_name table<string, lunode.sim.node>
+---@field by_address table<string, lunode.sim.node>
+---@field member_ids string[]?  of `world:cluster`
+---@field streams table<string, lunode.sim.random>
+---@field log table  the trace
+---@field agenda lunode.sim.agenda
 ---@field steps integer  events so far
----@field drives integer  how often it has been run; the test's body runs in between
----@field breach lunode.sim.breach?  of the latest `always` or `eventually` that has failed
----@field running_invariant lunode.sim.invariant?
----@field ended_states table<table, lunode.sim.node>  see lunode.sim.invariant
----@field spec_checks integer  the assertions and properties of the spec so far
----@field has_invariant boolean?
----@field has_awaited boolean?  the test's body has required that something happens
----@field watched_clients table<lunode.sim.node, lunode.test.client>
+---@field event table?  the agenda's latest entry
+---@field running boolean
+---@field current lunode.sim.node?  whose code runs
+---@field is_in_spec boolean  a callback of the spec runs
+---@field is_observed boolean  the prompt is evaluating an expression
+---@field plans lunode.sim.plans
+---@field conditions lunode.sim.conditions
+---@field traffic lunode.sim.traffic  how the clients of a workload behave
+---@field faults lunode.sim.fault[]  those that last, except the network's
+---@field fault_log lunode.sim.fault[]  all that have begun
+---@field effects lunode.sim.effects  what the faults have done
 ---@field counts {faults: integer, calls: integer, returns: integer, succeeded: integer, checks: integer}  the faults
 ---  that were injected, the operations of histories that have begun, ended and succeeded, and their checks
----@field effects lunode.sim.effects  what the faults have done
----@field unrepeatable string?  why the seed may not repeat; see lunode.sim.spec_globals
----@field is_seeded boolean?  a function of the spec has called `math.randomseed` with a seed while the world ran
----@field warnings table<string, string>  by subject: the runner prints the first of each from a seed that passes
----@field exercised table<string, boolean>  by the warning that the runner prints if no seed makes it true
----@field oversights table<string, boolean>  by the warning that the runner prints if it is true in every seed
----@field member_ids string[]?  of `world:cluster`
----@field is_real true?  see lunode.test.real.world
----@field seed_count integer?  of a test on real processes
----@field strategy string?  what `explore` has chosen: "storm", "chase" or a tactic
----@field exploration lunode.sim.plan?  of the latest `explore`
----@field endpoints lunode.sim.endpoints?  in a sim_it test that may have stream runs
----@field calm_seeds integer  how many of every eleven seeds `explore` makes calm
----@field traffic lunode.sim.traffic  how the clients of a workload behave
----@field fault_log lunode.sim.fault[]  all that have begun
----@field meter lunode.sim.meter?  of the workload
----@field marks lunode.sim.marks?  in a search and in a future
----@field has_unstable_sort boolean?
----@field last_id integer
----@field event table?  the agenda's latest entry
----@field on_thread? fun(thread: thread)  for a debugger: called with each coroutine that a node creates
----@field is_observed? boolean  whether the prompt is evaluating an expression
----@field is_unchecked? boolean  whether a workload still waits for its `check`
+---@field listeners table<string, function[]>  by event
+---@field final_checks function[]  the listeners of "last", under the name that released specs use
+---@field checks table<string, any>  the state of each check, by its name
+---@field warnings lunode.sim.warnings
+---@field verdicts lunode.sim.verdicts
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.world" }
 
@@ -123,65 +118,77 @@ local function check(options)
 end
 
 ---@param options lunode.sim.options
+---@param is_real? boolean
 ---@return lunode.sim.world
-function M.new(options)
+function M.new(options, is_real)
   check(options)
+  local listeners = events.new()
   local self = setmetatable({
     now = 0.0,
     seed = math.tointeger(options.seed or 1),
     epoch = options.epoch or 1.7e9,
-    errors = options.errors or "raise",
-    budget = options.budget or 2,
     options = options,
-    agenda = agendas.new(),
+    errors = options.errors or "raise",
+    calm_seeds = 7,
+    is_real = is_real,
     nodes = {},
-    by_name = {}, -- nodes
+    by_name = {},
     by_address = {},
     streams = {},
-    crash_listeners = { invariants.note_end },
-    load_listeners = { sim_errors.watch_shutdown, output.connect_logger },
-    current = nil,
-    watch = nil,
-    calls = 0,
-    steps = 0,
-    drives = 0,
-    failure = nil, -- what `run` has to raise
-    failures = {}, -- all of them: {node, t, text}
-    schedule = {}, -- of the swarm
-    last_id = 0, -- in the schedule
-    checks = {}, -- run after each event: see lunode.sim.properties
-    idle_checks = {}, -- those of them that also run when only time has passed
-    final_checks = {}, -- run once at the end of a test: see lunode.sim.properties
-    processes = {}, -- of histories, as a set of names
-    reached = {}, -- the conditions of `sometimes`, by name
-    spec_checks = 0,
-    ended_states = {},
-    watched_clients = {},
-    exercised = {},
-    warnings = {},
-    oversights = {},
-    at_sites = {}, -- see lunode.sim.checks.oversights
-    is_in_spec = false, -- a callback of the spec runs
-    unchecked_histories = {}, -- a warning for each
-    calm_seeds = 7,
-    planned_at = nil, -- when explore or swarm was last called
-    counts = { faults = 0, calls = 0, returns = 0, succeeded = 0, checks = 0 },
-    traffic = {},
-    fault_log = {},
-    timed_out_at = nil, -- when run_until last gave up
-    violation = nil, -- a lunode.sim.violation: where a history's check has failed
     log = traces.new(options.trace or 20000),
-    net = nil,
-    replicas = options.compare ~= false and replicas.new() or nil,
+    agenda = agendas.new(),
+    steps = 0,
     running = false,
+    is_in_spec = false,
+    is_observed = false,
+    schedule = {},
+    plans = plans.new(),
+    conditions = {},
+    traffic = {},
+    faults = {},
+    fault_log = {},
+    effects = effects.new(),
+    counts = { faults = 0, calls = 0, returns = 0, succeeded = 0, checks = 0 },
+    listeners = listeners,
+    final_checks = listeners.last,
+    checks = {},
+    warnings = warnings.new(),
+    verdicts = verdicts.new(),
+    failures = {},
   }, metatable)
-  self.final_checks[1] = function() return self.replicas and self.replicas:finish() end -- a spec may drop them
+  checks.attach(self)
+  patches.connect_loggers(self)
+  patches.watch_drivers(self, nodes.note_driver)
   faults.prepare(self)
   if futures.base_of(options.keep) then
     futures.record(self)
   end
   self.net = require("lunode.sim.net").new(self)
   return self
+end
+
+-- ---------------------------------------------------------------- events
+
+---@param event string  one of lunode.sim.events
+---@param listener function
+function methods:on(event, listener)
+  table.insert(self.listeners[event] or error("world:on: there is no event " .. event, 2), listener)
+end
+
+---@param event string
+---@param listener function
+function methods:off(event, listener)
+  local listeners = self.listeners[event]
+  table.remove(listeners, assert(collections.index_of(listeners, listener)))
+end
+
+---@param event string
+---@param ... any
+function methods:emit(event, ...)
+  local listeners = self.listeners[event]
+  for i = 1, #listeners do
+    listeners[i](...)
+  end
 end
 
 -- ---------------------------------------------------------------- for the parts of the world
@@ -198,7 +205,7 @@ function methods:at(time, fn, a, b)
   end
   local event = { fn = fn, a = a, b = b, cancelled = false }
   if self.is_in_spec or not self.running then
-    oversights.track(self, event)
+    self:emit("at", event, not debug.getinfo(1, "t").istailcall and debug.getinfo(2, "Sl"))
   end
   self.agenda:add(event, time)
   return event
@@ -233,36 +240,56 @@ end
 ---What every end of a node's life reaches: fn(node, how), "exit", "kill" or "crash".
 ---@param fn fun(node: lunode.sim.node, how: string)
 function methods:on_crash(fn)
-  self.crash_listeners[#self.crash_listeners + 1] = fn
+  self:on("end", fn)
 end
 
 ---Calls `fn` whenever a node has loaded a module, so that a spec can observe or adjust it. If `fn` returns a value, the
 ---node gets that instead. Modules written in C are shared with the spec: replace them, and do not change them.
 ---@param fn fun(node: lunode.sim.node, name: string, module: any): any
 function methods:on_load(fn)
-  self.load_listeners[#self.load_listeners + 1] = fn
+  self:on("load", fn)
 end
 
 ---@param thread thread  that a node has created
 ---@return thread
 function methods:add_thread(thread)
-  if self.on_thread then
-    self.on_thread(thread)
-  end
+  self:emit("thread", thread)
   return thread
 end
 
-function methods:tell_crash(node, how)
-  for _, fn in ipairs(self.crash_listeners) do
-    fn(node, how)
-  end
+---@param node lunode.sim.node?  whose code runs from now on
+function methods:enter(node)
+  self.current = node
 end
 
-function methods:take_failure(node, text, raise)
-  local failure = { node = node.name, t = self.now, text = text }
+---@param is_observed boolean
+function methods:set_observed(is_observed)
+  self.is_observed = is_observed
+end
+
+---Calls a function of the spec from an event.
+---@param fn function
+---@param ... any
+function methods:call_spec(fn, ...)
+  self.is_in_spec = true
+  local _ <close> = setmetatable({}, { __close = function() self.is_in_spec = false end })
+  fn(...)
+end
+
+---@param node { name: string }
+---@param verdict lunode.sim.verdict
+---@param must_raise boolean?  the run ends with it after the current event
+function methods:take_failure(node, verdict, must_raise)
+  local failure = { node = node.name, t = self.now, text = verdict.text }
   self.failures[#self.failures + 1] = failure
-  if raise and not self.failure then
-    self.failure = failure
+  self.verdicts:add_failure(verdict, failure, must_raise)
+end
+
+---Raises the failure of a node that no run has raised yet, if there is one.
+function methods:raise_pending()
+  local failure = self.verdicts:take_pending()
+  if failure then
+    error(("node %s, virtual time %.6f s: %s"):format(failure.node, failure.t, failure.text), 0)
   end
 end
 
@@ -375,17 +402,12 @@ end
 
 -- ---------------------------------------------------------------- running
 
-local function raise(self)
-  local failure = self.failure
-  self.failure = nil
-  error(("node %s, virtual time %.6f s: %s"):format(failure.node, failure.t, failure.text), 0)
-end
-
-local WATCH = 128 -- events
+local TICK = 128 -- events
+local BUDGET = 2 -- CPU seconds
 local GAP, MARGIN = 1, 0.1 -- seconds; the margin is for an event that is just in time
 
 local function spin(self, limit, predicate)
-  local agenda, watch, checks = self.agenda, self.watch, self.checks
+  local agenda, on_step, outcome = self.agenda, self.listeners.step, self.verdicts
   while true do
     local entry, at = agenda:take(limit)
     if not entry then
@@ -394,17 +416,17 @@ local function spin(self, limit, predicate)
     if not entry.cancelled then
       if at > self.now + GAP then
         self.now = at - MARGIN
-        properties.run_checks(self.idle_checks)
+        events.run(self.listeners.idle)
       end
       self.now, self.steps, self.event = at, self.steps + 1, entry
       entry.fn(entry.a, entry.b)
-      if checks[1] and not self.failure then
-        properties.run_checks(checks)
+      if on_step[1] and not outcome.pending then
+        events.run(on_step)
       end
-      if self.failure then
-        raise(self)
-      elseif watch and self.steps % WATCH == 0 then
-        watch()
+      if outcome.pending then
+        self:raise_pending()
+      elseif self.steps % TICK == 0 then
+        self:emit "tick"
       end
       if predicate then
         local value = predicate()
@@ -424,9 +446,10 @@ function methods:drive(limit, predicate)
   if self.running then
     error("the world is already running: this call comes from one of its nodes or events", 3)
   end
-  self.running, self.drives = true, self.drives + 1
+  self.running = true
+  self:emit "run"
   local restore = spec_globals.lend(self)
-  watchdog.start(self.budget)
+  watchdog.start(self.options.budget or BUDGET)
   local ok, value = pcall(spin, self, limit, predicate)
   watchdog.stop()
   restore()
@@ -437,7 +460,7 @@ function methods:drive(limit, predicate)
   if not value and limit < math.huge and limit > self.now then
     self.now = limit
     self.agenda:advance(limit)
-    properties.run_checks(self.idle_checks)
+    events.run(self.listeners.idle)
   end
   return value
 end
@@ -462,10 +485,10 @@ function methods:run_until(predicate, limit)
   end
   local seconds = limit or 60
   local value = predicate() or self:drive(self.now + seconds, predicate)
-  oversights.check_wait(self, predicate, limit, not not value)
+  self:emit("wait", predicate, limit, not not value, debug.getinfo(2, "Sl"))
   if not value then
-    self.timed_out_at = self.now
-    return nil, ("not within %g virtual seconds"):format(seconds)
+    local text = ("not within %g virtual seconds"):format(seconds)
+    return nil, self.verdicts:add { kind = "timeout", text = text, at = self.now }
   end
   return value
 end
@@ -486,7 +509,7 @@ end
 ---end of a test to find leaks.
 ---@param seconds? number  virtual seconds (default 30)
 function methods:check_idle(seconds)
-  self.spec_checks = self.spec_checks + 1
+  self:emit("expectation", "check_idle")
   local function find()
     for _, node in ipairs(self.nodes) do
       local active = node:active()

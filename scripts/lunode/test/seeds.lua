@@ -11,6 +11,7 @@
 local blame = require "lunode.blame"
 local body = require "lunode.test.body"
 local channel = require "lunode.test.channel"
+local checks = require "lunode.sim.checks"
 local cleanup = require "lunode.test.cleanup"
 local clients = require "lunode.sim.checks.clients"
 local code = require "lunode.sim.code"
@@ -18,19 +19,21 @@ local collections = require "lunode.collections"
 local decide = require "lunode.sim.history.decide"
 local diff = require "lunode.test.diff"
 local directed = require "lunode.test.seeds.directed"
-local effects = require "lunode.sim.effects"
 local endpoints = require "lunode.sim.endpoints"
-local errors = require "lunode.sim.lua.errors"
+local events = require "lunode.sim.events"
 local explain = require "lunode.test.explain"
+local fault_check = require "lunode.sim.checks.faults"
 local fields = require "lunode.sim.fields"
 local futures = require "lunode.sim.explore.futures"
 local harness = require "lunode.test.harness"
 local loop = require "lunode.loop"
-local msgpack = require "lunode.msgpack"
+local omissions = require "lunode.sim.checks.omissions"
 local options_of_run = require "lunode.test.options"
+local patches = require "lunode.sim.patches"
 local plain = require "lunode.sim.explore.plain"
 local properties = require "lunode.sim.properties"
 local simplify = require "lunode.test.seeds.simplify"
+local spec_globals = require "lunode.sim.lua.spec_globals"
 local stream_kinds = require "lunode.sim.kinds.stream"
 local stream_run = require "lunode.sim.net.stream_run"
 local streams = require "lunode.test.seeds.streams"
@@ -39,6 +42,7 @@ local tallies = require "lunode.test.seeds.tally"
 local text_file = require "lunode.text_file"
 local tmp = require "lunode.test.tmp"
 local tracebacks = require "lunode.traceback"
+local warnings = require "lunode.sim.warnings"
 
 local M = {}
 
@@ -47,7 +51,30 @@ local PLAIN_FROM, SECOND_PLAIN_FROM = 3, 10 -- seeds of a test with one plain ru
 local STREAM_INTERVAL = 11 -- seeds of a search for each with stream runs; a prime, so that all jobs get some
 local PROMPT_RECORDS = 20000 -- of a run with --repl, whatever the test's own option says
 local MAX_RECORDS = 1000000 -- of a run with --trace, and of the run that shows an early violation
-local ONLY_FOR_SPECS = ", where `lunode run` does not search; if the real node has it in LUA_PATH, set that here too"
+
+local CAUGHT = warnings.declare {
+  scope = "one seed", severity = "strict", text = "the assertion at %s failed, and its error was caught",
+  manual = "In a node or a coroutine.",
+}
+local ONLY_FOR_SPECS = warnings.declare {
+  scope = "one seed", severity = "strict",
+  text = "a script found the module '%s' in %s, where `lunode run` does not search; if the real node has it in "
+    .. "LUA_PATH, set that here too",
+  manual = "See [modules in specs](project.md#in-specs).",
+}
+local UNDECIDED = warnings.declare {
+  scope = "one seed", severity = "advisory",
+  text = "check accepted an undecided history; raise its limits, and replay it with --seed %d --keep %s",
+  manual = "In a future.",
+}
+local NO_FUTURES = warnings.declare {
+  scope = "one seed", severity = "advisory", names_run = true,
+  text = "futures were turned off, because seed %d passes only with its own schedule: %s",
+}
+local IGNORED = warnings.declare {
+  scope = "one seed", severity = "advisory", names_run = true,
+  text = "the failure of a plain run was ignored, because the test may rely on its seeds: %s; see %s",
+}
 
 ---The options of `sim_it` and `real_it`.
 ---@class lunode.test.sim_options
@@ -90,6 +117,8 @@ end
 ---@field is_violation boolean?  it has failed in a way that no schedule excuses
 ---@field err any        what the body raised; nil: it passed
 ---@field text string?   that in words, with its place
+---@field causes table<lunode.sim.failure_kind, lunode.sim.verdict>  what the world has found, if `text` is about it
+---@field identity string?  the part of `text` that is the same under other faults, apart from names and values
 
 local function is_pending(err)
   local meta = debug.getmetatable(err)
@@ -110,20 +139,12 @@ local function in_words(err)
   return tracebacks.advise(text) .. "\nstack traceback:\n" .. body.traceback()
 end
 
--- A task that nothing can wake is garbage, but the report of a hang must show it.
-local function keep_tasks(_, name, module)
-  if name == "lunode.task.scheduler" then
-    setmetatable(module.live, nil)
-  end
-end
-
 local function simulated_world(options, self)
   local world = require("lunode.sim").new(options)
-  world:on_load(keep_tasks)
-  clients.attach(world)
+  patches.keep_tasks(world)
   if self.options.streams ~= false then
-    world.endpoints = endpoints.observe(world, self.fn, self.options.streams == true)
-    stream_run.attach(world, world.endpoints)
+    world.net.endpoints = endpoints.observe(world, self.fn, self.options.streams == true)
+    stream_run.attach(world, world.net.endpoints)
   end
   return world
 end
@@ -134,24 +155,13 @@ local function prepare()
   harness.run_hooks "before_each"
 end
 
--- A test that leaves out one of these steps would pass whatever its nodes do.
-local function check_finished(self, world)
-  if world.is_unchecked then
-    error("the test has not checked its workload; call workload:check(), or give the option check = false", 0)
-  elseif world.calm_at and world.steps == 0 then
-    error("world:explore only plans faults, and the world has not run; call world:run(seconds) after it", 0)
-  end
-  properties.finish(world, blame.definition(self.fn))
-  clients.judge(world)
-end
-
 -- A spec may catch a failed assertion on purpose, so this only warns. In the test's own coroutine, that is the rule.
 local function watch_assertions(world)
   local thread = coroutine.running()
   function harness.on_assertion()
     if world.current or coroutine.running() ~= thread then
       local place = body.place()
-      world.warnings[place] = ("the assertion at %s failed, and its error was caught"):format(place)
+      world.warnings:add(CAUGHT, place, place)
     end
   end
 end
@@ -174,34 +184,29 @@ end
 local function report_assertions(world, is_body)
   local luassert = require "luassert"
   observe_calls(luassert.state(), world and function(...)
-    if is_body then
-      effects.note_assertion(world)
-    end
-    clients.note_assertion(world, ...)
+    world:emit("assertion", is_body and "body" or "hook", ...)
   end)
   observe_calls(luassert, world and function()
     if clients.is_of_spec(debug.getinfo(3, "S").source) then
-      world.has_awaited = world.has_awaited or not world.running_invariant
-      clients.note_assertion(world)
+      world:emit("assertion", "call")
     end
   end)
-  code.on_assert = world and function(...) clients.note_assertion(world, ...) end
+  code.on_assert = world and function(...) world:emit("assertion", "node", ...) end
 end
 
 local function watch_modules(world)
   function text_file.on_spec_module(name, path)
-    world.warnings[ONLY_FOR_SPECS] = ("a script found the module '%s' in %s%s"):format(name, path, ONLY_FOR_SPECS)
+    world.warnings:add(ONLY_FOR_SPECS, ", module", name, path) -- the subject sorts first, as it may explain others
   end
 end
 
 -- What a run has covered, as an event for lunode.test.tally.
 local function summary(result, kind, name, cpu)
   local world, done, counts = result.world, result.world.counts, decide.counts
-  local effective, during_faults = effects.count(world)
+  local effective, during_faults = fault_check.count(world)
   return {
-    kind = kind, name = name, cpu = cpu, reached = msgpack.map(world.reached),
-    exercised = msgpack.map(world.exercised), oversights = msgpack.map(world.oversights), failed = result.failed,
-    seed = result.seed, warnings = not result.failed and msgpack.map(world.warnings) or nil,
+    kind = kind, name = name, cpu = cpu, seed = result.seed, failed = result.failed, is_complete = true,
+    warnings = world.warnings:list(result.failed and "no seed" or nil), -- a failure makes the others doubtful
     counts = {
       histories = counts.histories, undecided = counts.undecided, empty = counts.empty,
       violated = result.failed and 0 or counts.violated, faults = done.faults, effective = effective,
@@ -211,19 +216,21 @@ local function summary(result, kind, name, cpu)
 end
 
 local function check_seed(self, result)
-  check_finished(self, result.world)
-  if result.world.net.stream_run then -- the seeds show whether the test checks enough
+  result.world:emit("finish", blame.definition(self.fn))
+  if result.world.net.stream_run or not strictness.is_strict(self) then -- the seeds show whether it checks enough
     return
   end
   local tally = tallies.new()
   tally:add("", summary(result, "seed", "", 0))
-  strictness.check(self, tally:warnings("", "", true))
+  strictness.check(self, tally:warnings("", "", true), function(warning)
+    return warning.is_undecided and decide.undecided_passes
+  end)
 end
 
 -- An error of a node, a violated history or invariant, or a workload whose calls do not succeed.
 local function is_violation(result)
-  return decide.counts.violated > 0 or result.world.failures[1] ~= nil or result.text:find '" is violated at ' ~= nil
-    or result.text:find "^[^\n]* does not succeed within " ~= nil
+  local causes = result.causes
+  return decide.counts.violated > 0 or (result.world.failures[1] or causes.invariant or causes.progress) ~= nil
 end
 
 ---@return lunode.test.attempt
@@ -234,18 +241,19 @@ local function attempt(self, seed, keep, records, attach)
   options.seed, options.keep = seed, keep
   collections.merge(decide.counts, { histories = 0, undecided = 0, violated = 0, empty = 0 })
   options.trace = records or options_of_run.trace and MAX_RECORDS or options.trace
-  local world = self.new_world and self.new_world(options) or simulated_world(options, self)
-  local result = { seed = seed, keep = keep, world = world, late = false }
+  local world = self.new_world and self.new_world(options, self) or simulated_world(options, self)
+  local result = { seed = seed, keep = keep, world = world, late = false, causes = {} }
+  checks.attach(world, self)
   watch_assertions(result.world)
   watch_modules(result.world)
   if attach then
     attach(result.world)
   end
-  function result.world.watch()
+  world:on("tick", function()
     result.late = true -- unless it returns
     body.check()
     result.late = false
-  end
+  end)
   local function try(fn, ...)
     return xpcall(fn, function(err)
       if not result.text then
@@ -255,15 +263,15 @@ local function attempt(self, seed, keep, records, attach)
   end
   -- The resets of a future leave more outcomes unknown than the test's own seeds do, which is no bug of its nodes.
   decide.undecided_passes = futures.base_of(keep) ~= nil or world.net.stream_run ~= nil
-  decide.unchecked_histories = result.world.unchecked_histories
+  decide.unchecked_histories = result.world.checks.histories.unchecked
   -- busted has run before_each for the first attempt. after_each belongs to the attempt, because it may assert.
   local ok = not self.is_used or try(prepare)
   self.is_used = true
   report_assertions(result.world, true)
   ok = ok and try(self.fn, result.world)
   report_assertions(result.world, false)
-  local has_not_run = result.world.calm_at and result.world.steps == 0 -- check_finished has the better message
-  ok = ok and (has_not_run or try(properties.run_checks, result.world.final_checks))
+  local has_not_run = omissions.has_only_planned(world) -- that check has the better message
+  ok = ok and (has_not_run or try(events.run, world.listeners.last))
   ok = try(harness.run_hooks, "after_each") and ok
   report_assertions(nil)
   ok = ok and try(check_seed, self, result)
@@ -274,6 +282,7 @@ local function attempt(self, seed, keep, records, attach)
   elseif is_pending(result.err) then
     error(result.err, 0)
   end
+  result.causes, result.identity = world.verdicts:quoted_in(result.text)
   result.failed, result.is_violation = true, is_violation(result)
   return result
 end
@@ -285,7 +294,7 @@ local function is_same(failure, again)
   return again.failed
     and (
       again.world:trace_hash() == failure.world:trace_hash()
-      or failure.text:find("within one event", 1, true) and again.text:find("within one event", 1, true)
+      or failure.causes.budget and again.causes.budget
     )
 end
 
@@ -325,13 +334,14 @@ end
 local function judge(self, failure, name)
   local again = attempt(self, failure.seed, failure.keep)
   if not is_same(failure, again) then
+    local reason = spec_globals.why_unrepeatable(failure.world)
     require("busted").fail(
       ("%s\nseed %d: %s when it was run again: the test is not deterministic, "
         .. "because it depends on something outside its world%s"):format(
         failure.text,
         failure.seed,
         again.failed and "something else happened" or "the test passed",
-        failure.world.unrepeatable and ": " .. failure.world.unrepeatable or ""
+        reason and ": " .. reason or ""
       ),
       0
     )
@@ -405,7 +415,7 @@ end
 
 -- An event for a run that adds nothing to what the seeds have covered.
 local function uncounted(name, cpu)
-  return { kind = "future", name = name, cpu = os.clock() - cpu, reached = {}, exercised = {}, counts = {} }
+  return { kind = "future", name = name, cpu = os.clock() - cpu, warnings = {}, counts = {} }
 end
 
 -- Runs a seed or one of its futures, and returns its world if it passes.
@@ -414,15 +424,13 @@ local function run_once(self, name, seed, future)
   local result = attempt(self, seed, future or options_of_run.keep, nil, self.choose_futures and futures.record)
   if future and result.failed and needs_schedule(self, result) then
     local event = uncounted(name, cpu)
-    event.warning = ("futures were turned off, because seed %d passes only with its own schedule: %s"):format(seed,
-      result.text:match "^[^\n]*")
+    event.warnings[1] = warnings.make(NO_FUTURES, "futures", seed, result.text:match "^[^\n]*")
     self.choose_futures = nil
     return channel.emit(event)
   end
   local world = result.world
   if counts.undecided > 0 and futures.base_of(result.keep) then
-    world.warnings.undecided = ("check accepted an undecided history; raise its limits, and replay it with "
-      .. "--seed %d --keep %s"):format(seed, table.concat(result.keep or {}, ","))
+    world.warnings:add(UNDECIDED, "undecided", seed, table.concat(result.keep or {}, ","))
   end
   conclude(self, name, result, summary(result, future and "future" or "seed", name, os.clock() - cpu))
   show(result, name)
@@ -444,8 +452,9 @@ local function is_ignored(self, failure)
     return not failure.is_violation
   end
   local node = world:get(err.node)
-  local is_explored = world.exploration and world.exploration.targets[node]
-  return not is_explored or (node.options.errors or world.errors) == "record" or errors.is_assertion(err.text)
+  local is_explored = world.plans.exploration and world.plans.exploration.targets[node]
+  local is_recorded = (node.options.errors or world.errors) == "record"
+  return not is_explored or is_recorded or world.verdicts:kind_of(err) == "assertion"
 end
 
 -- The process of the plain runs leaves out the file's other tests, and a test may need what they have prepared.
@@ -460,10 +469,10 @@ local function run_plain(self, name, seed, keep)
   local event = uncounted(name, cpu)
   event.is_plain, event.seed = true, seed
   if not result.failed then
-    event.warnings = msgpack.map(result.world.warnings)
+    event.warnings = result.world.warnings:list "one seed"
   elseif is_ignored(self, result) or needs_other_tests(self, seed) then
-    event.warning = ("the failure of a plain run was ignored, because the test may rely on its seeds: %s; see %s")
-      :format(result.text:match "^[^\n]*", explain.replay_command(result, name))
+    event.warnings[1] = warnings.make(IGNORED, "plain_runs", result.text:match "^[^\n]*",
+      explain.replay_command(result, name))
     self.has_plain_runs, result.failed = false, false
   end
   event.failed = result.failed
@@ -488,8 +497,8 @@ local function run_streams(self, name, seed)
       body.extend() -- a run that was late must not end the test
       local event = uncounted(name, cpu)
       event.is_stream, event.seed, event.failed = true, seed, fails_test
-      if finding and not fails_test then -- one warning for each way of failing
-        event.warnings = { [simplify.signature(finding)] = streams.warning(finding, name) }
+      if finding and not fails_test then
+        event.warnings[1] = streams.warning(finding, name)
       end
       conclude(self, name, fails_test and finding or {}, event)
     end
@@ -498,7 +507,7 @@ end
 
 local function search_seed(self, name, seed)
   local world = run_once(self, name, seed)
-  for _, keep in ipairs(world.exploration and plain.of_search(self.index) or {}) do
+  for _, keep in ipairs(world.plans.exploration and plain.of_search(self.index) or {}) do
     if self.has_plain_runs and has_time() then
       run_plain(self, name, seed, keep)
     end
@@ -543,11 +552,14 @@ local function run_all(self, name)
     self.index = index
     local world = run_once(self, name, seed_at(index))
     if index == 0 then -- the seed of the plain runs
-      self.features.explore = world.exploration and true
+      self.features.explore = world.plans.exploration and true
     end
   end
   if not (run.seed or run.keep) then -- a replay need not reach everything, and a directed test only its steps
-    strictness.check(self, self.tally:warnings("", name), (self.options.world or {}).keep and "no event matched")
+    local is_directed = (self.options.world or {}).keep ~= nil
+    strictness.check(self, self.tally:warnings("", name), function(warning)
+      return is_directed and not warning.is_step
+    end)
   end
   if self.options.streams and allows_other_runs(self) then -- in this process, so that the busted command has them too
     run_streams(self, name, seed_at(0))
@@ -557,7 +569,7 @@ local function run_all(self, name)
     channel.emit { kind = "plain", name = name, features = self.features }
   end
   for _, warning in ipairs(channel.is_open() and {} or self.tally:warnings("", name)) do -- under the busted command
-    io.stderr:write(("\nwarning: %s: %s\n"):format(name, warning))
+    io.stderr:write(("\nwarning: %s: %s\n"):format(name, warning.text))
   end
 end
 

@@ -15,7 +15,7 @@ local metatable = { __index = methods }
 
 function M.new()
   local world = sim.new { seed = options_of_run.seed }
-  world.watch = body.check
+  world:on("tick", body.check)
   return setmetatable({ sim = world, spec = nil }, metatable)
 end
 

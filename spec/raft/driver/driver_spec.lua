@@ -352,7 +352,7 @@ describe("a snapshot", function()
       assert(cluster.state[leader].node:make_snapshot())
       world:run(2)
     end
-    world.buggify = {
+    world.conditions.buggify = {
       value = function(_, default) return default end,
       branch = function(name) return name == "raft snapshot waits for room" and not slow.restored end,
     }

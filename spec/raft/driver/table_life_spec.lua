@@ -1,5 +1,6 @@
 -- A table machine through edits, joins, large states and mistakes, in the simulator.
 local sim = require "lunode.sim"
+local sim_kit = require "spec.sim.kit"
 local tmp = require "lunode.test.tmp"
 
 -- A command is Lua code.
@@ -141,8 +142,8 @@ describe("a snapshot", function()
     world:run(4)
     propose ""
     propose "state.job = setmetatable({}, {})"
-    world.replicas:finish()
-    assert.matches("has a metatable", world.warnings.snapshot)
+    world.checks.replicas:finish()
+    assert.matches("has a metatable", sim_kit.warnings(world).snapshot)
   end)
 
   it("or a reload that takes a third of the election timeout is reported once", function()

@@ -1,5 +1,5 @@
 -- Generated states of a table machine: their snapshots are exact, and their digests agree with a comparison of fields.
-local difference = require "lunode.sim.checks.difference"
+local difference = require "lunode.sim.report.difference"
 local equality = require "lunode.equality"
 local hash = require "lunode.hash"
 local msgpack = require "lunode.msgpack"

@@ -1,6 +1,7 @@
 -- The spec of the guide finds each wrong machine of machines_kit.lua, and accepts the right ones.
 local kit = require "spec.sim.checks.machines_kit"
 local sim = require "lunode.sim"
+local sim_kit = require "spec.sim.kit"
 local sorted = require "lunode.sorted"
 
 local function explore(world, path)
@@ -14,7 +15,7 @@ for _, name in ipairs(sorted.keys(kit.WRONG)) do
     local path, reports = kit.script(kit.WRONG[name]), {}
     for seed = 1, 20 do
       local world = sim.new { seed = seed }
-      local report = select(2, pcall(explore, world, path)) or select(2, next(world.warnings))
+      local report = select(2, pcall(explore, world, path)) or select(2, next(sim_kit.warnings(world)))
       if report and report:find(kit.WRONG[name][1]) then
         return
       end

@@ -2,6 +2,7 @@
 local kit = require "spec.sim.checks.machines_kit"
 local lunode = require "spec.support.lunode"
 local sim = require "lunode.sim"
+local sim_kit = require "spec.sim.kit"
 local tmp = require "lunode.test.tmp"
 
 local function run(parts, options)
@@ -78,7 +79,7 @@ describe("a custom node's machine", function()
       }, { id = id }))
       world:run(0.3)
     end
-    assert.same({}, world.warnings)
+    assert.same({}, sim_kit.warnings(world))
   end)
 
   it("is still compared when it is large", function()

@@ -11,12 +11,12 @@ local function warnings(fn)
   end
   world:run(0.1)
   fn(world)
-  require("lunode.sim.effects").judge(world)
-  for warning, is_true in pairs(world.oversights) do
-    list[#list + 1] = is_true and warning or nil
+  world:emit("finish", "here")
+  for _, warning in ipairs(world.warnings:list "every seed") do
+    list[#list + 1] = warning.applies and warning.text or nil
   end
-  for _, warning in pairs(world.warnings) do
-    list[#list + 1] = "in this seed, " .. warning
+  for _, warning in ipairs(world.warnings:list "one seed") do
+    list[#list + 1] = "in this seed, " .. warning.text
   end
   return table.concat(list, "\n")
 end

@@ -251,7 +251,7 @@ describe("marks", function()
       ["local _ = false and require('lunode.service')"] = 0, ["local _ = string . dump"] = 0,
     } do
       local world, count = sim.new(), 0
-      world.marks = { reached = {}, listener = function() count = count + 1 end }
+      world.plans.marks = { reached = {}, listener = function() count = count + 1 end }
       world:node("a", tmp.write(tmp.dir() .. "/a.lua", line .. "\nif true then print() end"))
       world:run(1)
       assert.equal(expected, count, line)
@@ -261,7 +261,7 @@ describe("marks", function()
   it("leave strings, comments, labels and line numbers alone", function()
     local world, lines = sim.new(), {}
     futures.record(world)
-    function world.marks.listener(mark)
+    function world.plans.marks.listener(mark)
       lines[#lines + 1] = mark.text:match "%d+$"
     end
     local node = world:node("a", tmp.write(tmp.dir() .. "/a.lua", [==[

@@ -3,6 +3,7 @@
 local decoded = require "lunode.sim.report.decoded"
 local kit = require "spec.test.kit"
 local msgpack = require "lunode.msgpack"
+local sim_kit = require "spec.sim.kit"
 local tmp = require "lunode.test.tmp"
 
 it("a message's kind does not depend on its values", function()
@@ -102,7 +103,7 @@ it("a calm seed deposes a leader from which the followers pull, and its successo
     end)
     world:explore { duration = 4, kinds = { "latency" } }
     world:run(3)
-    if world.strategy == "depose" then
+    if world.plans.exploration.strategy == "depose" then
       local schedule = require("lunode.sim.swarm").format(world.schedule)
       assert.matches("after b leads: messages from b to .*after c takes over", schedule)
       deposed = deposed + 1
@@ -124,7 +125,7 @@ describe("one datagram", function()
     world:run(4.2)
     world:crash "a"
     world:run(1)
-    return table.concat(list), next(world.exercised)
+    return table.concat(list), next(sim_kit.goals(world))
   end
 
   it("is dropped, or held beyond its sender's life, while the others arrive", function()
@@ -152,7 +153,7 @@ describe("one datagram", function()
         end
       end)
       world:explore { duration = 3, kinds = { "latency", "kill" } }
-      world:run(world.exploration.is_calm and 3 or 0)
+      world:run(world.plans.exploration.is_calm and 3 or 0)
     end
     assert.is_true(stale > 2)
   end)

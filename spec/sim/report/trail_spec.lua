@@ -3,6 +3,7 @@
 local histories = require "lunode.sim.history"
 local msgpack = require "lunode.msgpack"
 local sim = require "lunode.sim"
+local sim_kit = require "spec.sim.kit"
 local tmp = require "lunode.test.tmp"
 local trail = require "lunode.sim.report.trail"
 
@@ -245,7 +246,7 @@ describe("a workload", function()
     world:run(0.5)
     workload:check()
     local warning = "no transaction that writes %s succeeded, so that class is untested"
-    assert.is_false(world.exercised[warning:format "several keys"])
-    assert.is_true(world.exercised[warning:format "one key and reads another"])
+    assert.is_false(sim_kit.goals(world)[warning:format "several keys"])
+    assert.is_true(sim_kit.goals(world)[warning:format "one key and reads another"])
   end)
 end)

@@ -3,6 +3,7 @@
 local kit = require "spec.test.kit"
 local lunode = require "spec.support.lunode"
 local sim = require "lunode.sim"
+local sim_kit = require "spec.sim.kit"
 local tmp = require "lunode.test.tmp"
 
 -- The registers are in the spec, so only `guard` decides whether a call works.
@@ -29,7 +30,7 @@ describe("a workload", function()
       world:fault(fault)
     end
     workload:check()
-    return world.warnings.writes
+    return sim_kit.warnings(world).writes
   end
 
   it("warns of a key or a member that no longer accepts writes", function()
@@ -66,7 +67,7 @@ describe("a workload", function()
     local workload, world, cluster = started(function(world, id) return world.now > 2 and id == "n3" end)
     assert(cluster:reload(nil, { members = { "n1", "n2" } }))
     workload:check()
-    assert.is_nil(world.warnings.writes)
+    assert.is_nil(sim_kit.warnings(world).writes)
   end)
 
   it("requires progress only while a majority is connected", function()
@@ -131,7 +132,7 @@ describe("a workload", function()
     end)
     workload:check()
     world:run(60)
-    assert.is_nil(world.unchecked_histories[workload.history])
+    assert.is_nil(world.checks.histories.unchecked[workload.history])
   end)
 
   it("ends its clients when it is stopped and needs no check", function()
@@ -219,7 +220,7 @@ describe("world:explore", function()
       for seed = 1, 20 do
         local world = explored(seed, { also = { kind } })
         world:run(10)
-        count = count + (world.exercised["the requested fault " .. kind .. " did not fire"] and 1 or 0)
+        count = count + (sim_kit.goals(world)["the requested fault " .. kind .. " did not fire"] and 1 or 0)
       end
       assert.is_true(count >= 9 and count <= 15, kind .. count)
     end

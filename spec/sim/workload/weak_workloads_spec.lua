@@ -1,6 +1,7 @@
 -- The workloads for weaker guarantees: each anomaly has a wrong node, and the statistics have known values.
 local history = require "lunode.sim.history"
 local sim = require "lunode.sim"
+local sim_kit = require "spec.sim.kit"
 local tmp = require "lunode.test.tmp"
 
 local NODE = "spec/sim/workload/weak_node.lua"
@@ -184,8 +185,8 @@ it("the report of a lost write opens at that write", function()
   local workload, world = start("broadcast", 2, { bug = "drops" }, { rate = 20 })
   world:run(1)
   assert.error_matches(function() workload:check() end, "lost write")
-  assert.equal("broadcast", world.violation.op.name)
-  assert.is_true(world.violation.at < 3 and world.violation.witness.t > 60)
+  assert.equal("broadcast", world.verdicts:violation().op.name)
+  assert.is_true(world.verdicts:violation().at < 3 and world.verdicts:violation().witness.t > 60)
 end)
 
 describe("a totally available node", function()
@@ -264,7 +265,8 @@ describe("the option available", function()
 
   it("excuses a member that its clients cannot reach, and warns that nothing was tested", function()
     local world = check("", { available = true, rate = 5 }, { isolate = "n1" })
-    assert.is_false(world.exercised["no call reached a member during a partition, which `available` is meant to test"])
+    local untested = "no call reached a member during a partition, which `available` is meant to test"
+    assert.is_false(sim_kit.goals(world)[untested])
   end)
 end)
 

@@ -72,13 +72,17 @@ describe("shrinking", function()
 
   it("takes a divergence for the same failure, whatever the values are and whether a member has restored", function()
     local fails_alike = require("lunode.test.seeds.simplify").fails_alike
-    local function failure(text)
-      return { failed = true, text = "x_spec.lua:3: node n1, virtual time 6.3 s: " .. text }
+    local function failure(text, method)
+      local world = require("lunode.sim").new()
+      local replicas = world.checks.replicas
+      replicas[method or "fail_diverged"](replicas, world:node "n1", text)
+      local _, err = pcall(world.raise_pending, world)
+      return { failed = true, identity = select(2, world.verdicts:quoted_in("x_spec.lua:3: " .. err)) }
     end
-    local DIVERGED = "members have diverged at entry 5: the state at .note is %q on n1, but was %q on n2"
+    local DIVERGED = " at entry 5: the state at .note is %q on n1, but was %q on n2"
     local restored = failure(DIVERGED:format("ann", "bob") .. "; n1 has restored its state after entry 1")
     assert.is_true(fails_alike(failure(DIVERGED:format("cleo", "ann")), restored))
-    assert.is_false(fails_alike(failure "restore fails on a snapshot at entry 5", restored))
+    assert.is_false(fails_alike(failure("restore fails on a snapshot at entry 5", "fail"), restored))
   end)
 
   it("says when it has run out of time", function()

@@ -110,8 +110,8 @@ local SPLITTING = {
 local function check_cost(run)
   local world, deployment = run.world, run.deployment
   local rng, key = world:stream "cost", "{cost}"
-  for _, name in ipairs(world.buggify and SPLITTING or {}) do
-    if world.buggify.value(name, false, true) then
+  for _, name in ipairs(world.conditions.buggify and SPLITTING or {}) do
+    if world.conditions.buggify.value(name, false, true) then
       return
     end
   end

@@ -258,7 +258,7 @@ local FAULTS = { "stop", "stall", "skew", "falsify", "rot", "lose_store", "resto
 
 ---@param world lunode.sim.world
 return function(world)
-  world.replicas = nil -- the simulator would report the wrong row itself
+  world.checks.replicas = nil -- the simulator would report the wrong row itself
   local rng, watch = world:stream "workload", health.watch(world)
   local kind = rng:pick { "kv", "service" }
   local cluster = kit.start(world, kind)

@@ -141,9 +141,9 @@ function M.new(timeline, place, condition, entered, keeps_last)
     end
     if holds then
       getmetatable(env).__index = source_lines.variables(thread, 0, globals)
-      timeline.world.is_observed = true
+      timeline.world:set_observed(true)
       local ok, value = pcall(holds)
-      timeline.world.is_observed = false
+      timeline.world:set_observed(false)
       if not (ok and value) then
         self.was_false, self.err = true, not ok and value or self.err
         return

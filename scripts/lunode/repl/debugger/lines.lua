@@ -4,9 +4,9 @@
 -- debug.sethook would change the run. The process's counter of lines shares that hook, and is also faster. It reports a
 -- line without its coroutine, so this module keeps all coroutines, and finds the one that is at that line.
 
-local collections = require "lunode.collections"
 local limit = require "lunode.limit"
 local line_counts = require "lunode.line_counts"
+local patches = require "lunode.sim.patches"
 local probe = require "lunode.probe"
 local source_lines = require "lunode.repl.source_lines"
 
@@ -124,19 +124,12 @@ function methods:attach(world, driver)
   local _, top_level = limit.call(MIN_INSTRUCTIONS, MIN_BYTES, coroutine.running) -- where services load
   self.world, self.driver, self.latest = world, driver, nil
   self.threads = setmetatable({ [driver] = true, [top_level] = true }, WEAK_KEYS)
-  function world.on_thread(thread)
+  world:on("thread", function(thread)
     self.threads[thread] = is_limited(thread) and world.current or true
-  end
-  world:on_load(function(node, name, module)
-    if name ~= "lunode.runner" then
-      return nil
-    end
-    return collections.merge(collections.merge({}, module), { new = function(...)
-      local runner = module.new(...)
-      local thread = thread_of(runner)
-      self.threads[thread], self.is_runner[thread] = node, true
-      return runner
-    end })
+  end)
+  patches.watch_runners(world, function(node, runner)
+    local thread = thread_of(runner)
+    self.threads[thread], self.is_runner[thread] = node, true
   end)
   self:renew()
 end
@@ -145,7 +138,7 @@ end
 ---@param fn fun(file: string, line: integer)
 ---@return table
 function methods:follow_returns(fn)
-  local world, add_thread = self.world, self.world.on_thread
+  local world = self.world
   local hook = source_lines.hook(function(file, line)
     if world.current then
       fn(file, line)
@@ -158,13 +151,13 @@ function methods:follow_returns(fn)
       end
     end
   end
-  function world.on_thread(thread)
-    assert(add_thread)(thread)
+  local function on_thread()
     set_hooks(hook)
   end
+  world:on("thread", on_thread)
   set_hooks(hook)
   return setmetatable({}, { __close = function()
-    world.on_thread = add_thread
+    world:off("thread", on_thread)
     set_hooks(nil)
   end })
 end

@@ -11,7 +11,7 @@ local task = require "lunode.task"
 
 local M = {}
 
-local MAX_FRAMES = 12 -- between the body of a test and the world
+local MAX_FRAMES = 14 -- between the body of a test and the world
 local BETWEEN_YIELDS = 2000 -- events; Ctrl-C arrives through the loop
 
 ---Creates a world, passes it to `attach` and runs it. Returns the text of its failure, if it has one.
@@ -100,17 +100,15 @@ end
 local function attach(self, world, thread)
   self.world, self.test_variables = world, {}
   self.records = self.records and world.log:subscribe()
-  table.insert(world.checks, 1, function()
+  world:on("step", function()
     pause(self, thread)
   end)
   self.lines:attach(world, thread)
-  local drive = world.drive
-  function world.drive(...) -- at the end of the run, the test's stack is gone
+  world:on("run", function() -- at the end of the run, the test's stack is gone
     for level = coroutine.running() == thread and MAX_FRAMES or 0, 2, -1 do
       collections.merge(self.test_variables, (source_lines.variables(thread, level, {})))
     end
-    return drive(...)
-  end
+  end)
 end
 
 local function rewind(self)

@@ -12,7 +12,6 @@ local INPUTS = fields.set "accept close deliver refused resume signal"
 local MAX_RECORDS = 8
 
 ---@class lunode.sim.breach
----@field text string  the beginning of the error
 ---@field explanation string?  a section of the report
 ---@field reason any  what the property has returned with its verdict, or its error
 ---@field marker lunode.sim.marker?
@@ -22,7 +21,7 @@ local MAX_RECORDS = 8
 ---@field private world table
 ---@field private held_at number?
 ---@field private steps integer
----@field private drives integer
+---@field private has_body_run boolean  since then
 ---@field private count integer  of the trace's records
 ---@field private turns table<lunode.sim.node, integer>  of the nodes' loops
 ---@field private counts table<lunode.sim.node, integer>  of the records at the end of each node's last turn
@@ -33,9 +32,14 @@ local metatable = { __index = methods, __name = "lunode.sim.breach.watch" }
 ---@param world table
 ---@return lunode.sim.breach.watch
 function M.watch(world)
-  return setmetatable({
-    world = world, held_at = nil, steps = 0, drives = 0, count = 0, turns = {}, counts = {}, first = world.log.count,
+  local self = setmetatable({
+    world = world, held_at = nil, steps = 0, has_body_run = false, count = 0, turns = {}, counts = {},
+    first = world.log.count,
   }, metatable)
+  world:on("run", function()
+    self.has_body_run = true
+  end)
+  return self
 end
 
 -- The node whose loop the latest event has run, if any.
@@ -47,7 +51,7 @@ end
 
 function methods:note_holding()
   local world = self.world
-  self.held_at, self.steps, self.drives, self.count = world.now, world.steps, world.drives, world.log.count
+  self.held_at, self.steps, self.has_body_run, self.count = world.now, world.steps, false, world.log.count
   local node = running_node(world)
   if node and self.turns[node] ~= node.loop.turns then -- a turn that waits for the disk has not ended
     self.turns[node], self.counts[node] = node.loop.turns, self.count
@@ -91,26 +95,25 @@ function methods:latest_event()
   return description .. (earlier[1] and "; its last input was" or ""), { earlier[#earlier] }, false
 end
 
----@param text string  the beginning of the error
 ---@param reason any
 ---@return lunode.sim.breach?  nil on real processes, whose events the test does not see
-function methods:explain(text, reason)
+function methods:explain(reason)
   local world = self.world
   if world.is_real then
     return nil
   elseif not self.held_at then
-    return { text = text, reason = reason, explanation = "it was already false at its first check" }
+    return { reason = reason, explanation = "it was already false at its first check" }
   elseif world.steps == self.steps then
     local explanation = "no event made it false: it held at %.6f s, and only the test's body has run or time has passed"
-    return { text = text, reason = reason, explanation = explanation:format(self.held_at) }
+    return { reason = reason, explanation = explanation:format(self.held_at) }
   end
   local description, records, is_event = self:latest_event()
-  local is_certain = world.drives == self.drives
+  local is_certain = not self.has_body_run
   local lines = traces.lines(records, math.max(1, #records - MAX_RECORDS + 1), #records)
   local subject = is_certain and SUBJECT or SUBJECT .. ", unless the test's body did"
   table.insert(lines, 1, ("%s:%s"):format(subject, description))
   local marker = is_event and is_certain and records[1] and { record = records[#records], subject = SUBJECT } or nil
-  return { text = text, reason = reason, explanation = table.concat(lines, "\n"), marker = marker }
+  return { reason = reason, explanation = table.concat(lines, "\n"), marker = marker }
 end
 
 return M

@@ -1,7 +1,14 @@
 -- Warns of a class of operations that never succeeds. A store that refuses every transaction on two keys has a
 -- serializable history, and its test has shown nothing about such transactions.
 
+local warnings = require "lunode.sim.warnings"
+
 local M = {}
+
+local UNTESTED = warnings.declare {
+  scope = "no seed", severity = "strict", text = "no %s succeeded, so that class is untested",
+  manual = "A class is an operation such as `commit`, or a sort of transaction.",
+}
 
 local ATTEMPTS = 5 -- fewer failures in a seed may be chance
 
@@ -26,7 +33,7 @@ end
 ---@param world lunode.sim.world
 ---@param operations lunode.sim.history.operation[]
 ---@param write string?  of a workload: the operation that writes. `workload:check` has errors for it, and for reads
-function M.check(world, operations, write)
+local function check(world, operations, write)
   local attempts, has_succeeded = {}, {}
   for _, op in ipairs(operations) do
     local is_reported = write and (op.name == write or op.name == "read")
@@ -41,10 +48,16 @@ function M.check(world, operations, write)
   end
   for class, count in pairs(attempts) do -- into another table
     if has_succeeded[class] or count >= ATTEMPTS then
-      local warning = ("no %s succeeded, so that class is untested"):format(class)
-      world.exercised[warning] = world.exercised[warning] or has_succeeded[class]
+      world.warnings:note(UNTESTED, not has_succeeded[class], class)
     end
   end
+end
+
+---@param world lunode.sim.world
+function M.attach(world)
+  world:on("checked", function(history)
+    check(world, history.operations, history.write)
+  end)
 end
 
 return M

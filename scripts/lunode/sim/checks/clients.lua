@@ -3,8 +3,9 @@
 
 local decide = require "lunode.sim.history.decide"
 local fields = require "lunode.sim.fields"
-local oversights = require "lunode.sim.checks.oversights"
 local own_files = require "lunode.own_files"
+local patches = require "lunode.sim.patches"
+local warnings = require "lunode.sim.warnings"
 
 local M = {}
 
@@ -12,8 +13,16 @@ local M = {}
 local NO_ANSWER = fields.set "ECONNREFUSED ENOMETHOD ENOTFOUND ETIMEDOUT EUNAVAILABLE"
 -- A lost connection is no answer, nor a sign of a wrong call: faults cause it, and a server may close on purpose.
 local LOST = fields.set "ECONNRESET EHOSTDOWN ENOTCONN EPIPE"
-local UNANSWERED = "no call of the client at %s was answered" .. oversights.PEDANTIC
-local WAITING = "the test ended while the client at %s was still waiting, and no check had run" .. oversights.PEDANTIC
+
+local UNANSWERED = warnings.declare {
+  scope = "no seed", severity = "pedantic", text = "no call of the client at %s was answered",
+  manual = "See [below](#clients-that-test-nothing).",
+}
+local WAITING = warnings.declare {
+  scope = "every seed", severity = "pedantic",
+  text = "the test ended while the client at %s was still waiting, and no check had run",
+  manual = "See [below](#clients-that-test-nothing).",
+}
 
 ---What the calls of a client have come to.
 ---@class lunode.test.client
@@ -26,6 +35,13 @@ local WAITING = "the test ended while the client at %s was still waiting, and no
 ---@field has_answer boolean?
 ---@field has_listened boolean?
 ---@field is_noticed boolean?  the spec may have checked its failure
+
+---@class lunode.sim.checks.clients
+---@field world lunode.sim.world
+---@field by_node table<lunode.sim.node, lunode.test.client>
+---@field checks integer  the assertions and properties of the spec so far
+---@field has_invariant boolean?
+---@field has_awaited boolean?  the test's body has required that something happens
 
 local has_helper_checked = false
 
@@ -72,62 +88,34 @@ local function is_disturbed(world)
   return false
 end
 
-local function client_of(node)
-  local clients = node.world.watched_clients
-  clients[node] = clients[node] or { calls = {} }
-  return clients[node]
+local function client_of(self, node)
+  self.by_node[node] = self.by_node[node] or { calls = {} }
+  return self.by_node[node]
 end
 
-local function watch_calls(node, calls)
-  local client, new, complete = client_of(node), calls.new, calls.complete
-  function calls.new(name, ...)
-    local call = new(name, ...)
-    client.calls[call] = not name:find "^%$/" or nil -- lunode's own, such as pings
-    return call
-  end
-  function calls.complete(call, result, err, now)
-    if client.calls[call] and not call.done and not (err and LOST[err.code]) then
-      if not (err and NO_ANSWER[err.code]) then
-        client.has_answer = true
-      elseif err.code == "ENOMETHOD" or not is_disturbed(node.world) then
-        client.has_failed = true
-      end
+local function note_result(self, node, call, err)
+  local client = client_of(self, node)
+  if client.calls[call] and not call.done and not (err and LOST[err.code]) then
+    if not (err and NO_ANSWER[err.code]) then
+      client.has_answer = true
+    elseif err.code == "ENOMETHOD" or not is_disturbed(self.world) then
+      client.has_failed = true
     end
-    client.calls[call] = nil
-    return complete(call, result, err, now)
   end
+  client.calls[call] = nil
 end
 
-local function watch_peers(node, peers)
-  local new = peers.new
-  function peers.new(...)
-    client_of(node).has_peer = true
-    return new(...)
+local function note_dial(self, node, is_connected)
+  if not runs_spec(node) then
+    return
   end
-end
-
----Starts to watch the clients of a simulated world.
----@param world lunode.sim.world
-function M.attach(world)
-  world:on_load(function(node, name, module)
-    if name == "lunode.rpc.calls" and runs_spec(node) then
-      watch_calls(node, module)
-    elseif name == "lunode.rpc.peer" and runs_spec(node) then
-      watch_peers(node, module)
-    end
-  end)
-  function world.net.on_dial(node, is_connected)
-    if not runs_spec(node) then
-      return
-    end
-    local client = client_of(node)
-    client.has_tried = true
-    client.has_listened = client.has_listened or is_server(node) ~= nil
-    if is_connected then
-      client.has_connected = true
-    elseif not (client.has_dialed or is_disturbed(world)) then
-      client.has_dialed = true
-    end
+  local client = client_of(self, node)
+  client.has_tried = true
+  client.has_listened = client.has_listened or is_server(node) ~= nil
+  if is_connected then
+    client.has_connected = true
+  elseif not (client.has_dialed or is_disturbed(self.world)) then
+    client.has_dialed = true
   end
 end
 
@@ -141,19 +129,22 @@ local function are_empty(...)
   return true
 end
 
----An assertion of the spec runs. After a call has failed, it may be about that failure, unless it only compares
----zeros or empty tables.
----@param world lunode.sim.world
----@param ... any  its arguments
-function M.note_assertion(world, ...)
-  if world.running_invariant then
-    world.running_invariant.has_asserted = true
+-- After a call has failed, an assertion may be about that failure, unless it only compares zeros or empty tables.
+local function note_assertion(self, source, ...)
+  if self.world.checks.invariant.running then
     return
   end
-  world.spec_checks = world.spec_checks + 1
-  for _, client in pairs(are_empty(...) and {} or world.watched_clients) do
+  self.checks = self.checks + 1
+  self.has_awaited = self.has_awaited or source == "call"
+  for _, client in pairs(are_empty(...) and {} or self.by_node) do
     client.is_noticed = client.has_failed or client.has_dialed and not client.has_connected
   end
+end
+
+local function note_expectation(self, what)
+  self.checks = self.checks + 1
+  self.has_invariant = self.has_invariant or what == "always"
+  self.has_awaited = self.has_awaited or what == "eventually" or what == "sometimes"
 end
 
 -- ---------------------------------------------------------------- waiting
@@ -176,13 +167,13 @@ function M.has_waiting_task(tasks, source)
   return false
 end
 
-local function is_waiting(world, node)
-  if world.is_real then
+local function is_waiting(self, node)
+  if self.world.is_real then
     return node:is_waiting()
   elseif is_server(node) then
     return false
   end
-  for call in pairs(client_of(node).calls) do
+  for call in pairs(client_of(self, node).calls) do
     if not call.done then
       return true
     end
@@ -194,30 +185,47 @@ end
 ---@param world lunode.sim.world
 ---@return boolean  whether an assertion, a property or the check of a history has run
 function M.has_checked(world)
-  return world.spec_checks > 0 or has_helper_checked or decide.counts.histories > 0
+  return world.checks.clients.checks > 0 or has_helper_checked or decide.counts.histories > 0
 end
 
 -- An invariant also passes if its client has a peer and never calls it, as when its task was not spawned.
-local function should_have_answer(world, client)
-  return client.has_dialed or client.has_connected or world.has_invariant and client.has_peer and not client.has_tried
+local function should_have_answer(self, client)
+  return client.has_dialed or client.has_connected or self.has_invariant and client.has_peer and not client.has_tried
 end
 
----Adds the warnings about the clients of a test that has ended.
----@param world lunode.sim.world
-function M.judge(world)
+local function judge(self)
+  local world = self.world
   for _, node in ipairs(world.nodes) do
-    if runs_spec(node) and node.state == "up" and not M.has_checked(world) and is_waiting(world, node) then
-      world.oversights[WAITING:format(place_of(node))] = true
+    if runs_spec(node) and node.state == "up" and not M.has_checked(world) and is_waiting(self, node) then
+      world.warnings:note(WAITING, true, place_of(node))
     end
-    local client = world.watched_clients[node]
-    if client and should_have_answer(world, client) and not (client.has_listened or is_server(node)) then
-      local warning = UNANSWERED:format(place_of(node))
+    local client = self.by_node[node]
+    if client and should_have_answer(self, client) and not (client.has_listened or is_server(node)) then
       local is_answered = client.has_answer or client.has_connected and not client.has_failed
-      local may_await_failure = (world.has_awaited or has_helper_checked) and not world.has_invariant
-      local is_excused = client.is_noticed or may_await_failure or false
-      world.exercised[warning] = world.exercised[warning] or is_answered or is_excused
+      local may_await_failure = (self.has_awaited or has_helper_checked) and not self.has_invariant
+      world.warnings:note(UNANSWERED, not (is_answered or client.is_noticed or may_await_failure), place_of(node))
     end
   end
+end
+
+---@param world lunode.sim.world
+---@return lunode.sim.checks.clients
+function M.attach_to_test(world)
+  local self = { world = world, by_node = {}, checks = 0 }
+  patches.watch_rpc_clients(world, {
+    is_watched = runs_spec,
+    on_peer = function(node) client_of(self, node).has_peer = true end,
+    on_call = function(node, call, method)
+      client_of(self, node).calls[call] = not method:find "^%$/" or nil -- lunode's own, such as pings
+    end,
+    on_result = function(...) note_result(self, ...) end,
+  })
+  world:on("dial", function(...) note_dial(self, ...) end)
+  world:on("assertion", function(...) note_assertion(self, ...) end)
+  world:on("expectation", function(what) note_expectation(self, what) end)
+  world:on("skip", function() self.checks = self.checks - 1 end)
+  world:on("finish", function() judge(self) end)
+  return self
 end
 
 return M

@@ -4,7 +4,7 @@
 -- member restores each and takes a new snapshot. If those differ too, the states do. Otherwise `restore` ignores the
 -- difference: it is a header if members had it from the beginning, and else a part of the state that `restore` loses.
 
-local difference = require "lunode.sim.checks.difference"
+local difference = require "lunode.sim.report.difference"
 local errors = require "lunode.sim.lua.errors"
 
 local M = {}

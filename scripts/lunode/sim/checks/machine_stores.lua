@@ -1,6 +1,6 @@
 -- The checks of machines.lua for a machine whose state is a store.
 
-local difference = require "lunode.sim.checks.difference"
+local difference = require "lunode.sim.report.difference"
 local mirrors = require "lunode.sim.checks.mirror"
 local sorted = require "lunode.sorted"
 

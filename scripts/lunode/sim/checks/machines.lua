@@ -2,14 +2,22 @@
 -- after a restart or a restore, and the state must not change between entries. Each member has its own order of `pairs`
 -- in `apply`. machine_snapshots.lua and machine_stores.lua read and compare the two kinds of state.
 
-local difference = require "lunode.sim.checks.difference"
+local difference = require "lunode.sim.report.difference"
 local errors = require "lunode.sim.lua.errors"
 local hash = require "lunode.hash"
 local msgpack = require "lunode.msgpack"
 local snapshots = require "lunode.sim.checks.machine_snapshots"
 local stores = require "lunode.sim.checks.machine_stores"
+local warnings = require "lunode.sim.warnings"
 
 local M = {}
+
+local HIDDEN_STATE = warnings.declare {
+  scope = "one seed", severity = "strict", text = "apply may depend on data outside its state: at entry %d, %s",
+}
+local SNAPSHOT_FAILS = warnings.declare {
+  scope = "one seed", severity = "strict", text = "snapshot fails at entry %d: %s",
+}
 
 local CHOSEN = 0.2 -- the share of a follower's entries that `explore` disturbs in each way
 local MAX_COPIES = 20 -- in one life, because `restore` and `attach` may read a large state
@@ -37,6 +45,7 @@ local JUMP = 3600 -- seconds; as much as the fault "clock_jump"
 
 ---@class lunode.sim.machine_check
 ---@field node lunode.sim.node
+---@field replicas lunode.sim.replicas
 ---@field machine lunode.raft.machine  of the code that runs
 ---@field traits lunode.sim.machine_traits
 ---@field restored integer?
@@ -61,7 +70,7 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.machine_check" }
 
 function methods:fail(...)
-  self.node.world.replicas:fail(self.node, string.format(...))
+  self.replicas:fail(self.node, string.format(...))
 end
 
 ---@param entry lunode.raft.applied_entry
@@ -88,8 +97,8 @@ end
 ---@param own lunode.sim.applied
 ---@param first lunode.sim.applied
 function methods:fail_diverged(entry, found, subject, own, first)
-  self:fail("members have diverged %s entry %d: %s", self.stride > 1 and "at or before" or "at", entry.index,
-    describe(found, subject, own, first))
+  self.replicas:fail_diverged(self.node, (" %s entry %d: %s"):format(self.stride > 1 and "at or before" or "at",
+    entry.index, describe(found, subject, own, first)))
 end
 
 -- ---------------------------------------------------------------- results
@@ -101,7 +110,7 @@ local function compare_results(self, entry, own, first)
     or own.second ~= first.second then
     return
   end
-  local traits, warnings = self.traits, self.node.world.warnings
+  local traits, list = self.traits, self.node.world.warnings
   local is_local = not (traits.local_results and (own.restored or first.restored))
   traits.local_results = traits.local_results or {}
   if own.result == first.result or difference.is_permutation(own.result, first.result) then
@@ -110,10 +119,12 @@ local function compare_results(self, entry, own, first)
   for _, found in ipairs(difference.of_values((msgpack.decode(own.result)), (msgpack.decode(first.result)))) do
     local subject = "result" .. found.path
     if is_local then
-      traits.local_results[found.path], warnings[subject] = true, nil
+      traits.local_results[found.path] = true
+      list:remove(HIDDEN_STATE, subject)
     elseif not traits.local_results[found.path] then
-      warnings[subject] = warnings[subject] or ("apply may depend on data outside its state: at entry %d, %s")
-        :format(entry.index, describe(found, "its result", own, first))
+      if not list:has(HIDDEN_STATE, subject) then
+        list:add(HIDDEN_STATE, subject, entry.index, describe(found, "its result", own, first))
+      end
       return
     end
   end
@@ -134,7 +145,7 @@ local function run(self, check, entry, ...)
   if not ok and self.step == "restore" then
     self:fail("restore fails on a snapshot at entry %d: %s", entry.index, err)
   elseif not ok then
-    self.node.world.warnings.snapshot = ("snapshot fails at entry %d: %s"):format(entry.index, err)
+    self.node.world.warnings:add(SNAPSHOT_FAILS, "snapshot", entry.index, err)
   end
   self.is_broken = not ok
   return ok
@@ -154,7 +165,7 @@ local function follow_code(self, entry)
   note_gap(self, entry.index)
   if machine ~= self.machine then
     self.text, self.restored = nil, self.machine and entry.index - 1 or self.restored
-    local all, snapshot = self.node.world.replicas.traits, select(2, pcall(string.dump, machine.snapshot, true))
+    local all, snapshot = self.replicas.traits, select(2, pcall(string.dump, machine.snapshot, true))
     local key = hash.of(0, options.cluster, code or snapshot, options.format)
     all[key] = all[key] or { ignored = {} }
     self.machine, self.traits, self.is_broken = machine, all[key], false
@@ -164,7 +175,7 @@ end
 -- Whether a follower is disturbed at this entry. A leader's `apply` often has effects that a spec waits for.
 local function is_chosen(self, entry, purpose)
   local world, applier = self.node.world, self.applier
-  if world.now >= (world.calm_at or 0) or applier.applies_on then
+  if world.now >= world.plans.calm_at or applier.applies_on then
     return false
   elseif applier.requests.placed[entry.index] or applier.control.core.role == "leader" then
     return false
@@ -174,7 +185,7 @@ end
 
 -- A follower sometimes gets another member's state in place of applying an entry, as it would after a lag.
 local function try_copy(self, checks, entry, first)
-  if not (self.node.world.buggify and first and self.copies < MAX_COPIES and checks.can_copy(self, first)
+  if not (self.node.world.conditions.buggify and first and self.copies < MAX_COPIES and checks.can_copy(self, first)
     and is_chosen(self, entry, "copies") and run(self, checks.copy, entry, first)) then
     return false
   end
@@ -210,7 +221,7 @@ local function apply(self, entry)
   elseif self.machine.decode_table then
     key = "table"
   end
-  local record = node.world.replicas:record(hash.of(entry.index, entry.term, entry.seed, entry.clock))
+  local record = self.replicas:record(hash.of(entry.index, entry.term, entry.seed, entry.clock))
   if not applier.applies_on then
     run(self, checks.before, entry)
   end
@@ -263,10 +274,13 @@ end
 
 ---@param node lunode.sim.node
 ---@param applier any  a lunode.raft.applier, which calls `apply` and `was_applied` of the result
+---@param replicas lunode.sim.replicas
 ---@return lunode.sim.machine_check
-function M.new(node, applier)
-  local self = { node = node, applier = applier, applied = 0, clock = 0, stride = 1, copies = 0, loop = node.loop }
-  node.world.replicas.machines[node.name .. " " .. applier.options.dir] = self
+function M.new(node, applier, replicas)
+  local self = {
+    node = node, applier = applier, replicas = replicas, applied = 0, clock = 0, stride = 1, copies = 0,
+    loop = node.loop,
+  }
   function self.apply(entry)
     return apply(self, entry)
   end

@@ -1,12 +1,10 @@
 -- Warnings about steps of a spec that had no effect, which its assertions cannot see: a call of `world:at` that never
--- ran, and a `run_until` whose timeout nobody looked at. Each names its line in the spec. lunode.sim.effects has
--- those about faults.
---
--- Chance may leave a step without effect, so the runner warns only if `world.oversights` has it in every seed.
+-- ran, and a `run_until` whose timeout nobody looked at. Each names its line in the spec.
 
 local own_files = require "lunode.own_files"
 local text_file = require "lunode.text_file"
 local tokens = require "lunode.options.tokens"
+local warnings = require "lunode.sim.warnings"
 
 local M = {}
 
@@ -16,10 +14,23 @@ local BEFORE_VALUE = require("lunode.sim.fields").set "and elseif if in not or r
 local FAULTS = require("lunode.sim.fields").set
   "crash drift_clock explore fault hold jump_clock kill partition pause reload restart swarm"
 
--- The end of the warning about a call that may be a watchdog, which is meant never to run. It fails no strict test.
-M.WATCHDOG = "; cancel it if it is a watchdog"
--- The end of a warning about a likely mistake, which a correct spec can get too. It fails only a pedantic test.
-M.PEDANTIC = " (pedantic)"
+local LATE_FAULT = warnings.declare {
+  scope = "every seed", severity = "strict", text = "the test ended before the time of the world:at at %s",
+  manual = "Not after `world:cancel`.",
+}
+local LATE_CALL = warnings.declare {
+  scope = "every seed", severity = "advisory",
+  text = "the test ended before the time of the world:at at %s; cancel it if it is a watchdog",
+  manual = "Its function is no method of the world, and calls none that injects a fault.",
+}
+local TIMED_OUT = warnings.declare {
+  scope = "one seed", severity = "strict", text = "the run_until at %s timed out, and the test ignored it",
+  manual = "The spec drops the result, and its next assertion names no variable of the predicate.",
+}
+local REACHED_LIMIT = warnings.declare {
+  scope = "every seed", severity = "strict", text = "the run_until at %s timed out, and the test ignored it",
+  manual = "If it has a limit.",
+}
 
 local function is_library(info)
   return info.what == "C" or own_files.path(info.source) ~= nil
@@ -63,43 +74,30 @@ local function injects_fault(fn)
   return is_fault_at[place]
 end
 
----Calls a function of the spec from an event.
----@param world lunode.sim.world
----@param fn function
----@param ... any
-function M.call(world, fn, ...)
-  world.is_in_spec = true
-  local _ <close> = setmetatable({}, { __close = function() world.is_in_spec = false end })
-  fn(...)
-end
-
----Tracks an event if the spec has scheduled it. A line of the test's body counts if all of its calls run. A callback
----may schedule itself again and again, so there one call is enough. REQUIRES: called by `world:at`.
----@param world lunode.sim.world
----@param event table
-function M.track(world, event)
-  local fn, caller = event.fn, debug.getinfo(3, "Sl")
-  if debug.getinfo(2, "t").istailcall and type(fn) == "function" then -- the caller is gone
+-- Tracks an event if the spec has scheduled it. A line of the test's body counts if all of its calls run. A callback
+-- may schedule itself again and again, so there one call is enough.
+local function track(world, sites, event, caller)
+  local fn = event.fn
+  if caller == false and type(fn) == "function" then -- a tail call
     caller = debug.getinfo(fn, "S")
     caller.currentline = caller.linedefined
   end
   if world.current or not caller or is_library(caller) then
     return
   end
-  local warning = ("the test ended before the time of the world:at at %s"):format(place_of(caller))
-    .. (injects_fault(fn) and "" or M.WATCHDOG)
-  local site = world.at_sites[warning] or { pending = 0 }
+  local by_place, place = sites[injects_fault(fn) and LATE_FAULT or LATE_CALL], place_of(caller)
+  local site = by_place[place] or { pending = 0, is_late = true }
   local step = world.running and 0 or 1
-  world.at_sites[warning], site.pending = site, site.pending + step
+  by_place[place], site.pending = site, site.pending + step
+  site.is_late = site.is_late or step > 0
   function event.settle()
     site.pending, step = site.pending - step, 0
-    world.oversights[warning] = site.pending > 0
+    site.is_late = site.pending > 0
   end
   function event.fn(a, b)
     event.settle()
-    M.call(world, fn, a, b)
+    world:call_spec(fn, a, b)
   end
-  world.oversights[warning] = step > 0 or world.oversights[warning] ~= false
 end
 
 -- ---------------------------------------------------------------- run_until
@@ -139,13 +137,8 @@ end
 
 local verdicts = {} -- of is_unnoticed, by place
 
----REQUIRES: called by `world:run_until`.
----@param world lunode.sim.world
----@param predicate function
----@param limit number?  a spec that gives none does not expect a timeout in any seed
----@param has_held boolean
-function M.check_wait(world, predicate, limit, has_held)
-  local caller = debug.getinfo(3, "Sl")
+-- A spec that gives no limit does not expect a timeout in any seed.
+local function check_wait(world, predicate, limit, has_held, caller)
   if not caller or is_library(caller) then
     return
   end
@@ -153,12 +146,25 @@ function M.check_wait(world, predicate, limit, has_held)
   if verdicts[place] == nil then
     verdicts[place] = is_unnoticed(caller, predicate)
   end
-  local warning = ("the run_until at %s timed out, and the test ignored it"):format(place)
   if verdicts[place] and limit then
-    world.oversights[warning] = world.oversights[warning] ~= false and not has_held
+    world.warnings:note(REACHED_LIMIT, not has_held, place)
   elseif verdicts[place] and not has_held then
-    world.warnings[warning] = warning
+    world.warnings:add(TIMED_OUT, nil, place)
   end
+end
+
+---@param world lunode.sim.world
+function M.attach(world)
+  local sites = { [LATE_FAULT] = {}, [LATE_CALL] = {} } -- by warning and place
+  world:on("at", function(...) track(world, sites, ...) end)
+  world:on("wait", function(...) check_wait(world, ...) end)
+  world:on("finish", function()
+    for declaration, by_place in pairs(sites) do -- in any order
+      for place, site in pairs(by_place) do
+        world.warnings:note(declaration, site.is_late, place)
+      end
+    end
+  end)
 end
 
 return M

@@ -5,6 +5,11 @@ local hash = require "lunode.hash"
 
 local M = {}
 
+---The conditions of a world that the nodes' modules read.
+---@class lunode.sim.conditions
+---@field buggify? table  draws the values and the branches of lunode.buggify
+---@field has_unstable_sort? boolean
+
 ---@class lunode.sim.condition
 ---@field kind string
 ---@field text string
@@ -81,7 +86,7 @@ condition("split_writes", 0.3, "writes arrive in pieces", function(plan, rng)
 end)
 
 condition("pairs", 0.7, "each process has its own order of pairs", function(plan, rng)
-  plan.world.has_unstable_sort = true
+  plan.world.conditions.has_unstable_sort = true
   for _, node in ipairs(plan.nodes) do
     node.pairs_seed = rng:integer(0, math.maxinteger)
   end
@@ -100,7 +105,7 @@ condition("buggify", 0.8, "buggify", function(plan, rng, entry)
       reported[name] = true
     end
   end
-  world.buggify = {
+  world.conditions.buggify = {
     value = function(name, default, ...)
       local count = select("#", ...)
       if count == 0 or draw(name, "on") >= share then
@@ -151,15 +156,15 @@ function M.buggify_module(world)
   local module = {}
   function module.value(name, default, ...)
     check_name(name)
-    if world.buggify then
-      return world.buggify.value(name, default, ...)
+    if world.conditions.buggify then
+      return world.conditions.buggify.value(name, default, ...)
     end
     return default
   end
   return setmetatable(module, {
     __call = function(_, name)
       check_name(name)
-      return world.buggify ~= nil and world.buggify.branch(name)
+      return world.conditions.buggify ~= nil and world.conditions.buggify.branch(name)
     end,
   })
 end

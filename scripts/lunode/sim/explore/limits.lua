@@ -49,7 +49,8 @@ function M.add(plan)
     elseif id > END and id <= END + LARGEST then
       local at = M.time_of(plan, id - END)
       plan:enlist { id = id, at = at, kind = "limit", text = "explore ends early" }
-      plan.ends_early_at, world.calm_at = at, at
+      plan.ends_early_at = at
+      world.plans:end_early(at)
       world:at(at, end_faults, plan)
     end
   end

@@ -232,8 +232,8 @@ function M.add(plan)
   plan.from = plan.from + math.min(WARM_UP, (plan.to - plan.from) / 4) * rng:between(0.9, 1.1)
   if plan.from < plan.to then
     world:at(plan.from, function()
-      world.strategy = choose(plan, watch)
-      tactics[world.strategy](plan, rng, watch)
+      plan.strategy = choose(plan, watch)
+      tactics[plan.strategy](plan, rng, watch)
     end)
   end
   return function(...) watch:on_send(...) end

@@ -7,7 +7,7 @@ local M = {}
 -- For the test runner's report: the histories that this process has checked, and how many of them were undecided,
 -- violated, or empty: without a result that could have been wrong.
 M.counts = { histories = 0, undecided = 0, violated = 0, empty = 0 }
----@type table<table, string>?
+---@type table<table, lunode.sim.warning_declaration>?
 M.unchecked_histories = nil -- that of the running test's world, for histories without a world
 M.undecided_passes = false -- set by the runner during a future, so that the test's later checks still run
 

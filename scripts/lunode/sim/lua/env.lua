@@ -12,11 +12,19 @@ local order = require "lunode.sim.lua.order"
 local output = require "lunode.sim.lua.output"
 local simulated_io = require "lunode.sim.lua.io"
 local text_file = require "lunode.text_file"
+local warnings = require "lunode.sim.warnings"
 local watchdog = require "lunode.watchdog"
 
 local real_require = require -- while a world runs, the one in the globals leads to the nodes
 
 local M = {}
+
+local REFUSED_C_MODULE = warnings.declare {
+  scope = "one seed", severity = "strict",
+  text = "node %s was refused the C module '%s', which a real node loads; if it does no I/O, allow it with the node's "
+    .. "option pure",
+  manual = "Also if the script has caught the error, unless luassert has tried it.",
+}
 
 -- What to use instead.
 local REMEDIES = {
@@ -106,7 +114,7 @@ local function coroutine_library(world, orders)
     return orders:take(world:add_thread(coroutine.create(fn)))
   end
   library.resume, library.wrap, library.close = watchdog.resume, watchdog.wrap, watchdog.close
-  if world.on_thread then -- a debugger has to know these coroutines too
+  if world.listeners.thread[1] then -- a debugger has to know these coroutines too
     function library.wrap(fn)
       local wrapped = watchdog.wrap(fn)
       world:add_thread(select(2, debug.getupvalue(wrapped, 1)))
@@ -149,8 +157,7 @@ local function search(node, environment, library, name)
   local path, err = code.find(name, library.path)
   if not path and (code.is_native(name) or package.searchpath(name, library.cpath)) then
     if not is_loading_luassert() then -- the script may catch the error
-      node.world.warnings["C module " .. name] = ("node %s was refused the C module '%s', which a real node loads; "
-        .. "if it does no I/O, allow it with the node's option pure"):format(node.name, name)
+      node.world.warnings:add(REFUSED_C_MODULE, "C module " .. name, node.name, name)
     end
     error(("%s: module '%s' is written in C and could bypass the simulation; if it does no I/O, "
       .. "allow it with the node's option pure"):format(node:where(), name), 3)
@@ -194,7 +201,7 @@ local function add_require(node, environment, doors)
     elseif loaded[name] == nil then
       loaded[name] = true
     end
-    for _, listener in ipairs(node.world.load_listeners) do
+    for _, listener in ipairs(node.world.listeners.load) do
       loaded[name] = listener(node, name, loaded[name]) or loaded[name]
     end
     return loaded[name], ...

@@ -8,9 +8,6 @@ require "lunode.advice" -- now, because while a node runs it would get that node
 
 local M = {}
 
--- A part of the warning about such an exit. It fails no strict test, because a spec may provoke the exit on purpose.
-M.APPLY_RAISED = "exited because apply raised an error"
-
 local DEEPEST = 1000 -- levels that are searched: the search takes quadratic time
 
 ---What was raised, as text: objects may say for themselves what went wrong.
@@ -92,22 +89,16 @@ function M.is_mistake(err)
   return false
 end
 
----A listener for `world:on_load`. Production only logs the errors of `stop` and of the tasks that it waits for.
----@param node lunode.sim.node
----@param name string
----@param module any
-function M.watch_shutdown(node, name, module)
-  if name == "lunode.node.code.resources" then
-    local log = module.log_failure
-    function module.log_failure(text)
-      log(text)
-      node.world.warnings.shutdown = ("%s raised an error during a shutdown or reload: %s"):format(node.name,
-        text:match "^[^\n]*")
-      if M.is_mistake(text) or M.is_assertion(text) then
-        node:fail(text)
-      end
-    end
+---Classifies an error that a node reports. Lua gives its own errors nothing but their text.
+---@param text string
+---@return lunode.sim.failure_kind
+function M.kind_of(text)
+  if M.is_assertion(text) then
+    return "assertion"
+  elseif not M.is_mistake(text) then
+    return "error"
   end
+  return text:find "^[^\n:]*_spec%.lua:" and "spec_mistake" or "mistake"
 end
 
 local THIS = debug.getinfo(1, "S").source

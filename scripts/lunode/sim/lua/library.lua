@@ -3,11 +3,22 @@
 
 local collections = require "lunode.collections"
 local errors = require "lunode.sim.lua.errors"
-local oversights = require "lunode.sim.checks.oversights"
 local own_files = require "lunode.own_files"
 local random = require "lunode.sim.random"
+local warnings = require "lunode.sim.warnings"
 
 local M = {}
+
+local NEVER_REPEATS = warnings.declare {
+  scope = "one seed", severity = "strict",
+  text = "%s: %s does not follow from the seed, so a replay may differ; use %s",
+}
+local FLOAT_SEED = warnings.declare {
+  scope = "one seed", severity = "pedantic",
+  text = "%s: math.randomseed got a float after os.clock(); a real process refuses one with a fraction, so use "
+    .. "math.floor",
+  manual = "Only with a version of Lua that refuses it.",
+}
 
 -- While a world runs, those in the globals are replaced: see lunode.sim.lua.spec_globals.
 local real = { date = os.date, random = math.random, time = os.time }
@@ -18,7 +29,7 @@ local ACCEPTS_FLOAT_SEED = tostring(select(2, pcall(math.randomseed, 0.5, {} --[
 -- Comparing the members' states would miss a difference that is rare, or that depends on the time zone.
 local function check_caller(node, name, remedy)
   if node.applying == coroutine.running() then
-    node.world.replicas:fail(node, ("%s: %s in `apply` differs among the members; use %s"):format(
+    node.world.checks.replicas:fail(node, ("%s: %s in `apply` differs among the members; use %s"):format(
       own_files.script_position(1) or "?", name, remedy))
   end
 end
@@ -33,8 +44,7 @@ function M.determinism(node)
     end,
     never_repeats = function(name, remedy)
       check_caller(node, name, remedy)
-      node.world.warnings[name] = ("%s: %s does not follow from the seed, so a replay may differ; use %s"):format(
-        own_files.script_position(1) or node.name, name, remedy)
+      node.world.warnings:add(NEVER_REPEATS, name, own_files.script_position(1) or node.name, name, remedy)
     end,
   }
 end
@@ -118,9 +128,7 @@ function M.math(node)
     elseif ACCEPTS_FLOAT_SEED and tonumber(first) then
       first = math.floor(tonumber(first) --[[@as number]])
     elseif math.type(first) == "float" and node.clock_read_at == node.world.now then -- only here is that time whole
-      node.world.warnings.randomseed = ("%s: math.randomseed got a float after os.clock(); a real process refuses one "
-        .. "with a fraction, so use math.floor"):format(own_files.script_position(1) or node.name)
-        .. oversights.PEDANTIC
+      node.world.warnings:add(FLOAT_SEED, "randomseed", own_files.script_position(1) or node.name)
     end
     first = errors.check_integer(first, 1, "randomseed")
     second = second == nil and 0 or errors.check_integer(second, 2, "randomseed")

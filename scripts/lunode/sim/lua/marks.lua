@@ -72,7 +72,7 @@ local scripts = {} -- by chunk name and source; false if it does not compile or 
 ---@param globals table
 ---@return function?
 function M.load(world, source, name, globals)
-  local marks = world.marks
+  local marks = world.plans.marks
   if not marks then
     return nil
   end

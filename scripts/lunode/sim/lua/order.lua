@@ -327,7 +327,7 @@ local function table_library(world)
     if type(less) ~= "function" or type(list) ~= "table" or #list <= OWN_SORT or less(list[1], list[1]) then
       return table.sort(list, less)
     end
-    for i = 1, world.has_unstable_sort and #list // 2 or 0 do -- the merge sort is stable, and Lua's is not
+    for i = 1, world.conditions.has_unstable_sort and #list // 2 or 0 do -- the merge sort is stable, and Lua's is not
       list[i], list[#list + 1 - i] = list[#list + 1 - i], list[i]
     end
     merge_sort(list, less)

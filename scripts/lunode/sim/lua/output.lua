@@ -25,8 +25,8 @@ end
 
 local function take_line(node, kind, line)
   node.world:record { t = node.loop:time(), node = node.name, kind = kind, text = line }
-  if node.world.activity then
-    node.world.activity(node, "log", node.loop:time(), line)
+  if node.world.plans.activity then
+    node.world.plans.activity(node, "log", node.loop:time(), line)
   end
   local lines = node.lines[kind]
   lines[#lines + 1], node.last_output = line, line
@@ -62,16 +62,11 @@ function M.finish(node)
   end
 end
 
----For `world:on_load`: a node's lunode.logger writes to its standard error, as under `lunode run`.
 ---@param node lunode.sim.node
----@param name string
----@param module any
-function M.connect_logger(node, name, module)
-  if name == "lunode.logger" then
-    function module.sink(level, text)
-      take(node, "stderr", ("%s: %s\n"):format(level, text), true)
-    end
-  end
+---@param level string
+---@param text string  a message of its lunode.logger, which goes to its standard error, as under `lunode run`
+function M.log(node, level, text)
+  take(node, "stderr", ("%s: %s\n"):format(level, text), true)
 end
 
 local function write(node, kind, first, ...)

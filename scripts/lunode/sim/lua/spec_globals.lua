@@ -5,7 +5,7 @@
 --   math.random               draws the node's numbers, unless it has seeded Lua's own generator
 --
 -- The clock and the order of `pairs` stay Lua's own, because the test's body may call the same function and compare
--- the results. Their use is noted in `world.unrepeatable`, for the report of a failure.
+-- the results. Their use is noted for the report of a failure.
 
 local code = require "lunode.sim.code"
 local libraries = require "lunode.sim.lua.library"
@@ -17,16 +17,24 @@ local pairs, random, randomseed = pairs, math.random, math.randomseed
 local clock, date, time = os.clock, os.date, os.time
 
 local running ---@type lunode.sim.world?
+local first_calls = setmetatable({}, { __mode = "k" }) -- by world: see `why_unrepeatable`
+local is_seeded = setmetatable({}, { __mode = "k" }) -- by world: the spec gave `math.randomseed` a seed while it ran
 
 -- Notes a call of the function that calls this one, if it comes from a function of the spec that runs in a node.
 local function note(name)
-  if not (running and running.current) or running.unrepeatable then
+  if not (running and running.current) or first_calls[running] then
     return
   end
   local caller = debug.getinfo(3, "Sl")
   if caller and not (own_files.path(caller.source) or caller.source:find("/luassert/", 1, true)) then
-    running.unrepeatable = ("%s:%d calls %s"):format(caller.short_src, caller.currentline, name)
+    first_calls[running] = ("%s:%d calls %s"):format(caller.short_src, caller.currentline, name)
   end
+end
+
+---@param world lunode.sim.world
+---@return string?  the first call of the spec's within a node that may keep the seed from repeating
+function M.why_unrepeatable(world)
+  return first_calls[world]
 end
 
 local function refuse_in_apply(name)
@@ -36,14 +44,14 @@ local function refuse_in_apply(name)
 end
 
 local function lent_random(...)
-  local node = running and not running.is_seeded and running.current
+  local node = running and not is_seeded[running] and running.current
   return (node and node.lent_random or random)(...)
 end
 
 -- The test's body may give the same seed, and expect the same numbers.
 local function lent_randomseed(...)
   if running then
-    running.is_seeded = select("#", ...) > 0
+    is_seeded[running] = select("#", ...) > 0
   end
   return randomseed(...)
 end

@@ -147,8 +147,8 @@ local function arrive(link, datagram)
     table.insert(socket.queue, datagram)
     record(link, "deliver", datagram)
     local world = link.to.net.world
-    if world.activity then
-      world.activity(link.to.node, "receive", world.now, datagram.data)
+    if world.plans.activity then
+      world.plans.activity(link.to.node, "receive", world.now, datagram.data)
     end
     poll.notify(socket)
   end
@@ -181,8 +181,8 @@ local function launch(link, datagram, now)
   if world.traffic.on_send then
     world.traffic.on_send(link, datagram.data)
   end
-  if world.activity then
-    world.activity(link.from.node, "send", world.now, datagram.data, link.to.node)
+  if world.plans.activity then
+    world.plans.activity(link.from.node, "send", world.now, datagram.data, link.to.node)
   end
   if link:drops() then
     return record(link, "lost", datagram, "unreachable")

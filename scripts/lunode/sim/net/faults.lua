@@ -107,6 +107,7 @@ end
 ---@return lunode.sim.fault  with `stop`
 function methods:fault(options)
   local fault = begin(self, options, 2)
+  self.world:emit("fault", options, fault)
   return fault
 end
 

@@ -44,9 +44,7 @@ end
 -- ---------------------------------------------------------------- the answer to a SYN
 
 local function note_dial(socket, is_connected)
-  if socket.net.on_dial then
-    socket.net.on_dial(socket.host.node, is_connected)
-  end
+  socket.world:emit("dial", socket.host.node, is_connected)
 end
 
 local function on_answer(client_side, server_side)

@@ -60,7 +60,7 @@ end
 
 ---@return number time  from which the test expects a healthy network
 function methods:ends_at()
-  local plan = self.world.exploration
+  local plan = self.world.plans.exploration
   return plan and plan.to or math.huge
 end
 
@@ -74,7 +74,7 @@ end
 -- ---------------------------------------------------------------- for the network
 
 local function affects(self, socket)
-  local plan, peer = self.world.exploration, socket.peer
+  local plan, peer = self.world.plans.exploration, socket.peer
   if not peer or not (self.endpoints:of(socket) or self.endpoints:of(peer)) then
     return false
   elseif self.kind.disrupts and socket.host == peer.host then

@@ -112,8 +112,9 @@ end
 -- A fault that follows a sync comes either just before it is complete, or just after.
 local function report(self, what, ends)
   local world = self.node.world
-  if world.activity then
-    world.activity(self.node, what, what == "sync" and world:stream "disk activity":chance(0.6) and ends - 1e-6 or ends)
+  if world.plans.activity then
+    local is_before_end = what == "sync" and world:stream "disk activity":chance(0.6)
+    world.plans.activity(self.node, what, is_before_end and ends - 1e-6 or ends)
   end
 end
 

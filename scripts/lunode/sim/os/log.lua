@@ -18,7 +18,7 @@ function M.module(node, is_guarded)
 
   function module.open(dir, options, guard)
     local adapted = { memory = world:stream("log " .. node.name):pick(MEMORIES) }
-    adapted.segment_size = world.buggify and world.buggify.value("log segment", nil, 4096, 65536)
+    adapted.segment_size = world.conditions.buggify and world.conditions.buggify.value("log segment", nil, 4096, 65536)
     for name, value in next, type(options) == "table" and options or {} do
       adapted[name] = value
     end

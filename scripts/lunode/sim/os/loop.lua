@@ -54,6 +54,7 @@ local strings = getmetatable("") -- its __index is the `string` of the node that
 ---@field turns integer
 ---@field ready table[]   see lunode.sim.net.poll
 ---@field ready_count integer
+---@field calls integer  into the node's code: timers, deliveries, connects, …
 ---@field reported table[]
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.loop" }
@@ -61,8 +62,7 @@ local metatable = { __index = methods, __name = "lunode.sim.loop" }
 -- ---------------------------------------------------------------- calls into the node
 
 local function leave(self, previous, index, ok, err, reason, where, ...)
-  local world = self.world
-  world.current = previous
+  self.world:enter(previous)
   strings.__index = index
   if ok then
     return ok, err, reason, where, ...
@@ -81,7 +81,8 @@ local function enter(self, handler, fn, ...)
   end
   local world, index = self.world, strings.__index
   local previous = world.current
-  world.current, world.calls, strings.__index = self.node, world.calls + 1, self.strings
+  world:enter(self.node)
+  self.calls, strings.__index = self.calls + 1, self.strings
   return leave(self, previous, index, guarded(self.name, handler, fn, ...))
 end
 
@@ -233,13 +234,15 @@ function turn(self)
   elseif node.lateness and self.phase == 0 and self.due <= now then
     self.late = node.lateness()
   end
-  self.turning, world.current, strings.__index = true, node, self.strings
+  world:enter(node)
+  self.turning, strings.__index = true, self.strings
   local ok, phase, calls, where = guarded(self.name, handle, run, self.process, self.phase, now)
   if not ok then
     told(self, leave(self, previous, index, ok, phase, calls, where))
     return
   end
-  world.current, world.calls, strings.__index = previous, world.calls + calls, index
+  world:enter(previous)
+  self.calls, strings.__index = self.calls + calls, index
   if self.reported[1] then
     poll.recheck(self)
   end
@@ -481,7 +484,7 @@ function M.new(node)
     turns = 0,
     holds = 0,
     step_limit = false, -- when a `step` that waits ends at the latest
-    ready = {}, ready_count = 0, reported = {},
+    ready = {}, ready_count = 0, calls = 0, reported = {},
     completions = {},
     internal = setmetatable({}, { __mode = "k" }), -- timers
     queued = false, -- `entry` is in the agenda: a turn is to come at once

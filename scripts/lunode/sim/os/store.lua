@@ -6,7 +6,6 @@ local core = require "lunode.sim.store_core" --[[@as lunode.sim.store_core]]
 local directories = require "lunode.sim.os.store_directory"
 local errors = require "lunode.sim.lua.errors"
 local hosts = require "lunode.sim.os.store_host"
-local machines = require "lunode.sim.checks.machines"
 
 local M = {}
 
@@ -59,8 +58,8 @@ local function adapt(node, options, host)
       loop:call(callable(value), ...)
     end or value
   end
-  if node.world.buggify then
-    draw_thresholds(node.world.buggify, adapted, host)
+  if node.world.conditions.buggify then
+    draw_thresholds(node.world.conditions.buggify, adapted, host)
   end
   if adapted.cache == nil then
     adapted.cache = cache
@@ -122,14 +121,13 @@ function M.module(node)
   ---@param store lunode.store_handle
   ---@param entry lunode.raft.entry  a command that was just applied
   function module.compare_replicas(store, entry)
-    if node.world.replicas then
-      node.world.replicas:compare(node, entry, store)
-    end
+    node.world:emit("entry", node, entry, store)
   end
 
   ---Only the simulated module has this: see machines.lua.
   function module.check_machine(applier)
-    return node.world.replicas and machines.new(node, applier)
+    local replicas = node.world.checks.replicas
+    return replicas and replicas:check_machine(node, applier)
   end
 
   return module

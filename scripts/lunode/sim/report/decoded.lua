@@ -1,7 +1,7 @@
 -- What the bytes of a message say, for transcripts: commands and replies of the Redis protocol, calls over
 -- MessagePack-RPC, what members of a cluster tell each other. Where they are none of these as a whole, it says nothing.
 
-local difference = require "lunode.sim.checks.difference"
+local difference = require "lunode.sim.report.difference"
 local msgpack = require "lunode.msgpack"
 local resp = require "lunode.resp"
 

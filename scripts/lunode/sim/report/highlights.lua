@@ -216,11 +216,11 @@ function M.of_end(world, marker, ends, reason)
   return summary(world, events, title, marker, {}, queues)
 end
 
----The events that have led to a history's violation. REQUIRES: `world.violation` is set.
+---The events that have led to a history's violation. REQUIRES: a history's check has failed.
 ---@param world table
 ---@return lunode.test.layout.summary?
 function M.of_violation(world)
-  local violation = world.violation ---@type lunode.sim.violation
+  local violation = world.verdicts:violation() ---@type lunode.sim.violation
   local events = trail.events_of(world:records(), violation.ends)
   local leads = trail.leads_of(world, events)
   if not leads then

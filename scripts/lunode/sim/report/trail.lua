@@ -283,12 +283,12 @@ local function title_of(found, key)
   return ("%s%s, and the faults between them"):format(carried, found[1] and "" or key)
 end
 
----Also sets `is_carrier`. REQUIRES: `world.violation` is set.
+---Also sets `is_carrier`. REQUIRES: a history's check has failed.
 ---@param world table
 ---@param events lunode.sim.trail.event[]
 ---@return lunode.sim.trail.leads?  nil if no record has the value or the key
 local function leads_of(world, events)
-  local violation = world.violation ---@type lunode.sim.violation
+  local violation = world.verdicts:violation() ---@type lunode.sim.violation
   local has_key = violation.key ~= nil and matcher(violation.key)
   local of_key = has_key and with_key(events, has_key) or {}
   local of_value, found, by_value = with_values(events, violation.needles, has_key)
@@ -314,7 +314,7 @@ end
 ---@return lunode.sim.trail.event[] events  all, of which some are shown
 ---@return string? title  nil if none is
 local function select_events(world, records)
-  local events = events_of(records, world.violation.ends)
+  local events = events_of(records, world.verdicts:violation().ends)
   local leads = leads_of(world, events)
   if not leads then
     return events, nil
@@ -364,7 +364,7 @@ local function remarks(event, ends)
   return parts[1] and ("  (%s)"):format(table.concat(parts, ", ")) or ""
 end
 
----Returns the section of a report. REQUIRES: `world.violation` is set.
+---Returns the section of a report. REQUIRES: a history's check has failed.
 ---@param world table
 ---@return string?  nil if no record has the value or the key
 function M.text(world)
@@ -391,7 +391,7 @@ function M.text(world)
 end
 
 ---Returns what the trace page shows at first: the same events without a limit, with both ends of each message and
----operation. REQUIRES: `world.violation` is set.
+---operation. REQUIRES: a history's check has failed.
 ---@param world table
 ---@param records lunode.sim.record[]
 ---@return fun(record: lunode.sim.record): boolean includes

@@ -5,12 +5,16 @@ local anomaly = require "lunode.sim.history.anomaly"
 local collections = require "lunode.collections"
 local effects = require "lunode.sim.effects"
 local kinds = require "lunode.sim.kinds"
+local warnings = require "lunode.sim.warnings"
 
 local M = {}
 
 local PARTITIONS = collections.set_of(kinds.names(function(kind) return kind.cuts and not kind.cuts_clients end))
 local GRACE = 1 -- seconds for a member to recover after a fault, or to start
-local UNTESTED = "no call reached a member during a partition, which `available` is meant to test"
+local UNTESTED = warnings.declare {
+  scope = "no seed", severity = "strict",
+  text = "no call reached a member during a partition, which `available` is meant to test",
+}
 
 ---@class lunode.sim.availability
 ---@field anomaly lunode.sim.history.anomaly?  the first call that has failed without an excuse
@@ -27,7 +31,7 @@ function M.new(world, members)
   for _, node in ipairs(members) do
     lives[node] = { boot = node.boot, down_at = world.now }
   end
-  world.exercised[UNTESTED] = false
+  world.warnings:note(UNTESTED, true)
   return setmetatable({ world = world, lives = lives }, metatable)
 end
 
@@ -60,7 +64,7 @@ function methods:observe(client, member, op, err)
     return
   end
   for _, fault in ipairs(self.world.net.active) do
-    self.world.exercised[UNTESTED] = self.world.exercised[UNTESTED] or PARTITIONS[fault.kind] or false
+    self.world.warnings:note(UNTESTED, not PARTITIONS[fault.kind])
     for _, link in ipairs(PARTITIONS[fault.kind] and not fault.effect.has_hit and fault.links or {}) do
       if (link.from.node == member or link.to.node == member) and effects.is_running(link) then
         effects.hit(self.world, fault.effect) -- the member may pass because it sends nothing

@@ -3,15 +3,23 @@
 local collections = require "lunode.collections"
 local errors = require "lunode.sim.lua.errors"
 local kinds = require "lunode.sim.kinds"
+local warnings = require "lunode.sim.warnings"
 
 local M = {}
 
 local INTERVAL = 0.1 -- seconds
 local RECOVERY = 1 -- seconds, at least
 local SETTLE = 0.5 -- seconds after a fault has begun, in which earlier writes may still succeed
-local NO_FAULT = "no fault left a majority connected for the %g s of `progress`"
 -- By the kind that `explore` must allow. A killed member refuses connections, so that clients do not wait for it.
 local TAKEDOWNS = { { "kill" }, { "crash" }, { "pause" }, { "isolate" }, { "split", "isolate" } }
+
+local NO_FAULT = warnings.declare {
+  scope = "no seed", severity = "strict", text = "no fault left a majority connected for the %g s of `progress`",
+}
+local NEVER_DOWN = warnings.declare {
+  scope = "no seed", severity = "strict",
+  text = "no fault left a majority connected for the %g s of `progress` with %s down",
+}
 
 local function are_connected(net, a, b)
   local there, back = net:link(net:host(a), net:host(b)), net:link(net:host(b), net:host(a))
@@ -33,7 +41,7 @@ local function find_majority(world, old_ids, ids, clients)
     local group, names = table.move(clients, 1, #clients, 1, {}), {}
     for i = first, first + #ids - 1 do
       local node = world:get(ids[(i - 1) % #ids + 1])
-      local fits = node.state == "up" and (not world.exploration or world.exploration:counts_as_up(node))
+      local fits = node.state == "up" and (not world.plans.exploration or world.plans.exploration:counts_as_up(node))
       for _, other in ipairs(group) do
         fits = fits and other.state == "up" and are_connected(world.net, node, other)
       end
@@ -62,7 +70,7 @@ local function is_excused(world)
   if world.net.stream_run then
     return world.now < world.net.stream_run:ends_at()
   end
-  return world.net.extra_latency and world.now < world.calm_at
+  return world.net.extra_latency and world.now < world.plans.calm_at
 end
 
 -- A restart by the test is no fault, and may be over between two looks.
@@ -72,6 +80,16 @@ local function count_disturbances(world, ids)
     count = count + world:get(id).boot
   end
   return count
+end
+
+-- Once members have been taken down, each has its own warning. A long fault of any member clears all of them.
+local function note_coverage(world, plan, was_down)
+  if not plan.taken_down then
+    world.warnings:note(NO_FAULT, not plan.has_long_fault, plan.progress)
+  end
+  for _, member in ipairs(plan.taken_down or {}) do
+    world.warnings:note(NEVER_DOWN, not (plan.has_long_fault or was_down[member]), plan.progress, member.name)
+  end
 end
 
 ---Fails the run after `seconds` with the same majority, without a new fault and without a successful write.
@@ -92,19 +110,20 @@ function M.require(world, plan, seconds)
     if not found or found ~= majority or count ~= disturbances then
       majority, disturbances, stable_since = found, count, world.now
     elseif world.now > math.max(stable_since, plan.written_at) + seconds then
-      error(("%s does not succeed within %g s although a majority is connected\nthe majority: %s; the last error: %s")
-        :format(plan.model.write, seconds, majority, errors.of_call(plan.errors[plan.model.write] or "none")), 0)
+      local write = plan.model.write
+      local text = ("%s does not succeed within %g s although a majority is connected"):format(write, seconds)
+      world.verdicts:add { kind = "progress", text = text }
+      error(("%s\nthe majority: %s; the last error: %s"):format(text, majority,
+        errors.of_call(plan.errors[write] or "none")), 0)
     elseif world.now > stable_since + seconds and not plan.is_whole() then
       plan.endured_at = world.now
       plan.has_long_fault = plan.has_long_fault or not plan.is_taking_down
-      for _, warning in ipairs(plan.has_long_fault and plan.progress_warnings or {}) do
-        world.exercised[warning] = true
-      end
+      note_coverage(world, plan, {})
     end
     world:at(world.now + INTERVAL, look)
   end
-  plan.progress, plan.progress_warnings = seconds, { NO_FAULT:format(seconds) }
-  world.exercised[plan.progress_warnings[1]], world.traffic.needs_progress = false, true
+  plan.progress, world.traffic.needs_progress = seconds, true
+  note_coverage(world, plan, {})
   look()
 end
 
@@ -127,7 +146,7 @@ end
 
 -- Returns whether the member was down for long enough.
 local function take_down(world, plan, kind, node, is_brief)
-  local exploration, began = world.exploration, world.now
+  local exploration, began = world.plans.exploration, world.now
   local entry = { at = began, kind = kind, duration = plan.progress + SETTLE, is_last = true }
   entry.text = ("%s is taken down (%s), to see whether the others make progress"):format(node.name, kind)
   local fault = plan.is_whole() and exploration:enlist(entry)
@@ -151,7 +170,7 @@ end
 ---@param world lunode.sim.world
 ---@param plan table  of the workload
 function M.take_member_down(world, plan)
-  local exploration, members = world.exploration, {}
+  local exploration, members = world.plans.exploration, {}
   local kind = exploration and plan.progress and #plan.cluster.ids > 2 and takedown_kind(exploration)
   for _, id in ipairs(kind and plan.cluster.ids or {}) do
     members[#members + 1] = exploration and exploration.targets[world:get(id)] and world:get(id) or nil
@@ -162,7 +181,8 @@ function M.take_member_down(world, plan)
   -- The members get the time to recover before it, and after it the time that the test had given them.
   local waited = math.min(world.now - exploration.to, exploration.quiet)
   world:run(math.max(exploration.quiet, RECOVERY) - waited)
-  local turns, was_down = math.min(#members, world.seed_count or #members), {}
+  local seeds = world.is_real and (world --[[@as lunode.test.real.world]]).seed_count
+  local turns, was_down = math.min(#members, seeds or #members), {}
   for i = (world.seed - 1) % turns + 1, #members, turns do
     if world.is_real then -- a start takes long, and the member before may have just been restarted
       world:run_until(function() return are_up(exploration, members) end)
@@ -173,11 +193,9 @@ function M.take_member_down(world, plan)
   if next(was_down) then
     world:run(waited)
   end
-  world.exercised[plan.progress_warnings[1]], plan.progress_warnings = nil, {}
-  for i, member in ipairs(members) do
-    plan.progress_warnings[i] = ("%s with %s down"):format(NO_FAULT:format(plan.progress), member.name)
-    world.exercised[plan.progress_warnings[i]] = plan.has_long_fault or was_down[member] or false
-  end
+  world.warnings:remove(NO_FAULT, NO_FAULT.text:format(plan.progress))
+  plan.taken_down = members
+  note_coverage(world, plan, was_down)
 end
 
 return M

@@ -24,7 +24,7 @@ end
 ---@param world lunode.sim.world
 ---@return string?
 function M.section(world)
-  local lines, seen, endpoints = {}, {}, world.endpoints
+  local lines, seen, endpoints = {}, {}, world.net.endpoints
   if not endpoints then
     return nil
   end

@@ -17,6 +17,7 @@ local leader = require "lunode.sim.leader"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
+local patches = require "lunode.sim.patches"
 local supervisor = require "lunode.supervisor"
 
 local M = {}
@@ -66,9 +67,10 @@ local function watch_start()
 end
 
 local function watch_raft()
-  local last = {}
+  local last, driver = {}, nil
+  patches.watch_own_drivers(function(opened) driver = opened end)
   loop.before_sleep(function()
-    local state = leader.state_of(package.loaded) or {}
+    local state = leader.state_of(driver) or {}
     if state.term ~= last.term or state.leads ~= last.leads then
       last = state
       M.emit { kind = "raft", term = state.term, leads = state.leads }

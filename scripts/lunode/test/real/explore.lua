@@ -7,12 +7,19 @@ local collections = require "lunode.collections"
 local kinds = require "lunode.sim.kinds"
 local sim_explore = require "lunode.sim.explore"
 local targets = require "lunode.sim.kinds.targets"
+local warnings = require "lunode.sim.warnings"
 
 local M = {}
 
--- Parts of warnings, by which lunode.test.real.seeds knows them.
-M.OUT_OF_TIME = "the time ran out before the requested fault"
-M.SHARES_DATA = "got no faults, because it shares data with the spec"
+local OUT_OF_TIME = warnings.declare {
+  scope = "no seed", severity = "advisory", text = "the time ran out before the requested fault %s",
+  manual = "On real processes.",
+}
+local SHARES_DATA = warnings.declare {
+  scope = "no seed", severity = "strict", needs_simulator = true,
+  text = "%s got no faults, because it shares data with the spec",
+  manual = "It fails only a `real_it`.",
+}
 
 local by_name = kinds.by_name
 
@@ -57,7 +64,7 @@ function M.targets(world, given)
       node:require_process()
       table.insert(list, node)
     elseif not node.is_client then
-      world.exercised[("%s %s"):format(node.name, M.SHARES_DATA)] = false
+      world.warnings:note(SHARES_DATA, true, node.name)
     end
   end
   if not list[1] then
@@ -71,8 +78,7 @@ local function note_request(plan, name, has_fired)
   if not plan.allowed[name] then
     sim_explore.note_request(plan, name, has_fired)
   elseif plan.requested[name] then
-    local exercised, warning = plan.world.exercised, ("%s %s"):format(M.OUT_OF_TIME, name)
-    exercised[warning] = exercised[warning] or has_fired
+    plan.world.warnings:note(OUT_OF_TIME, not has_fired, name)
   end
 end
 
@@ -214,7 +220,9 @@ function M.plan(world, options)
   sim_explore.check(options)
   local plan, names = new_plan(world, options)
   local draw = drawer(plan, names, options.real_fault_duration or default_length(options.duration))
-  world.planned_at, world.calm_at, world.exploration = world.now, math.max(world.calm_at or 0, plan.to), plan
+  world.plans:begin_exploration(plan)
+  world.plans:note_planned(world.now)
+  world.plans:extend(plan.to)
   for name in pairs(plan.requested) do
     note_request(plan, name, false)
   end
@@ -255,7 +263,7 @@ function M.plan(world, options)
         local is_free = failures < FREE_FAILURES or world.plan.turns
         local upto = is_free and math.min(world.now, since + RECOVERY) or counted
         plan.to, counted = plan.to + (upto - counted), upto
-        world.calm_at = math.max(world.calm_at, plan.to)
+        world.plans:extend(plan.to)
         has_worked = writes() >= before + WRITES
       else
         has_worked = world.now > since + WITHOUT_WORKLOAD

@@ -15,8 +15,14 @@ local scheduler = require "lunode.task.scheduler"
 local sim_nodes = require "lunode.sim.node"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
+local warnings = require "lunode.sim.warnings"
 
 local M = {}
+
+local DAEMON = warnings.declare {
+  scope = "one seed", severity = "strict", text = "the command of %s exited and left processes, which were killed; %s",
+  manual = "On real processes.",
+}
 
 local SHARED = fields.set "note output where"
 local FOREGROUND = "a server must stay in the foreground, and not run as a daemon"
@@ -103,7 +109,7 @@ function methods:start()
   self.boot = self.boot + 1
   self.state, self.waiting, self.exit_code = "up", "start", nil
   self.is_due, self.program = true, nil
-  self.world.has_due_nodes = true
+  self.world:note_due_node()
   return true
 end
 
@@ -225,7 +231,8 @@ end
 
 local function fail(self, text)
   self:note("error", text)
-  self.world:take_failure(self, text, (self.options.errors or self.world.errors) == "raise")
+  local must_raise = (self.options.errors or self.world.errors) == "raise"
+  self.world:take_failure(self, { kind = "error", text = text }, must_raise)
 end
 
 -- A command such as `lunode kv` has no agent, but logs its roles.
@@ -244,7 +251,8 @@ end
 local function take_news(self, program)
   program:poll()
   if program.seen.asserted then
-    program.seen.asserted, self.world.spec_checks = nil, self.world.spec_checks + 1
+    program.seen.asserted = nil
+    self.world:emit("expectation", "process")
   end
   for _, stream in ipairs { "out", "err" } do
     local text = tmp.read(program.process.dir .. "/" .. stream, self.taken[stream]) or ""
@@ -276,8 +284,7 @@ end
 -- A server that turns into a daemon exits with 0, and the end of its life kills the daemon.
 local function warn_of_daemon(self, program)
   if program.code == 0 and not self.script and self.stopped_boot ~= self.boot and self.host:signal "CONT" > 0 then
-    self.world.warnings["daemon " .. self.name] = ("the command of %s exited and left processes, which were killed; %s")
-      :format(self.name, FOREGROUND)
+    self.world.warnings:add(DAEMON, "daemon " .. self.name, self.name, FOREGROUND)
   end
 end
 

@@ -85,7 +85,7 @@ function M.failure(failure, name)
   local violated_at = explain.violated_at(failure)
   local at = violated_at or world.now
   explain.add_error(report, failure)
-  add_faults(report, failure.seed, world, violated_at and world.violation.ends or at)
+  add_faults(report, failure.seed, world, violated_at and world.verdicts:violation().ends or at)
   if violated_at then
     report:add_selection(highlights.of_violation(world))
     report:add_detail(trail.text(world))

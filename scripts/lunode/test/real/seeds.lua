@@ -10,11 +10,17 @@ local options_of_run = require "lunode.test.options"
 local seeds = require "lunode.test.seeds"
 local strictness = require "lunode.test.seeds.strictness"
 local tallies = require "lunode.test.seeds.tally"
+local warnings = require "lunode.sim.warnings"
 
 local M = {}
 
-local function new_world(options)
-  local world = require("lunode.test.real.world").new(options)
+local SKIPPED = warnings.declare {
+  scope = "one seed", severity = "advisory", text = "%s was skipped on real processes: %s",
+  manual = "A property needs the simulator.",
+}
+
+local function new_world(options, self)
+  local world = require("lunode.test.real.world").new(options, self.seed_count, not self.is_real)
   cleanup.add(function() world:close() end) -- for a body that calls `pending`
   return world
 end
@@ -30,7 +36,7 @@ local function is_failure_of_servers(world)
   return decide.counts.violated > 0
 end
 
-local function run_seed(self, name, seed, count)
+local function run_seed(self, name, seed)
   local cpu = os.clock()
   if self.is_used then -- `attempt` would clean up only after it has made the world, and so delete that too
     self.is_used = false
@@ -38,23 +44,24 @@ local function run_seed(self, name, seed, count)
     cleanup.begin_test()
     harness.run_hooks "before_each"
   end
-  local result = seeds.attempt(self, seed, nil, nil, function(world)
-    world.seed_count, world.skipped = count, not self.is_real and {} or nil
-  end)
+  local result = seeds.attempt(self, seed)
   local world = result.world
   world:close()
-  if not self.is_real and world.refusal and (result.text or ""):find(world.refusal, 1, true) then
+  if not self.is_real and world.refusal and result.causes.refusal then
     harness.skip(world.refusal)
   end
-  for subject, refusal in pairs(world.skipped or {}) do
+  for subject, skipped in pairs(world.skipped or {}) do
+    local refusal = skipped.refusal
     if result.failed and not is_failure_of_servers(world) then
       harness.skip(("%s; the spec may rely on %s, and has failed without it: %s"):format(refusal, subject,
         assert(result.text):match "^[^\n]*"))
     elseif not (result.failed or clients.has_checked(world)) then
       harness.skip(refusal)
     end
-    world.warnings[subject] = subject .. strictness.SKIPPED .. refusal
-    world.reached[subject:match '^sometimes "(.*)"$' or ""] = nil
+    world.warnings:add(SKIPPED, subject, subject, refusal)
+    if skipped.goal then
+      world.checks.goals:forget(skipped.goal)
+    end
   end
   local event = seeds.summary(result, "seed", name, os.clock() - cpu)
   channel.emit(event)
@@ -67,20 +74,17 @@ end
 
 -- A sim_it may rely on its number of seeds, of which --real runs only one by default. It may also have clients that
 -- share data with the spec, to which only the simulator can give faults.
-local function is_excused(self, warning, count)
-  local explore = require "lunode.test.real.explore"
-  if warning:find(explore.OUT_OF_TIME, 1, true) then
-    return true
-  elseif self.is_real then
+local function is_excused(self, warning)
+  if self.is_real then
     return false
-  elseif warning:find "^no seed reached: " or warning:find "^in every seed, the requested fault " then
+  elseif warning.needs_seeds then
     local declared = self.options.seeds or seeds.DEFAULT_SEEDS
     if type(declared) == "table" then
       declared = #declared
     end
-    return not options_of_run.seeds or count < declared
+    return not options_of_run.seeds or self.seed_count < declared
   end
-  return warning:find(explore.SHARES_DATA, 1, true) ~= nil
+  return warning.needs_simulator
 end
 
 local function run_all(self, name)
@@ -89,14 +93,13 @@ local function run_all(self, name)
   local seed_at, count = seeds.seeds_of { options = {
     world = options.world, seeds = self.is_real and options.seeds or 1, full = self.is_real and options.full or 1,
   } }
+  self.seed_count = count
   for index = 0, count - 1 do
-    run_seed(self, name, seed_at(index), count)
+    run_seed(self, name, seed_at(index))
   end
-  local warnings = {}
-  for _, warning in ipairs(options_of_run.seed and {} or self.tally:warnings("", name)) do
-    warnings[#warnings + 1] = not is_excused(self, warning, count) and warning or nil
+  if not options_of_run.seed then
+    strictness.check(self, self.tally:warnings("", name), function(warning) return is_excused(self, warning) end)
   end
-  strictness.check(self, warnings)
 end
 
 ---@param what "sim_it"|"real_it"

@@ -12,6 +12,7 @@ local channel = require "lunode.test.channel"
 local clusters = require "lunode.test.real.cluster"
 local collections = require "lunode.collections"
 local effects = require "lunode.sim.effects"
+local events = require "lunode.sim.events"
 local explore = require "lunode.test.real.explore"
 local fields = require "lunode.sim.fields"
 local handles = require "lunode.test.runner.handles"
@@ -19,20 +20,19 @@ local kinds = require "lunode.sim.kinds"
 local loop = require "lunode.loop"
 local network = require "lunode.test.real.network"
 local nodes = require "lunode.test.real.node"
-local oversights = require "lunode.sim.checks.oversights"
 local patience = require "lunode.test.patience"
-local properties = require "lunode.sim.properties"
 local scheduler = require "lunode.task.scheduler"
 local sim_nodes = require "lunode.sim.node"
 local sim_worlds = require "lunode.sim.world"
 local tmp = require "lunode.test.tmp"
 local traces = require "lunode.sim.trace"
+local warnings = require "lunode.sim.warnings"
 local workloads = require "lunode.sim.workload"
 
 local M = {}
 
-local SHARED = fields.set("always at cancel eventually get heal kill leader partition pause restart resume run "
-  .. "sometimes stream take_failure")
+local SHARED = fields.set("always at call_spec cancel emit eventually get heal kill leader on partition pause "
+  .. "raise_pending restart resume run sometimes stream take_failure")
 local SHARED_BY_NET = fields.set "add heal host join_faults link when_used"
 local WORLD_OPTIONS = fields.set "budget compare errors seed trace"
 local NODE_OPTIONS = fields.set "env errors files port pure"
@@ -45,11 +45,31 @@ local LATE = 1 -- seconds by which the test's body may delay a fault
 local TIMEOUTS = 10 -- a world may run for so many times --timeout
 local LONG_WAIT = 60 -- seconds; a busy machine extends a shorter one up to this
 
+local NOT_LISTENING = warnings.declare {
+  scope = "no seed", severity = "strict",
+  text = "%s did not listen after its restart, and the test ended with a fault that may be the cause",
+  manual = "On real processes.",
+}
+local LATE_FAULT = warnings.declare {
+  scope = "one seed", severity = "strict",
+  text = "a fault (%s) came %.1f s late, because the test's body was busy; run a load in a task, and wait for it with "
+    .. "world:run_until",
+  manual = "On [real processes](real.md#faults).",
+}
+local LATE_BUT_MET = warnings.declare {
+  scope = "one seed", severity = "pedantic",
+  text = "a fault (%s) came %.1f s late, because the test's body was busy; run a load in a task, and wait for it with "
+    .. "world:run_until",
+  manual = "Operations of a history have succeeded after it.",
+}
+
 ---@class lunode.test.real.world: lunode.sim.world
 ---@field nodes lunode.test.real.node[]
 ---@field refusal string?  the first thing that the test has asked for and that needs the simulator
----@field skipped table<string, string>?  in a sim_it: why a property needs the simulator, by its description
----@field has_due_nodes boolean
+---@field skipped table<string, { refusal: string, goal: string? }>?  in a sim_it: the properties that need the
+---  simulator, by their description
+---@field seed_count integer?  of the test
+---@field private has_due_nodes boolean
 ---@field plan table?  of the workload
 ---@field logs string  a directory with a file for each node
 ---@field log_files table<string, file*>  by node
@@ -67,11 +87,15 @@ local simulated = sim_worlds.methods ---@type table
 
 -- ---------------------------------------------------------------- what needs the simulator
 
+local function raise_refusal(self)
+  error(self.verdicts:add { kind = "refusal", text = self.refusal }, 0)
+end
+
 ---Ends the test, even if the spec catches the error.
 ---@param what string
 function methods:refuse(what)
   self.refusal = self.refusal or what .. " needs the simulator"
-  error(self.refusal, 0)
+  raise_refusal(self)
 end
 
 ---Refuses the fields that a table lacks.
@@ -274,7 +298,8 @@ function methods:swarm(options)
 end
 
 -- In a sim_it, a property that needs the simulator is left out from then on, and the rest of the test runs.
-local function skip_if_refused(self, subject, check)
+local function skip_if_refused(self, what, name, check)
+  local subject = ("%s %q"):format(what, name)
   return function()
     if self.skipped[subject] then
       return true
@@ -282,7 +307,9 @@ local function skip_if_refused(self, subject, check)
     local earlier = self.refusal
     local ok, result = pcall(check)
     if self.refusal ~= earlier then
-      self.skipped[subject], self.refusal, self.spec_checks = self.refusal, earlier, self.spec_checks - 1
+      self.skipped[subject] = { refusal = self.refusal, goal = what == "sometimes" and name or nil }
+      self.refusal = earlier
+      self:emit "skip"
       return true
     elseif not ok then
       error(result, 0)
@@ -296,7 +323,7 @@ end
 ---@param check fun(): boolean?
 ---@return fun(): boolean?
 function methods:guard_property(what, name, check)
-  return self.skipped and skip_if_refused(self, ("%s %q"):format(what, name), check) or check
+  return self.skipped and skip_if_refused(self, what, name, check) or check
 end
 
 function methods:when(match, fn)
@@ -343,10 +370,9 @@ local function poll(self)
   for _, node in ipairs(self.nodes) do
     node:poll()
   end
-  local failure = self.failure
-  self.failure = nil
+  local failure = self.verdicts:take_pending()
   if self.refusal then
-    error(self.refusal, 0)
+    raise_refusal(self)
   elseif failure then
     error(("node %s, at %.3f s: %s"):format(failure.node, failure.t, failure.text), 0)
   end
@@ -378,6 +404,10 @@ local function await(self, starting)
       turn(self) -- raises at the time limit
     end
   end
+end
+
+function methods:note_due_node()
+  self.has_due_nodes = true
 end
 
 ---Starts the nodes that are due. A script or a function starts after the nodes before it, because it may call them at
@@ -435,8 +465,7 @@ local function finish_restarts(self)
       turn(self)
     end
     if node:is_starting() and not is_cut_off(self, node) then
-      local warning = "%s did not listen after its restart, and the test ended with a fault that may be the cause"
-      self.exercised[warning:format(node.name)] = false
+      self.warnings:note(NOT_LISTENING, true, node.name)
     end
   end
   poll(self)
@@ -445,11 +474,9 @@ end
 -- Faults begin only while the world runs. Those of a schedule are no fixed steps, so a busy machine excuses them.
 local function check_delay(self, effect, delay)
   if effect and delay > (effect.fault.id and patience.stretch(LATE) or LATE) then
-    table.insert(self.final_checks, function()
+    self:on("last", function()
       local has_met_operations = self.counts.succeeded > effect.before.succeeded -- so the test may be correct
-      self.warnings.late = ("a fault (%s) came %.1f s late, because the test's body was busy; run a load in a task, "
-        .. "and wait for it with world:run_until%s"):format(effect.kind.name, delay,
-        has_met_operations and oversights.PEDANTIC or "")
+      self.warnings:add(has_met_operations and LATE_BUT_MET or LATE_FAULT, "late", effect.kind.name, delay)
     end)
   end
 end
@@ -466,9 +493,9 @@ local function spin(self, limit, predicate, called_at)
     end
     self.steps = self.steps + 1
     self:launch()
-    properties.run_checks(self.checks)
+    events.run(self.listeners.step)
     local is_over = not entry and now == limit
-    if is_over or self.failure then
+    if is_over or self.verdicts.pending then
       poll(self)
     end
     local value = predicate and predicate()
@@ -533,17 +560,22 @@ function methods:close()
 end
 
 ---@param options lunode.sim.options
+---@param seed_count integer?  of the test
+---@param may_skip boolean?  leave out the properties that need the simulator
 ---@return lunode.test.real.world
-function M.new(options)
+function M.new(options, seed_count, may_skip)
   network.open()
   ---@type table
-  local self = sim_worlds.new(collections.merge({ compare = false }, options))
-  self.is_real, self.now, self.polled, self.noted = true, nil, 0, 0
+  local self = sim_worlds.new(collections.merge({ compare = false }, options), true)
+  self.now, self.polled, self.noted = nil, 0, 0
+  self.seed_count, self.skipped = seed_count, may_skip and {} or nil
   self.deadline = patience.now() + TIMEOUTS * body.timeout
   self.start_limit, self.dropped = START, network.dropped()
   self.logs, self.log_files = tmp.dir(), {}
   self.tasks = collections.merge({}, scheduler.live)
-  self.on_error = loop.on_error(function(text) self:take_failure({ name = "in the spec's process" }, text, true) end)
+  self.on_error = loop.on_error(function(text)
+    self:take_failure({ name = "in the spec's process" }, { kind = "error", text = text }, true)
+  end)
   local index = getmetatable(methods.restrict(self, self, "world", SHARED, methods)).__index
   setmetatable(self, { __index = function(_, key)
     if key == "now" then
@@ -557,7 +589,7 @@ function M.new(options)
       self.refusal = ("the world's option %s needs the simulator"):format(name)
     end
   end
-  table.insert(self.final_checks, 1, function() finish_restarts(self) end)
+  self:on("last", function() finish_restarts(self) end)
   return self
 end
 

@@ -61,7 +61,11 @@ local function add_test(lines, file, test)
     lines[#lines + 1] = ('      <skipped message="%s"/>'):format(attribute(first_line(message)))
   end
   if test.warnings and test.warnings[1] then
-    local text = "warning: " .. table.concat(test.warnings, "\nwarning: ")
+    local warnings = {}
+    for i, warning in ipairs(test.warnings) do
+      warnings[i] = "warning: " .. warning.text
+    end
+    local text = table.concat(warnings, "\n")
     lines[#lines + 1] = ("      <system-err>%s</system-err>"):format(content(text))
   end
   lines[#lines + 1] = "    </testcase>"

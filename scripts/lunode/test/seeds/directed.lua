@@ -31,14 +31,14 @@ end
 -- Adds a step for each fault that the world's schedule injects. The nodes that a fault stops may restart one by one, so
 -- each gets its own step. The correction of a clock is a second jump.
 local function record(world, steps)
-  local inject, restart, jump_clock, stopped_by, jumps = world.fault, world.restart, world.jump_clock, {}, {}
+  local stopped_by, jumps = {}, {}
   local function add(options, id, changes)
     local step = { at = world.now, id = id, options = collections.merge(collections.merge({}, options), changes or {}) }
     steps[#steps + 1], step.options.id, step.options.text = step, nil, nil
     return step
   end
-  function world.fault(_, options)
-    local fault, id = inject(world, options), options.id
+  world:on("fault", function(options, fault)
+    local id = options.id
     if id and kinds.by_name[options.kind].stops then
       for _, node in ipairs(fault.nodes) do
         local step = add(options, id, { nodes = { node } })
@@ -52,21 +52,18 @@ local function record(world, steps)
         stop(fault)
       end
     end
-    return fault
-  end
-  function world.restart(_, which, ...)
-    local step = stopped_by[world:get(which)]
+  end)
+  world:on("restart", function(node)
+    local step = stopped_by[node]
     if step then
-      step.options.duration, stopped_by[world:get(which)] = world.now - step.at, nil
+      step.options.duration, stopped_by[node] = world.now - step.at, nil
     end
-    return restart(world, which, ...)
-  end
-  function world.jump_clock(_, which, seconds)
+  end)
+  world:on("jump", function(_, seconds)
     if jumps[seconds] then
       add(jumps[seconds].options, jumps[seconds].id, { seconds = seconds })
     end
-    return jump_clock(world, which, seconds)
-  end
+  end)
 end
 
 -- Returns the argument of world:when for a message that was sent at this time, if there is one.

@@ -5,11 +5,13 @@
 local clients = require "lunode.sim.checks.clients"
 local collections = require "lunode.collections"
 local decide = require "lunode.sim.history.decide"
-local tallies = require "lunode.test.seeds.tally"
+local history_check = require "lunode.sim.checks.histories"
+local warnings = require "lunode.sim.warnings"
 
 local M = {}
 
-local unchecked ---@type table<table, string>?  nil until the test records a history that has no world
+---@type table<table, lunode.sim.warning_declaration>?  nil until the test records a history that has no world
+local unchecked
 
 -- A test that looks at the operations checks them by itself. The field moves behind `__index`, which notices that.
 local function watch_operations(history)
@@ -40,27 +42,21 @@ function M.begin_test()
   end })
 end
 
----@param warning string
----@return boolean
-function M.is_advisory(warning)
-  return (warning:find "had a violation" or warning:find "were undecided") ~= nil
-end
-
----@return string[] warnings
+---@return lunode.sim.warning[]
 function M.end_test()
   if not unchecked then
     return {}
   end
-  local tally = tallies.new()
-  tally:add("", { kind = "seed", name = "", cpu = 0, reached = {}, exercised = {}, counts = decide.counts })
-  local warnings = tally:warnings("", "")
-  for _, warning in pairs(unchecked) do
-    if not collections.index_of(warnings, warning) then
-      table.insert(warnings, warning)
-    end
+  local list = history_check.warnings_of(decide.counts)
+  local declarations = {}
+  for _, declaration in pairs(unchecked) do
+    declarations[declaration] = true
   end
-  table.sort(warnings)
-  return warnings
+  for declaration in pairs(declarations) do -- sorted below
+    table.insert(list, warnings.make(declaration))
+  end
+  table.sort(list, function(a, b) return a.text < b.text end)
+  return list
 end
 
 return M

@@ -28,14 +28,10 @@ local methods = {}
 local metatable = { __index = methods }
 
 ---Identifies a failure under other faults: its source lines and its message, without the node and the values.
----A property is identified by its name, whatever its reason says. A divergence shows in other fields and values under
----other faults, and with or without a restore.
 ---@param failure lunode.test.attempt
 ---@return string
 function M.signature(failure)
-  local line, places = assert(failure.text):match "^[^\n]*", {}
-  line = line:match '^.-always ".-" is violated' or line:match '^.-eventually ".-" did not hold' or line
-  line = line:match "^.-members have diverged" or line
+  local line, places = assert(failure.identity), {}
   for place in line:gmatch "%.lua:%d+" do
     places[#places + 1] = place
   end
@@ -154,7 +150,7 @@ end
 function methods:reduce_faults(seeds)
   self:drop_faults(QUICK_SECONDS)
   local shrunk = self.best
-  if shrunk.world.exploration and #explain.applied(shrunk) > 1 and self:find_plain_run(seeds) then
+  if shrunk.world.plans.exploration and #explain.applied(shrunk) > 1 and self:find_plain_run(seeds) then
     self.replaced = shrunk
   else
     self:drop_faults(FAULT_SECONDS - QUICK_SECONDS)
@@ -185,7 +181,7 @@ end
 ---@param clients integer?  the id of their limit
 function methods:end_earlier(clients)
   local start = self.best
-  local plan, violated_at = start.world.exploration, explain.violated_at(start)
+  local plan, violated_at = start.world.plans.exploration, explain.violated_at(start)
   if start.world.now < plan.to or plan.to == plan.began then -- the failure itself has ended the run
     return
   end
@@ -211,7 +207,7 @@ end
 
 ---Tries fewer clients and an earlier end. The test's own assertions may need both, so only a violation gets them.
 function methods:add_limits()
-  if self.best.is_violation and self.best.world.exploration then
+  if self.best.is_violation and self.best.world.plans.exploration then
     local was_out_of_time = self.is_out_of_time
     self:allow(LIMIT_SECONDS)
     self:end_earlier(self:reduce_clients())

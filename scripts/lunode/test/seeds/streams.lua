@@ -4,17 +4,21 @@
 -- test only if the test cannot have ruled the condition out, because a spec may assume that a short write arrives
 -- whole.
 
-local errors = require "lunode.sim.lua.errors"
 local explain = require "lunode.test.explain"
 local kinds = require "lunode.sim.kinds.stream"
 local reads = require "lunode.test.explain.stream_reads"
 local simplify = require "lunode.test.seeds.simplify"
 local stream_run = require "lunode.sim.net.stream_run"
+local warnings = require "lunode.sim.warnings"
 
 local MILD, CONTROL, CONFINED = stream_run.MILD, stream_run.CONTROL, stream_run.CONFINED
 
 local M = {}
 
+local FINDING = warnings.declare {
+  scope = "one seed", severity = "advisory", text = "the test fails if %s: %s",
+  manual = "A stream run has failed.",
+}
 local ADVICE = "streams = true makes this a failure, and streams = false turns these runs off"
 
 ---@class lunode.test.stream_trial
@@ -26,13 +30,13 @@ local ADVICE = "streams = true makes this a failure, and streams = false turns t
 ---@param features table<string, true>
 ---@param world lunode.sim.world
 function M.add_features(features, world)
-  if world.endpoints then
-    world.endpoints:add_features(features)
+  if world.net.endpoints then
+    world.net.endpoints:add_features(features)
   end
-  for _, kind in ipairs(world.exploration and kinds or {}) do
+  for _, kind in ipairs(world.plans.exploration and kinds or {}) do
     local is_permitted = kind.permitted_by ~= nil
     for _, fault in ipairs(kind.permitted_by or {}) do
-      is_permitted = is_permitted and world.exploration.allowed[fault]
+      is_permitted = is_permitted and world.plans.exploration.allowed[fault]
     end
     features[kind.name] = is_permitted or nil
   end
@@ -42,7 +46,7 @@ end
 local function is_defect(failure)
   local err = failure.world.failures[1]
   if err then
-    return errors.is_mistake(err.text) and not err.text:find "^[^\n:]*_spec%.lua:"
+    return failure.world.verdicts:kind_of(err) == "mistake"
   end
   return explain.violated_at(failure) ~= nil
 end
@@ -121,14 +125,14 @@ end
 
 ---@param finding lunode.test.attempt
 ---@param name string  the test's
----@return string
+---@return lunode.sim.warning  a test gets one for each way of failing
 function M.warning(finding, name)
-  local lines = { ("the test fails if %s: %s"):format(finding.world.net.stream_run.form.text,
-    assert(finding.text):match "^[^\n]*") }
+  local lines = { assert(finding.text):match "^[^\n]*" }
   lines[#lines + 1] = reads.lines(finding.world, explain.violated_at(finding), 1)[1]
   table.insert(lines, "to see it: " .. explain.replay_command(finding, name))
   table.insert(lines, ADVICE)
-  return table.concat(lines, "\n    ")
+  local condition = finding.world.net.stream_run.form.text
+  return warnings.make(FINDING, simplify.signature(finding), condition, table.concat(lines, "\n    "))
 end
 
 return M

@@ -1,5 +1,7 @@
 -- Adds up what the seeds of each sim_it test have covered, over all processes of a run.
 
+local collections = require "lunode.collections"
+local histories = require "lunode.sim.checks.histories"
 local sorted = require "lunode.sorted"
 
 local M = {}
@@ -9,6 +11,10 @@ local KINDS = { seed = { field = "seeds", name = "seed" }, future = { field = "f
 local PLAIN = { field = "plain_runs", name = "a plain run of seed" }
 local STREAM = { field = "stream_runs", name = "a stream run of seed" }
 
+---@class lunode.test.tallied_warning: lunode.sim.warning
+---@field runs integer  in which it has applied
+---@field is_cleared boolean?  in some run it has not
+
 ---@class lunode.test.coverage_of_seeds
 ---@field title string  file and test
 ---@field seeds integer
@@ -16,11 +22,9 @@ local STREAM = { field = "stream_runs", name = "a stream run of seed" }
 ---@field futures integer
 ---@field plain_runs integer
 ---@field stream_runs integer
----@field warnings table<string, string>  by subject
+---@field complete_runs integer  the seeds and futures that have reported the warnings of all scopes
+---@field warnings table<lunode.sim.warning_scope, table<string, lunode.test.tallied_warning>>  by subject
 ---@field cpu number  seconds
----@field reached table<string, boolean>  the conditions of world:sometimes
----@field exercised table<string, boolean>  as in a world
----@field oversights table<string, boolean>  those of every seed so far
 ---@field counts table<string, integer>  of histories, faults and operations
 
 ---@class lunode.test.tally
@@ -36,6 +40,26 @@ function M.new()
   return setmetatable({ tests = {}, count = 0, seeds = 0, cpu = 0 }, metatable)
 end
 
+-- A warning keeps the text of its first run.
+local function add_warning(test, warning, run_name, seed)
+  local known = test.warnings[warning.scope]
+  local tallied = known[warning.subject]
+  if not tallied then
+    tallied = collections.merge({ runs = 0 }, warning)
+    known[warning.subject] = tallied
+    if warning.scope == "one seed" and not warning.names_run then
+      tallied.text = ("in %s %d, %s"):format(run_name, seed, warning.text)
+    elseif warning.scope ~= "one seed" and not warning.is_goal then
+      tallied.text = "in every seed, " .. warning.text
+    end
+  end
+  if warning.applies then
+    tallied.runs = tallied.runs + 1
+  else
+    tallied.is_cleared = true
+  end
+end
+
 ---@param file string
 ---@param event table  a "seed" or "future" event of lunode.test.channel
 function methods:add(file, event)
@@ -43,36 +67,23 @@ function methods:add(file, event)
   local test = self.tests[title]
   if not test then
     test = {
-      title = title, seeds = 0, futures = 0, plain_runs = 0, cpu = 0, reached = {}, exercised = {}, counts = {},
-      stream_runs = 0, warnings = {}, oversights = event.oversights or {},
+      title = title, seeds = 0, futures = 0, plain_runs = 0, stream_runs = 0, complete_runs = 0, cpu = 0, counts = {},
+      warnings = { ["one seed"] = {}, ["every seed"] = {}, ["no seed"] = {} },
     }
     self.tests[title], self.count = test, self.count + 1
   end
   local kind = event.is_plain and PLAIN or event.is_stream and STREAM or KINDS[event.kind]
   self.seeds, self.cpu = self.seeds + (event.kind == "seed" and 1 or 0), self.cpu + event.cpu
   test[kind.field], test.cpu = test[kind.field] + 1, test.cpu + event.cpu
-  test.failed, test.warnings[kind.field] = test.failed or event.failed, test.warnings[kind.field] or event.warning
-  for subject, text in pairs(event.warnings or {}) do
-    test.warnings[subject] = test.warnings[subject] or ("in %s %d, %s"):format(kind.name, event.seed, text)
-  end
-  for warning, is_true in pairs(test.oversights) do
-    test.oversights[warning] = is_true and (event.oversights or test.oversights)[warning] or false
+  test.failed = test.failed or event.failed
+  test.complete_runs = test.complete_runs + (event.is_complete and 1 or 0)
+  for _, warning in ipairs(event.warnings) do
+    add_warning(test, warning, kind.name, event.seed)
   end
   for name, count in pairs(event.counts) do
     test.counts[name] = (test.counts[name] or 0) + count
   end
-  for _, field in ipairs { "reached", "exercised" } do
-    for name, is_true in pairs(event[field]) do
-      test[field][name] = test[field][name] or is_true
-    end
-  end
 end
-
-local HISTORIES = {
-  { "undecided", "were undecided" },
-  { "empty", "were empty: no operation returned a result that could have been wrong" },
-  { "violated", "had a violation that did not fail the test" },
-}
 
 local function runs_of(test)
   local text = ("%d seeds"):format(test.seeds)
@@ -95,22 +106,22 @@ end
 
 local function warnings_of(test, is_partial)
   local list = {}
-  for i, subject in ipairs(sorted.keys(test.warnings)) do
-    list[i] = test.warnings[subject]
+  local function append(scope, is_wanted)
+    for _, subject in ipairs(sorted.keys(test.warnings[scope])) do
+      local warning = test.warnings[scope][subject]
+      if not warning.is_cleared and is_wanted(warning) then
+        table.insert(list, warning)
+      end
+    end
   end
-  for _, name in ipairs(is_partial and {} or sorted.keys(test.reached)) do
-    list[#list + 1] = not test.reached[name] and "no seed reached: " .. name or nil
+  append("one seed", function() return true end)
+  append("no seed", function(warning) return warning.is_goal and not is_partial end)
+  for _, warning in ipairs(histories.warnings_of(test.counts)) do
+    table.insert(list, warning)
   end
-  for _, kind in ipairs(HISTORIES) do
-    local count = test.counts[kind[1]]
-    list[#list + 1] = count > 0 and ("%d of %d histories %s"):format(count, test.counts.histories, kind[2]) or nil
-  end
-  local has_ended_early = is_partial or test.failed
-  for _, warning in ipairs(has_ended_early and {} or sorted.keys(test.oversights)) do
-    list[#list + 1] = test.oversights[warning] and "in every seed, " .. warning or nil
-  end
-  for _, warning in ipairs(has_ended_early and {} or sorted.keys(test.exercised)) do
-    list[#list + 1] = not test.exercised[warning] and "in every seed, " .. warning or nil
+  if not (is_partial or test.failed) then
+    append("every seed", function(warning) return warning.runs == test.complete_runs end)
+    append("no seed", function(warning) return not warning.is_goal end)
   end
   return list
 end
@@ -118,7 +129,7 @@ end
 ---@param file string
 ---@param name string  of a test
 ---@param is_partial? boolean  leave out those that further seeds may clear
----@return string[]
+---@return lunode.sim.warning[]
 function methods:warnings(file, name, is_partial)
   local test = self.tests[("%s: %s"):format(file, name)]
   return test and warnings_of(test, is_partial) or {}
@@ -136,7 +147,7 @@ function methods:lines(is_search)
         .. (test.futures > 0 and ("; %d futures"):format(test.futures) or "")
     end
     for _, warning in ipairs(warnings) do
-      lines[#lines + 1] = "  " .. warning
+      lines[#lines + 1] = "  " .. warning.text
     end
   end
   lines[#lines + 1] = not lists_all and ("%d simulated tests ran %d seeds"):format(self.count, self.seeds) or nil

@@ -1,0 +1,46 @@
+-- Reports the errors with which nodes end, and which production only logs.
+
+local errors = require "lunode.sim.lua.errors"
+local patches = require "lunode.sim.patches"
+local warnings = require "lunode.sim.warnings"
+
+local M = {}
+
+local SHUTDOWN = warnings.declare {
+  scope = "one seed", severity = "strict", text = "%s raised an error during a shutdown or reload: %s",
+}
+local APPLY_RAISED = warnings.declare {
+  scope = "one seed", severity = "advisory", text = "node %s exited because apply raised an error: %s",
+  manual = "A spec may provoke that.",
+}
+local FAILED = warnings.declare {
+  scope = "no seed", severity = "strict", text = "node %s had exited with an error at the end",
+}
+
+local function note_shutdown_error(node, text)
+  node.world.warnings:add(SHUTDOWN, "shutdown", node.name, text:match "^[^\n]*")
+  if errors.kind_of(text) ~= "error" then
+    node:fail(text)
+  end
+end
+
+-- A process tells why it has exited only in its log.
+local function note_end(node, how)
+  local output, list = how == "exit" and node.last_exit.output, node.world.warnings
+  if output and output:find "\n%s*apply has failed at entry " and not list:has(APPLY_RAISED, "apply") then
+    list:add(APPLY_RAISED, "apply", node.name, output:gsub("^error: ", ""):match "^[^\n]*")
+  end
+end
+
+---@param world lunode.sim.world
+function M.attach(world)
+  patches.watch_shutdown(world, note_shutdown_error)
+  world:on("end", note_end)
+  world:on("finish", function()
+    for _, node in ipairs(world.nodes) do
+      world.warnings:note(FAILED, (node.exit_code or 0) ~= 0, node.name)
+    end
+  end)
+end
+
+return M

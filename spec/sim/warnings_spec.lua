@@ -1,0 +1,128 @@
+-- A warning's declaration decides when a test gets it and whether it fails, whatever its text says.
+
+local kit = require "spec.test.kit"
+local process = require "lunode.test.process"
+local sim = require "lunode.sim"
+local tallies = require "lunode.test.seeds.tally"
+local tmp = require "lunode.test.tmp"
+local warnings = require "lunode.sim.warnings"
+
+describe("a warning", function()
+  -- Each seed is a list of what it notes.
+  local function of_seeds(scope, seeds)
+    local declaration, tally = { scope = scope, severity = "strict", text = "%s is idle" }, tallies.new()
+    for seed, notes in ipairs(seeds) do
+      local list = warnings.new()
+      for _, applies in ipairs(notes) do
+        list:note(declaration, applies, "n1")
+      end
+      tally:add("", {
+        kind = "seed", name = "", cpu = 0, seed = seed, is_complete = true, warnings = list:list(),
+        counts = { undecided = 0, empty = 0, violated = 0 },
+      })
+    end
+    return (tally:warnings("", "")[1] or {}).text
+  end
+
+  it("of every seed must apply in all of them", function()
+    assert.equal("in every seed, n1 is idle", of_seeds("every seed", { { true }, { true, true } }))
+    assert.is_nil(of_seeds("every seed", { { true }, {} }))
+    assert.is_nil(of_seeds("every seed", { {}, { true } }))
+    assert.is_nil(of_seeds("every seed", { { true }, { false, true } }))
+  end)
+
+  it("of no seed needs one that misses its goal, and none that meets it", function()
+    assert.equal("in every seed, n1 is idle", of_seeds("no seed", { {}, { true }, {} }))
+    assert.is_nil(of_seeds("no seed", { { true }, { true, false } }))
+    assert.is_nil(of_seeds("no seed", { { false }, { true } }))
+  end)
+
+  it("needs a known scope and severity", function()
+    assert.error(function() warnings.declare { scope = "seed", severity = "strict", text = "" } end)
+    assert.error(function() warnings.declare { scope = "one seed", severity = "error", text = "" } end)
+  end)
+
+  describe("that has the words of a milder one", function()
+    kit.prepare()
+
+    it("still fails a strict test", function()
+      kit.fails([[
+        for _, name in ipairs { "a (pedantic)", "b, although the nodes were working" } do
+          sim_it(name, { seeds = 1, strict = true }, function(world) world:sometimes(name, false) end)
+        end
+      ]], "a strict test has warnings: no seed reached: a (pedantic)", "0 passed, 2 failed")
+    end)
+  end)
+end)
+
+describe("a failure", function()
+  local function causes_of(fn, options)
+    local world, kinds = sim.new(options), {}
+    local _, err = pcall(fn, world)
+    for kind in pairs((world.verdicts:quoted_in(tostring(err)))) do
+      table.insert(kinds, kind)
+    end
+    return table.concat(kinds, " "), world
+  end
+
+  local function of_node(fn, options)
+    return causes_of(function(world)
+      world:node("n", fn)
+      world:run(1)
+    end, options)
+  end
+
+  it("of a node has its kind, which is no field of world.failures", function()
+    assert.equal("spec_mistake", (of_node(function() return nil + 1 end)))
+    assert.equal("mistake", (of_node(function() error("n.lua:1: attempt to call a nil value", 0) end)))
+    assert.equal("budget", (of_node(function() repeat until false end, { budget = 0.01 })))
+    local kinds, world = of_node(function() error "no" end)
+    assert.equal("error", kinds)
+    assert.equal("error", world.verdicts:kind_of(world.failures[1]))
+    assert.same({ node = "n", t = 0, text = world.failures[1].text }, world.failures[1])
+  end)
+
+  it("of a property is a cause unless the spec has caught it", function()
+    local function violate(world)
+      world:always("x", function() return false end)
+      world:run(1)
+    end
+    assert.equal("invariant", (causes_of(violate)))
+    assert.equal("eventually", (causes_of(function(world) world:eventually("x", function() end, 1) end)))
+    assert.equal("", (causes_of(function(world)
+      pcall(violate, world)
+      error 'always "y" is violated at 1 s'
+    end)))
+  end)
+end)
+
+describe("the manual", function()
+  local SEEDS = { ["one seed"] = "one", ["every seed"] = "all", ["no seed"] = "concerned" }
+
+  local function table_of(severity)
+    local rows = {}
+    for _, declaration in ipairs(warnings.declarations) do
+      local text = declaration.text:gsub(" %(pedantic%)$", ""):match "^[^;]*":gsub("%%[%d.]*%a", "…"):gsub("……", "…")
+      local row = ("| %s | %s | %s |\n"):format(text, SEEDS[declaration.scope], declaration.manual or "")
+      rows[#rows + 1] = declaration.severity == severity and row:gsub("  ", " ") or nil
+    end
+    table.sort(rows)
+    return "| warning | seeds | notes |\n|---|---|---|\n" .. table.concat(rows) .. "\n"
+  end
+
+  it("lists the declared warnings; --rewrite updates it", function()
+    local _, paths = process.run { "grep", "-rl", "warnings.declare", "scripts/lunode" }
+    for name in paths:gmatch "scripts/([^\n]+)%.lua" do
+      require((name:gsub("/", ".")))
+    end
+    local path, severities = "docs/guide/test-reports.md", { "strict", "pedantic", "advisory" }
+    local expected, count = tmp.read(path):gsub("| warning | seeds | notes |\n.-|\n\n", function()
+      return table_of(table.remove(severities, 1))
+    end)
+    assert.equal(3, count)
+    if (os.getenv "LUNODE_REWRITE" or "") ~= "" then
+      tmp.write(path, expected)
+    end
+    assert.equal(expected, tmp.read(path))
+  end)
+end)
