@@ -11,6 +11,10 @@ local function listen()
   assert(require("lunode.tcp_server").listen("0.0.0.0", 81, OPTIONS))
   assert(require("lunode.rpc").serve("0.0.0.0:82", { body = body }, { max_message = 32 << 20 }))
   assert(task.listen("0.0.0.0", 84, { cap = 32 << 20 }, function(stream) stream:write(body()) end))
+  assert(task.listen("0.0.0.0", 85, { high = 24 << 20, cap = 32 << 20 }, function(stream)
+    stream:write(body())
+    stream:read_line()
+  end))
   assert(task.listen("0.0.0.0", 83, {}, function(stream)
     for seconds in function() return stream:read_line() end do
       task.sleep(tonumber(seconds))
@@ -69,7 +73,10 @@ for _, kind in ipairs(KINDS) do
       local words = { kind.words[1], kind.words[2], "--data=/a", "--listen=0.0.0.0:7000", "--shutdown-grace=20" }
       words[#words + 1] = kind.name == "kv" and "--protected=no" or nil
       world = sim.new()
-      node = cli.start(world, "a", words, { files = { ["./app.lua"] = HEAD .. kind.script } })
+      node = cli.start(world, "a", words, {
+        files = { ["./app.lua"] = HEAD .. kind.script },
+        notify = function() return true end, -- a service manager, under which SIGHUP is a reload
+      })
       world:run(3)
     end)
 
@@ -107,8 +114,34 @@ for _, kind in ipairs(KINDS) do
       assert.same({ "done", "end" }, seen)
     end)
 
+    it("cancels a handler of task.listen at the deadline", function()
+      local seen = connect(83, "21\n")
+      assert.near(20, stop(), 0.2)
+      world:run(1)
+      assert.same({ "end" }, seen)
+    end)
+
+    it("does not wait for idle clients", function()
+      local clients = { connect(kind.own[1], ""), connect(81, ""), connect(82, ""), connect(83, "") }
+      assert.is_true(stop() < 0.5)
+      world:run(1)
+      assert.same({ { "end" }, { "end" }, { "end" }, { "end" } }, clients)
+    end)
+
+    if kind.name ~= "kv" then
+      it("differs from a reload, at which only a service cancels a handler of task.listen at once", function()
+        local seen = connect(83, "2\n")
+        node.disk.files["./app.lua"] = HEAD .. "local _ " .. kind.script
+        node:signal "HUP"
+        world:run(5)
+        assert.equal(kind.name == "a service" and "end" or "done", seen[1])
+        assert.is_nil(node.exit_code)
+      end)
+    end
+
     local clients = {
-      ["its own port"] = kind.own, tcp_server = { 81, "body\n" }, rpc = { 82, RPC_REQUEST }, task = { 84, "" },
+      ["its own port"] = kind.own, tcp_server = { 81, "body\n" }, rpc = { 82, RPC_REQUEST },
+      ["a task that writes"] = { 84, "" }, ["a task that waits for input"] = { 85, "" },
     }
     for name, client in pairs(clients) do
       it("resets a download from " .. name .. " at the deadline that a handler has partly used", function()
