@@ -56,6 +56,7 @@ local KINDS = {
   },
 }
 local COLUMNS = { "script", "node", "service", "kv" }
+local STARTED = "listen[si]"
 
 local app = {}
 app.__index = app
@@ -98,7 +99,7 @@ function app:call(method, ...)
 end
 
 function app:start(dir)
-  self.process = self:launch(self:words(dir), "listen")
+  self.process = self:launch(self:words(dir), STARTED)
   assert.is_true(self.process:is_alive(), self.process:stderr())
   return self
 end
@@ -145,7 +146,7 @@ local function take_over(name)
     local other = new_app(name)
     local dir = self.home .. "/data"
     local before = self:must("dump", "--store", "data")
-    local code, output = other:begins(other:words(dir), "listen")
+    local code, output = other:begins(other:words(dir), STARTED)
     if code ~= 0 then
       assert.equal(before, self:must("dump", "--store", "data"))
     end
@@ -166,13 +167,13 @@ local TABLE = {
   run = {
     { "keeps a write", function(self) return self:stopped():start("data"):call("get", "fruit") end, all = works "red" },
     { "of a custom node, on the directory", take_over "node", all = refused "belongs to a plain script, `lunode kv`",
-      node = works "listen" },
+      node = works(STARTED) },
     { "of a service, on the directory", take_over "service", script = refused "belongs to a plain script",
-      node = refused "belongs to a custom node", service = works "listen", kv = refused "not belong to a cluster" },
+      node = refused "belongs to a custom node", service = works(STARTED), kv = refused "not belong to a cluster" },
   },
   kv = {
     { "on the directory", take_over "kv", script = refused "belongs to a plain script",
-      node = refused "belongs to a custom node", service = refused "data of a service", kv = works "listen" },
+      node = refused "belongs to a custom node", service = refused "data of a service", kv = works(STARTED) },
   },
   new = {
     { "creates a project", function(self) return self:run("new", self.kind.template, "notes") end,
