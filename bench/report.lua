@@ -31,10 +31,6 @@ local benchmarks = {
     title = "three members, entries of 64 B, each synced and proposed by one call; CPU is the sum of all three",
     names = { lunode = "lunode", libraft = "libraft" },
   },
-  cluster = {
-    title = "three nodes, 100 clients, keys of 16 B, values of 64 B; CPU is the sum of all three",
-    names = { lunode = "lunode", single = "single node" },
-  },
   groups = {
     title = "groups of one node, 10 cluster-aware clients for each, pipeline 16; CPU is the sum of all nodes",
     names = { lunode = "nine groups", three = "three groups", one = "one group", alone = "no groups" },
@@ -82,17 +78,6 @@ local benchmarks = {
   cold = {
     title = "redis-benchmark, 50 clients, pipeline 16, random keys with 200 B, ten times the cache; both use Snappy",
     names = { lunode = "lunode", kvrocks = "Kvrocks" },
-  },
-  vocabulary = {
-    title = "redis-benchmark's default tests, 50 clients, 3 B values; random: 100,000 keys or members",
-    names = { lunode = "lunode", ["redis-aof"] = "Redis, AOF" },
-    mean = { "redis-aof" },
-  },
-  kv = {
-    title = "redis-benchmark, 50 clients, random keys, 3 B values",
-    names = {
-      lunode = "lunode", redis = "Redis, memory", ["redis-aof"] = "Redis, AOF", ["redis-always"] = "Redis, AOF",
-    },
   },
 }
 
