@@ -1,5 +1,5 @@
 -- One dataset of one size on both servers: loads it, churns it, and measures its cases.
-local median = require "bench.median"
+local median = require "bench.common.median"
 local template = require "bench.scaling.template"
 
 local M = {}

@@ -54,7 +54,7 @@ local function start_erlang(server)
       "-start_epmd", "false", "-erl_epmd_port", link, "-kernel", "inet_dist_use_interface", "{127,0,0,1}",
       env = { HOME = server.dir }, ... }
   end
-  servers.run { "erlc", "-o", server.dir, "bench/node_erlang.erl" }
+  servers.run { "erlc", "-o", server.dir, "bench/node/node_erlang.erl" }
   server:start(erl("-name", "server@127.0.0.1", "-run", "node_erlang", "server"), link)
   server:start(erl("-name", "client@127.0.0.1", "-dist_listen", "false", "-run", "node_erlang", "client", server.port))
 end
@@ -64,7 +64,7 @@ function M.start_pair(server)
   if not server.program then
     return start_erlang(server)
   end
-  local caller = start_lunode(server, 2, { "run", "bench/node_lunode.lua" })[1]
+  local caller = start_lunode(server, 2, { "run", "bench/node/node_lunode.lua" })[1]
   wait.till(function() return ask(caller, "connected") == 2 end, TIMEOUT, "the nodes to connect")
   server.port = caller.port
 end

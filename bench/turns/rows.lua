@@ -51,16 +51,16 @@ end
 
 local IDLE_CONNECTIONS = 4000 -- to each of four servers, within a limit of 16,384 open files
 local HELLO = "GET /hello HTTP/1.1\r\nHost: localhost\r\n\r\n"
-local ORDER = assert(tmp.read "bench/http_order.json")
+local ORDER = assert(tmp.read "bench/http/http_order.json")
 local POST = "POST /order HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: "
   .. #ORDER .. "\r\n\r\n" .. ORDER
 
 local function start_http(server)
   if server.program then
-    return server:start { server.program, "run", "bench/http_lunode.lua", server.address }
+    return server:start { server.program, "run", "bench/http/http_lunode.lua", server.address }
   end
   local values = { ROOT = fs.absolute ".", ADDRESS = server.address }
-  tmp.write(server.dir .. "/nginx.conf", (assert(tmp.read "bench/http_nginx.conf"):gsub("@(%u+)@", values)))
+  tmp.write(server.dir .. "/nginx.conf", (assert(tmp.read "bench/http/http_nginx.conf"):gsub("@(%u+)@", values)))
   server:start { "/usr/sbin/nginx", "-p", server.dir, "-c", "nginx.conf", "-e", "stderr" }
 end
 
@@ -85,10 +85,10 @@ end
 
 local function start_service(server, name, ...)
   if server.program then
-    server:start { server.program, "run", "bench/" .. name .. "_lunode.lua", "--data", server.dir .. "/data",
+    server:start { server.program, "run", "bench/service/" .. name .. "_lunode.lua", "--data", server.dir .. "/data",
       "--log-level", "warn", "--listen", server.address, ... }
   else
-    server:start { "tarantool", "bench/" .. name .. "_tarantool.lua", server.address, server.dir }
+    server:start { "tarantool", "bench/service/" .. name .. "_tarantool.lua", server.address, server.dir }
   end
   wait.till(function() return server:output():find "listen[^\n]* on " end, 60, "the procedures to be defined")
 end
@@ -183,7 +183,7 @@ local KEYS_FILE = tmp.dir() .. "/keys" -- written once, because that takes longe
 
 local function start_kv(server)
   if not fs.kind(KEYS_FILE) then
-    servers.run { "sh", "-c", 'lua5.4 bench/lived.lua "$0" >"$1"', KEYS, KEYS_FILE }
+    servers.run { "sh", "-c", 'lua5.4 bench/kv/lived.lua "$0" >"$1"', KEYS, KEYS_FILE }
   end
   launch_kv(server)
   servers.run { "sh", "-c", 'redis-cli -h 127.0.0.1 -p "$0" --pipe <"$1"', server.port, KEYS_FILE }
@@ -231,7 +231,7 @@ return {
     start = clusters.start_pair, turn = clusters.call },
   { name = "replicated", title = "a replicated SET on three members", peer = "etcd", lives = 5, turns = 80,
     start = clusters.start_three, turn = clusters.set, flushes = true },
-  { name = "sim", title = "an event in the simulator", lives = 8, script = "bench/sim.lua" },
-  { name = "heap", title = "a row added to a Lua heap that grows to 1 GiB", lives = 4, script = "bench/pause.lua",
+  { name = "sim", title = "an event in the simulator", lives = 8, script = "bench/turns/sim.lua" },
+  { name = "heap", title = "a row added to a Lua heap that grows to 1 GiB", lives = 4, script = "bench/turns/pause.lua",
     pause = "the longest loop iteration meanwhile" },
 }
