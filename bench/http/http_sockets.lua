@@ -1,5 +1,5 @@
--- http_sockets.lua ADDRESS PID COUNT: opens WebSockets to bench/http/http_lunode.lua, exchanges one message on each, and
--- prints by how much the server's resident memory has grown for each of them.
+-- http_sockets.lua ADDRESS PID COUNT: opens WebSockets to bench/http/http_lunode.lua, exchanges one message on each,
+-- and prints by how much the server's resident memory has grown for each of them.
 
 local http = require "lunode.http"
 local task = require "lunode.task"

@@ -34,8 +34,8 @@ local PROGRAMS = { lunode = arg[-2], redis = os.getenv "LUNODE_BENCH_REDIS" or "
 local RECORDED_JOBS, REPLAYS = 2000, 5
 
 local function start_load(server, jobs)
-  return process.start { "node", "bench/kv/bullmq.js", tostring(server.port), tostring(jobs), tostring(options["--keep"]),
-    env = { NODE_PATH = "build/clients/node_modules" } }
+  return process.start { "node", "bench/kv/bullmq.js", tostring(server.port), tostring(jobs),
+    tostring(options["--keep"]), env = { NODE_PATH = "build/clients/node_modules" } }
 end
 
 -- Prints a row for each tenth of the jobs.

@@ -393,8 +393,8 @@ function benchmarks.idle()
     end
   end
   local port = ports.free()
-  local custom = { servers.spawn({ options.binary, "run", "bench/node/idle_lunode.lua", "--listen", address(port), "--data",
-    tmp.dir() }, port) }
+  local custom = { servers.spawn({ options.binary, "run", "bench/node/idle_lunode.lua", "--listen", address(port),
+    "--data", tmp.dir() }, port) }
   local members, etcd, single = deploy.cluster(), deploy.etcd(), deploy.standalone()
   local redis, slower = deploy.redis(), deploy.cluster("--election-timeout", "1000")
   task.sleep(10)

@@ -1,5 +1,5 @@
--- The measurement of bench/node/discovery, which makes its namespaces. Both clusters idle at the same time, so they share
--- whatever else the machine does. The processes end with the namespaces.
+-- The measurement of bench/node/discovery, which makes its namespaces. Both clusters idle at the same time, so they
+-- share whatever else the machine does. The processes end with the namespaces.
 local process = require "lunode.process"
 local rpc = require "lunode.rpc"
 local task = require "lunode.task"
