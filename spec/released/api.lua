@@ -1,9 +1,12 @@
--- Lists the public API of a build. The lists of the releases are the .txt files here; make.lua writes one.
+-- Lists the public API of a build. lua.txt has the items of all releases, each after the version in which it appeared;
+-- make.lua adds those of a release. A function whose arguments have changed has a line for each form.
 --
 -- Items: "function SECTION NAME REQUIRED/ACCEPTED" (numbers of arguments), "field SECTION NAME", "option VERB --NAME",
 -- "verb VERB", "command NAME", "parameter NAME" (of CONFIG) and "route PATH" (of --http).
 
 local M = {}
+
+M.PATH = "spec/released/lua.txt"
 
 local MANY = 99 -- arguments that a function with `...` accepts
 local ROUTES = {
@@ -105,6 +108,16 @@ function M.list(bin, reference, port, http_port)
   add_node(items, port, http_port)
   table.sort(items)
   return items
+end
+
+---@return table<string, string>  the first version of each released item
+function M.released()
+  local versions = {}
+  for line in io.lines(M.PATH) do
+    local version, item = line:match "^(%S+) (.*)$"
+    versions[item] = version
+  end
+  return versions
 end
 
 ---The released items that are gone, or that no longer take the same arguments.

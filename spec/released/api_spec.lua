@@ -5,30 +5,9 @@ local kv = require "lunode.kv"
 local loop = require "lunode.loop"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
+local sorted = require "lunode.sorted"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
-
-local RELEASES = {
-  "a093453", "a52a55f", "42858d0a", "8d8b2fbf", "b12de32b", "5804374b", "ea1a502e", "b1f2c090", "ba864f04",
-  "7bbc7216",
-}
-
--- Still there, but no longer in the reference under these names. "The API of a093453" below calls them.
-local UNLISTED = {
-  "^%l+ lunode%.kv%.backup ", "^function lunode%.kv%.save save:[%l_]+ ", "^function lunode%.kv kv%.gather ",
-}
-
-local function read_release(release)
-  local items = {}
-  for item in io.lines(("spec/released/%s.txt"):format(release)) do
-    local is_unlisted = false
-    for _, pattern in ipairs(release == "a093453" and UNLISTED or {}) do
-      is_unlisted = is_unlisted or item:find(pattern) ~= nil
-    end
-    items[#items + 1] = not is_unlisted and item:gsub("net_fault", "fault") or nil -- a class that was renamed
-  end
-  return items
-end
 
 describe("the public API", function()
   it("has every function, field, option, command and route of each release", function()
@@ -37,17 +16,15 @@ describe("the public API", function()
     local code, reference = lunode.run { "run", "docs/reference.lua" }
     assert.equal(0, code)
     local current = api.list(lunode.bin, reference, node.port, http_port)
-    for _, release in ipairs(RELEASES) do
-      local released = read_release(release)
-      assert.is_true(#released > 1000)
-      assert.equal("", table.concat(api.missing(released, current), "\n"), "changed since " .. release)
-    end
+    local released = sorted.keys(api.released())
+    assert.is_true(#released > 2500)
+    assert.equal("", table.concat(api.missing(released, current), "\n"), "these have changed since their release")
   end)
 
-  it("has no internal in its appendix that these releases did not publish", function()
+  it("has no internal in its appendix that the first releases did not publish", function()
     local is_released = {}
-    for _, release in ipairs { "a093453", "a52a55f", "42858d0a" } do -- later releases publish none
-      for _, item in ipairs(read_release(release)) do
+    for item, version in pairs(api.released()) do
+      if version == "0.1.0" or version == "0.2.0" then -- later releases publish none
         is_released[item:match "^%S+ %S+ ?%S*"] = true
       end
     end
@@ -65,6 +42,7 @@ describe("the public API", function()
   end)
 end)
 
+-- The reference no longer has these under their names, and so neither has lua.txt.
 describe("the API of a093453", function()
   local node
 

@@ -1,12 +1,15 @@
--- The C interface that a set of headers declares, one item a line. To record a release or a new soname:
+-- The C interface that a set of headers declares, one item a line. c.txt has the items of all releases, each after the
+-- version in which it appeared and the last soname that has it in this form. To record a release or a new soname:
 --
---   lunode run spec/released/c_api.lua PREFIX/include/lunode/*.h >spec/released/NAME.c.txt
+--   lunode run spec/released/c_api.lua VERSION SONAME PREFIX/include/lunode/*.h
 
 local process = require "lunode.test.process"
 local sorted = require "lunode.sorted"
 local tmp = require "lunode.test.tmp"
 
 local M = {}
+
+local PATH = "spec/released/c.txt"
 
 -- Splits at the commas outside of parentheses.
 local function split(list)
@@ -82,8 +85,29 @@ function M.program(items)
   return table.concat(lines, "\n") .. "\n}\nint main(void) { return 0; }\n"
 end
 
+---@return table<string, { version: string, soname: string }>  by item
+function M.released()
+  local released = {}
+  for line in io.lines(PATH) do
+    local version, soname, item = line:match "^(%S+) (%d+) (.*)$"
+    released[item] = { version = version, soname = soname }
+  end
+  return released
+end
+
+local function record(version, soname, ...)
+  local released = M.released()
+  for _, item in ipairs(M.list { ... }) do
+    released[item] = { version = released[item] and released[item].version or version, soname = soname }
+  end
+  local list <close> = assert(io.open(PATH, "w"))
+  for _, item in ipairs(sorted.keys(released)) do
+    list:write(("%s %s %s\n"):format(released[item].version, released[item].soname, item))
+  end
+end
+
 if arg and arg[0]:find "c_api%.lua$" then
-  print(table.concat(M.list(arg), "\n"))
+  record(table.unpack(arg))
   require("lunode.test.cleanup").end_file()
 end
 

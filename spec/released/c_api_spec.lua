@@ -3,26 +3,25 @@
 local api = require "spec.released.c_api"
 local lunode = require "spec.support.lunode"
 local process = require "lunode.test.process"
+local sorted = require "lunode.sorted"
 local tmp = require "lunode.test.tmp"
 
 local LIBRARY = lunode.bin:gsub("bin/lunode$", "liblunode.so")
 local CMAKE = tmp.read "CMakeLists.txt"
-local RELEASES = {
-  "a093453", "a52a55f", "42858d0a", "8d8b2fbf", "b12de32b", "5804374b", "ea1a502e", "b1f2c090", "ba864f04",
-  "7bbc7216",
-}
 
 local headers = {}
 for path in CMAKE:match "set%(CORE_HEADERS(.-)%)":gmatch "%S+" do
   headers[#headers + 1] = path
 end
 
-local function recorded(name)
-  local items = {}
-  for item in io.lines(("spec/released/%s.c.txt"):format(name)) do
-    items[#items + 1] = item
+local function recorded(soname)
+  local items, released = {}, api.released()
+  for _, item in ipairs(sorted.keys(released)) do
+    if not soname or released[item].soname == soname then
+      table.insert(items, item)
+    end
   end
-  assert.is_true(#items > 200)
+  assert(#items > 200, "record the new soname with c_api.lua")
   return items
 end
 
@@ -33,11 +32,9 @@ local function build(items)
 end
 
 describe("the C library", function()
-  for _, release in ipairs(RELEASES) do
-    it("builds a program that uses every function, constant and field of " .. release, function()
-      assert(build(recorded(release)))
-    end)
-  end
+  it("builds a program that uses every function, constant and field of each release", function()
+    assert(build(recorded()))
+  end)
 
   it("does not build one that calls a function with other arguments", function()
     assert.matches("too few arguments", select(2, build { "function ln_store_close() void" }))
@@ -48,7 +45,7 @@ describe("the C library", function()
     for _, item in ipairs(api.list(headers)) do
       current[item] = true
     end
-    for _, item in ipairs(recorded("soname-" .. CMAKE:match "SOVERSION (%d+)")) do
+    for _, item in ipairs(recorded(CMAKE:match "SOVERSION (%d+)")) do
       changed[#changed + 1] = not current[item] and item or nil
     end
     assert.equal("", table.concat(changed, "\n"), "these have changed: raise SOVERSION, and record the new soname")
