@@ -197,6 +197,11 @@ describe("a member's releases", function()
     assert.is_nil(configs.decode(of_older_leader).release.has_boundary)
   end)
 
+  it("say whether a deploy to stopped members was no rollback", function()
+    assert.is_true(assert(stores.decode(tmp.read "spec/formats/releases-1-forward")).is_forward)
+    assert.is_nil(assert(stores.decode(tmp.read "spec/formats/releases-1-boundary-1")).is_forward)
+  end)
+
   it("have a predecessor in the log only after a forward deploy", function()
     local configs, text = require "lunode.raft.core.config", tmp.read "spec/formats/config-predecessor-1"
     local config = assert(configs.decode(text))

@@ -30,8 +30,8 @@ local CHANGE_PATIENCE = 10
 ---@field code? fun(): lunode.code_report
 ---@field listeners? fun(): string?, string?  why the script's listeners are not open yet; why they have failed
 ---@field running? fun(): lunode.raft.machine, string  for the simulator: a script's current machine, and its code's id
----@field on_apply_failure? fun(save_earlier: fun(machine: lunode.raft.machine)): boolean?  the argument restores and
----  saves the state before that entry, or raises an error. The member stops, unless the result is true
+---@field on_apply_failure? fun(save_earlier: fun(machine: table), message: string, frames: string): boolean?  the first
+---  argument restores and saves the state before that entry, or raises an error. True keeps the member running
 ---@field origin? fun(): string?  the release of the code that is calling `propose`
 ---@field fingerprint? fun(origin: string?): string?  of that release, for a leader that may not have run it
 ---@field accepts? fun(origin: string, fingerprint: any): boolean  whether a leader may log its proposal now

@@ -83,7 +83,7 @@ describe("a proposal of replaced code", function()
     deploy(second)
     run:cut_power()
     for _, member in ipairs(members) do
-      assert.equal(0, (run:deploy_on(member, nil, name)))
+      assert.equal(0, (run:deploy_on(member, nil, "--to=" .. name)))
     end
     run:start_all()
     assert(world:run_until(function()
@@ -183,7 +183,7 @@ describe("a proposal of a release with the same `apply`, or with no other change
         for _, member in ipairs(members) do
           local runtime = run.runtimes[member.node]
           if runtime.driver:is_leader() or not sends then
-            runtime.releases.node.replicated.fingerprints[name] = nil
+            runtime.releases.node.replicated.history:add(name, "- -", 1)
           end
         end
       end)

@@ -121,7 +121,8 @@ local function custom_script(script, app)
     script = script:gsub("msgpack.encode%(map%)", "msgpack.encode { map }")
     script = script:gsub("map = msgpack.decode[^\n]*", "%0 map = map[1] or map")
   end
-  return app.flaw == "entry" and script:gsub("touch = function%(%)", '%0 error "a failing entry"') or script
+  local failure = '%0 rows:put("b", "half of an entry") error "a failing entry"'
+  return app.flaw == "entry" and script:gsub("touch = function%(%)", failure) or script
 end
 
 local function script_of(kind, app)

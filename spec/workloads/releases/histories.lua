@@ -8,6 +8,7 @@ local operators = require "spec.workloads.releases.operator"
 local M = {}
 
 local HELD = 5 -- seconds for which a deploy may hold writes
+local HEALED = 10 -- seconds in which a deploy must heal members whose `apply` has failed
 local SILENT = 8 -- the same, if a member falls silent
 
 -- The groups of a sharded deployment have one member each.
@@ -240,15 +241,6 @@ local function roll_back(run)
   run:deploy(nil)
 end
 
--- If only some machines refuse, the operator follows the advice to deploy a correction.
-local function roll_back_stopped(run)
-  local weight, refusals = run.model:newest().weight, run:deploy_stopped(nil)
-  if refusals > 0 and (refusals < #run.cluster.members or run.model:newest().flaw) then
-    run:deploy_stopped(run:new_app { weight = weight })
-  end
-  return refusals
-end
-
 local function change_apply(run, flaw)
   for _, fields in ipairs { { weight = 0 }, { weight = 1, flaw = flaw } } do
     run:check()
@@ -302,22 +294,75 @@ local function deploy_without_quorum(run)
   end
 end
 
--- The log names no boundary for a deploy to stopped members, so the machines of these histories keep their `apply`.
-local KEEPS_APPLY = {
-  ["a stopped deploy and a rollback"] = true,
-  ["a deploy to one member, to which another objects"] = true,
-}
+-- Returns when those members have met an entry that the running release cannot apply.
+local function fail_entry(run, members)
+  run:on_each(function(member) run.cluster:call(member, "touch", "") end, { members[1] })
+  run:await_problem(members, "a failing entry", "has failed at entry %d+.*a failing entry")
+end
 
 -- That member has not seen the entry, so it returns to the faulty release for it.
 local function correct_through_survivor(run)
   change_apply(run, "entry")
   local survivor, members = leave_behind(run), run.cluster.members
-  run:on_each(function(member) run.cluster:call(member, "touch", "") end, { members[1] })
-  assert(run.world:run_until(function() return members[1].node.exit_code or members[2].node.exit_code end))
+  run:ask("get", { members[1], members[2] })
+  fail_entry(run, { members[1], members[2] })
   run:cut_power()
   run.world:restart(survivor.node)
   run:running { survivor }
   assert(run:deploy(run:new_app(), { is_disturbed = true }) == 0, "a correction is refused")
+end
+
+-- The members stay up, so they take a correction that fails too, and then one that works, or a rollback.
+local function correct_running(run)
+  change_apply(run, "entry")
+  fail_entry(run, run.cluster.members)
+  local has_wrong_correction = run.random:chance(0.5)
+  if has_wrong_correction then
+    local app = run:new_app { weight = 2, flaw = "entry" }
+    assert(run:deploy(app, { is_disturbed = true }) == 3, "a deploy succeeds although no entry can be applied")
+    run.model:commit(run.model:after(app), true)
+  end
+  run.world:run(run.random:between(0, 5))
+  local began = run.world.now
+  local app = (has_wrong_correction or run.random:chance(0.5)) and run:new_app() or nil
+  assert(run:deploy(app, { is_disturbed = true }) == 0, "a correction is refused")
+  run:start_all()
+  run:ask("append", nil, " ")
+  assert(run.world.now < began + HEALED, "a correction takes too long")
+end
+
+-- The last member lacks acknowledged writes, and perhaps a whole deploy. The others may have saved none of them.
+local function deploy_to_stopped(run)
+  change_apply(run)
+  leave_behind(run)
+  if run.random:chance(0.5) then
+    run:deploy(run:new_app())
+    run:write()
+  end
+  if run.random:chance(0.5) then
+    run:stop { run.cluster.members[1], run.cluster.members[2] }
+  end
+  run:cut_power()
+  assert(run:deploy_stopped(run:new_app { weight = 3 }) == 0, "a deploy to a stopped member fails")
+  run:start_all()
+  for _ = 1, 8 do
+    run:start_calls()
+    run.world:run(0.3)
+  end
+end
+
+-- Some members cannot start the release of their unsaved entries. If all cannot, they wait until that changes.
+local function deploy_over_broken(run)
+  change_apply(run)
+  run:cut_power()
+  local members, count = run.cluster.members, run.random:integer(1, 3)
+  for i = 1, count do
+    members[i].env.OBJECTS_TO = not members[i].is_old and tostring(run.last) or nil -- 0.10.0 would not wait
+  end
+  assert(run:deploy_stopped(run:new_app { weight = 3 }) == 0, "a deploy to a stopped member fails")
+  run:start_all()
+  run.world:run(8)
+  members[1].env.OBJECTS_TO = nil
 end
 
 -- The handlers of each release outlast the next commands.
@@ -325,7 +370,8 @@ local function keep_apply(run)
   run:check()
   run:deploy(run:new_app())
   run:check()
-  run.keeps_apply, run.same_apply_since = true, run.world.now
+  run.keeps_apply = true
+  run.same_apply_since = run.kind.old_scripts and math.huge or run.world.now -- a leader of 0.10.0 compares names
   for i = 1, 3 do
     run:start_late_writes(0.8)
     run:deploy(i < 3 and run:new_app() or nil)
@@ -350,7 +396,7 @@ local SEQUELS = {
   { "a stopped rollback", function(kind) return not kind.is_sharded end, function(run)
     run:check()
     run:stop()
-    roll_back_stopped(run)
+    run:deploy_stopped(nil)
   end },
   { "a stopped deploy that does not load", always, function(run)
     run:cut_power()
@@ -367,15 +413,16 @@ local SEQUELS = {
   { "another apply, a power failure and a stopped rollback", is_machine, function(run)
     change_apply(run)
     run:cut_power()
-    roll_back_stopped(run)
+    assert(run:deploy_stopped(nil) == 0, "a rollback after a power failure is refused")
   end },
+  { "another apply for stopped members, of which one lags", is_machine, deploy_to_stopped },
+  { "another apply for stopped members that cannot start the old one", is_machine, deploy_over_broken },
+  { "a failing entry, and a correction for the running members", is_machine, correct_running },
   { "a failing entry and a stopped rollback", is_machine, function(run)
     change_apply(run, "entry")
-    local members = run.cluster.members
-    run:on_each(function(member) run.cluster:call(member, "touch", "") end, { members[1] })
-    assert(run.world:run_until(function() return members[1].node.exit_code or members[2].node.exit_code end))
+    fail_entry(run, run.cluster.members)
     run:stop()
-    assert(roll_back_stopped(run) == 0, "a rollback after a failing entry is refused")
+    assert(run:deploy_stopped(nil) == 0, "a rollback after a failing entry is refused")
   end },
   { "a failing entry, and a correction through the survivor", is_machine, correct_through_survivor },
   { "another apply, and a rollback of one member that lags", is_machine, function(run)
@@ -388,8 +435,7 @@ local SEQUELS = {
     run:check()
     local app = run:new_app()
     run:deploy(app)
-    local _, output = run:deploy_on(leave_behind(run), run:new_app())
-    assert(not run.kind.is_machine or output:find "warning: .*acknowledged writes", "a risk is not named: " .. output)
+    run:deploy_on(leave_behind(run), run:new_app())
     run:deploy(app)
   end },
   { "a deploy to one member, to which another objects", is_machine, function(run)
@@ -464,7 +510,6 @@ end
 
 local function play(run, history)
   local syncs = 0
-  run.keeps_apply = KEEPS_APPLY[history.sequel]
   run:deploy(run:new_app())
   if history.is_absent then
     run.world:kill(run.cluster.members[2].node)

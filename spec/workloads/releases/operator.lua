@@ -148,6 +148,20 @@ function methods:stop(members)
   end
 end
 
+---Waits until the members run, but report an error of `apply` that matches the pattern. One of 0.10.0 exits instead.
+function methods:await_problem(members, what, pattern)
+  for _, member in ipairs(members) do
+    local function is_reported()
+      return (self.runtimes[member.node].health.causes.apply or ""):find(pattern)
+    end
+    self.world:run_until(function() return member.node.exit_code or is_reported() end, DEADLINE)
+    if not member.is_old then
+      assert(not member.node.exit_code, what .. " ends a process")
+      assert(is_reported(), what .. " is not reported")
+    end
+  end
+end
+
 local function is_uniform(self, numbers)
   local of_shard = {}
   for i, member in ipairs(self.cluster.members) do
@@ -348,27 +362,23 @@ end
 
 ---Runs `lunode deploy` on the machine of a stopped member. The caller updates the model.
 ---@param app table?  nil: --rollback
----@param to string?  its option --to
+---@param option string?
 ---@return integer? code, string output
-function methods:deploy_on(member, app, to)
+function methods:deploy_on(member, app, option)
   local words, files = words_for(app)
-  words[3], words[4] = "/" .. member.id, to and "--to=" .. to
+  words[3], words[4] = "/" .. member.id, option
   local code, output = self.cluster:command_on(member, words, files or apps.files(self.kind, app))
   self.is_warned = self.is_warned or output:find "acknowledged writes" ~= nil
   return code, output
 end
 
----The same for each member. REQUIRES: all are down, and none lags.
+---The same for each member. REQUIRES: all are down.
 ---@param app table?  nil: --rollback
 ---@return integer refusals
 function methods:deploy_stopped(app)
   local refusals, states, is_service = 0, self.model:after(app), self.kind.family == "service"
   for _, member in ipairs(self.cluster.members) do
     local code, output = self:deploy_on(member, app)
-    local to = code == 1 and output:match "majority that is not named.*%-%-to (%x+)"
-    if to then -- the operator knows what the command cannot: no other member is ahead
-      code, output = self:deploy_on(member, nil, to)
-    end
     assert(code == 1 or code == (is_service and 3 or 0), "a deploy to a stopped member fails: " .. output)
     local has_no_release = output:find "console"
     assert(code ~= 1 or not app or app.flaw or has_no_release, "a command is refused without a reason: " .. output)

@@ -553,7 +553,8 @@ local function commit(self, generation)
       report(self, member.peer, result)
     end
   end
-  return code or self.name and confirm(self)
+  local has_machine = self.members[1].boundary_obstacle ~= nil
+  return code or (self.name or has_machine) and confirm(self) or nil
 end
 
 local function has_release(self)

@@ -1,10 +1,11 @@
--- `lunode deploy` while no member runs, as after a release whose `apply` has stopped them all. It writes the release
+-- `lunode deploy` while no member runs, as after a release that keeps them from starting. It writes the release
 -- into their data directories; the leader logs it once a majority have started with it.
 
 local files = require "lunode.command.files"
 local fs = require "lunode.fs"
 local kinds = require "lunode.cli.deploy.kinds"
 local messages = require "lunode.node.release.messages"
+local releases = require "lunode.node.release"
 local rollouts = require "lunode.cli.deploy.rollout"
 local stores = require "lunode.node.release.store"
 
@@ -23,6 +24,7 @@ local M = {}
 ---@field kept string[]
 ---@field has_unfinished boolean
 ---@field cluster string[]
+---@field unfinished lunode.node.release?  of a deploy that it has neither committed nor aborted
 
 local function open(target)
   local given = not target.forward and target.path:match "^(.*)/console%.sock$"
@@ -47,7 +49,7 @@ local function open(target)
   return {
     label = target.id, dir = dir, store = store, kind = store.kind, deployer = deployer, committed = store.name,
     previous = store.previous, generation = store.generation, highest = highest, kept = stores.names(store),
-    cluster = disks, has_unfinished = tried ~= nil and tried.name ~= store.name,
+    cluster = disks, has_unfinished = tried ~= nil and tried.name ~= store.name, unfinished = tried and tried.current,
   }
 end
 
@@ -74,12 +76,21 @@ local function place_of(members, name)
   return newest.deployer.logged and 0 or highest + 1, stores.replaced_by(newest.store, name, newest.committed)
 end
 
-local function write(member, release, generation, previous)
-  local err = stores.write(member.dir, stores.with(member.store, release, generation, previous))
+local function write(member, store)
+  local err = stores.write(member.dir, store)
   if files.exists(member.dir .. stores.NEXT) and not err then
     return stores.write_next(member.dir, nil)
   end
   return err
+end
+
+local function explain_boundary(machine, name)
+  local logged = machine.config.release
+  if logged and logged.name ~= name and logged.name ~= releases.FILES then
+    print(("%s first applies its unsaved entries with %s, if that has another `apply`; if it cannot start that "
+      .. "release, it waits for a snapshot of another member (see also --no-hold)"):format(machine.label,
+      messages.label(logged.name)))
+  end
 end
 
 ---In a task.
@@ -89,17 +100,31 @@ end
 ---@return integer code
 function M.deploy(rollout, members, release)
   local is_logged, is_dry_run = members[1].deployer.logged ~= nil, rollout.is_dry_run
-  require("lunode.cli.deploy.check").run(rollout, members, release)
+  local machines = require("lunode.cli.deploy.check").run(rollout, members, release)
+  local has_boundary = members[1].deployer.open_boundary and not rollout.skips_hold or nil
+  local is_forward = has_boundary and release and not rollout.is_rollback or nil
+  if rollout.skips_hold and machines[1] then
+    rollout:warn(messages.no_boundary("--no-hold gives the new code the entries that a member has not saved",
+      "omit that option"))
+  end
   rollout:begin_commit()
   local generation, previous = place_of(members, stores.name_of(release))
   local outcome = is_logged and "keep that for the next deploy" or "start with that"
   for _, member in ipairs(members) do
-    local err = not is_dry_run and write(member, release, generation, previous)
+    local store = member.store
+    if has_boundary and member.unfinished then -- the log may name it for some entries
+      store = stores.with(store, member.unfinished, store.generation)
+    end
+    store = stores.with(store, release, generation, previous, has_boundary, is_forward)
+    local err = not is_dry_run and write(member, store)
     if err then
       return files.complain(err, rollouts.EXIT_UNKNOWN)
     end
     print(("%s is stopped, so it has not tried %s; it %s %s"):format(member.label,
       messages.label(stores.name_of(release)), is_dry_run and "would" or "will", outcome))
+  end
+  for _, machine in ipairs(has_boundary and machines or {}) do
+    explain_boundary(machine, stores.name_of(release))
   end
   if is_logged and not is_dry_run then
     return files.complain(("the members will start with the old code, which is in the service's log; start them, and "

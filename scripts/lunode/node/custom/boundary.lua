@@ -4,15 +4,16 @@
 --   log    … command  command │ release B │ command …
 --   code       release A      │ (trial)   │   release B
 --
--- A member applies no command with other code than the log names. If it runs a later release, it waits for a snapshot,
--- or runs the earlier release up to the boundary. That alone is correct. The leader also holds proposals during a
--- trial, so that a member normally switches once.
+-- A member applies no command with other code than the log names. If it runs a later release with another `apply`, it
+-- runs the earlier release up to the boundary, or else waits for a snapshot. That alone is correct. The leader also
+-- holds proposals during a trial, so that a member normally switches once.
 --
 -- Each proposal carries the release of the code that has made it. The leader logs it only behind that release, behind
 -- the successor of a forward deploy, or behind a compatible release (fingerprint.lua), so no `apply` gets a command
 -- that it cannot expect.
 
 local fingerprints = require "lunode.node.custom.fingerprint"
+local halts = require "lunode.node.custom.halt"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local messages = require "lunode.node.release.messages"
@@ -24,6 +25,7 @@ local M = {}
 
 local HOLD = 4 -- seconds for which a leader holds proposals, unless the command asks again
 local DRAIN = 0.2 -- seconds for which a rollback waits for the calls that have started
+local RETRY, RETRY_FACTOR = 2, 10 -- seconds between attempts to start an earlier release; and times their duration
 local MIN_POLL, MAX_POLL = 0.001, 0.05 -- seconds
 
 local is_newer, name_of = stores.is_newer, stores.name_of
@@ -32,12 +34,17 @@ local is_newer, name_of = stores.is_newer, stores.name_of
 ---@field package member lunode.node.release_member
 ---@field package replicated lunode.node.custom.replicated
 ---@field package driver lunode.raft.driver
+---@field halt lunode.node.custom.halt
 ---@field package is_back boolean  the member runs an earlier release than the one that it has committed
 ---@field package is_blocked boolean  the next command belongs to other code than the running one
 ---@field package version integer  of that command
 ---@field package is_due boolean  a task is about to call `follow`
 ---@field package offered integer  the index of the last snapshot that a leader has offered
----@field package waived integer?  the generation whose commands this member applies with other code; 0: the plain files
+---@field package waiver { generation: integer, name: string, is_same: boolean? }?  that release applies the commands of
+---  that generation, which is 0 for the plain files. `is_same`: it has their `apply`
+---@field package waiting { index: integer, name: string, cause: string, retry_at: number }?  for that release, after
+---  that entry
+---@field package rebuild_at number  when it may ask for another snapshot
 ---@field package rebuilt integer?  the applied index at which it has asked for a snapshot
 ---@field package refused string?  the last release whose proposal this member has refused
 ---@field package unlogged { generation: integer, deadline: number }?  see `holds_proposals`
@@ -58,21 +65,51 @@ local function schedule(self)
   end
 end
 
----Whether the next command is for the running code. Without a boundary, new code gets the earlier commands too, because
----it may correct an `apply` that has failed at one.
+-- The release that must apply the next command: the one that the log names there, unless its `apply` has failed.
+local function needed(self)
+  local logged, skipped = self.driver:applied_release(), self.halt.skipped
+  if generation_of(logged) > skipped then
+    return logged
+  end
+  return self.driver:release_after(skipped) or logged
+end
+
+local function waiver_of(self, release)
+  local waiver = self.waiver
+  if waiver and waiver.generation == generation_of(release) and waiver.name == self.member:running() then
+    return waiver
+  end
+end
+
+-- Once there is a later release, the other members may give the entry to that one, so it is not tried again.
+local function is_halted(self, wanted)
+  if not self.halt:is_active() then
+    return false
+  elseif self.halt:is_resting() then
+    return true
+  end
+  local store = self.member.store
+  if is_newer(store, wanted) then
+    return store.has_boundary == true
+  end
+  return self.driver:release_after(generation_of(wanted)) ~= nil
+end
+
+---Whether the next command is for the running code. Without a boundary, new code gets the earlier commands too.
 ---@return boolean
 function methods:has_right_code()
-  local member, logged = self.member, self.driver:applied_release()
+  local member, wanted = self.member, needed(self)
   local staged = member.staged
-  if staged and staged.undo and member:running() == staged.name then
-    return not staged.has_boundary or name_of(logged) == staged.name
+  if is_halted(self, wanted) then
+    return false
+  elseif staged and staged.undo and member:running() == staged.name then
+    return not staged.has_boundary or name_of(wanted) == staged.name
   end
   if self.is_back then -- after a deploy without a leader, the log can use a higher version before it names the release
-    return member:running() == name_of(logged) and self.version <= self.replicated:version()
-      and not self.replicated:has_failed_at_next()
+    return member:running() == name_of(wanted) and self.version <= self.replicated:version()
   end
-  local newest = assert(stores.newest(member.store, logged))
-  return member:running() == name_of(logged) or not newest.has_boundary or self.waived == generation_of(logged)
+  local newest = assert(stores.newest(member.store, wanted))
+  return member:running() == name_of(wanted) or not newest.has_boundary or waiver_of(self, wanted) ~= nil
 end
 
 ---Whether the running code may apply the next command. If not, the member switches in the background.
@@ -82,22 +119,58 @@ function methods:may_apply(version)
   local was_blocked = self.is_blocked
   self.version = version
   self.is_blocked = not self:has_right_code()
-  if self.is_blocked and not was_blocked then
-    schedule(self)
-  elseif not self.is_blocked and self.member:running() ~= name_of(self.driver:applied_release()) then
+  if self.is_blocked then
+    if not was_blocked then
+      schedule(self)
+    end
+    return false
+  end
+  local wanted = needed(self)
+  if self.member:running() ~= name_of(wanted) and not (waiver_of(self, wanted) or {}).is_same then
     self.replicated.code:note_unnamed()
   end
-  return not self.is_blocked
+  if self.halt:is_active() then
+    self.replicated.code:keep()
+    self.halt:retry()
+  end
+  self.waiting = nil
+  return true
 end
 
----`apply` has failed. If it is that of an earlier release, the committed one takes over and gets the entry.
----@return boolean
-function methods:has_correction()
-  if self.is_back then
-    logger.warn("deploy: the `apply` of %s has failed at entry %d, so %s applies that entry",
-      messages.label(self.member:running()), self.driver.applied + 1, messages.label(self.member.store.name))
+-- ---------------------------------------------------------------- health
+
+local function describe_wait(self)
+  local waiting = self.waiting
+  if waiting and waiting.index == self.driver.applied and not self:has_right_code() then
+    return ("the entries after %d need %s, but %s; this member waits for that release, or for a snapshot of a member "
+      .. "that has applied them. If no member can, remove the cause, or run `%s --no-hold`, which applies them with "
+      .. "%s and may change acknowledged writes"):format(waiting.index, messages.label(waiting.name), waiting.cause,
+      messages.catch_up(self.member.store.name), messages.label(self.member.store.name))
   end
-  return self.is_back
+end
+
+---Why the machine applies no entry until something changes, and the remedy.
+---@return string?
+function methods:problem()
+  return describe_wait(self) or self.halt:problem()
+end
+
+-- The member would not learn the outcome of its proposals.
+local function report(self)
+  local health = self.driver:get_health()
+  if self:problem() or health.is_stuck then
+    health:look()
+  end
+  if health.is_stuck then
+    self.driver:abandon_proposals "this member cannot apply its log"
+  end
+end
+
+---`apply` has failed, and the entry is undone.
+function methods:on_halt()
+  self.is_blocked = true
+  report(self)
+  schedule(self)
 end
 
 -- ---------------------------------------------------------------- proposals
@@ -119,14 +192,14 @@ function methods:accepts(origin, fingerprint)
   if origin == name_of(logged) or logged and origin == logged.predecessor then
     return true
   end
-  -- After a deploy to stopped members or a restore, a release applies entries before the log names it.
+  -- After a restore or --no-hold, a release applies entries before the log names it.
   if origin == store.name and is_newer(store, logged) and not (logged and store.has_boundary) then
     return true
   end
   -- A fingerprint can depend on the member, as when `apply` logs its id, so this member's own record counts too.
-  local known = self.replicated.fingerprints
-  local current = known[name_of(logged)]
-  if fingerprints.is_compatible(known[origin], current) or fingerprints.is_compatible(fingerprint, current) then
+  local history = self.replicated.history
+  local own, current = history:find(origin), history:find(name_of(logged))
+  if fingerprints.is_compatible(own, current) or fingerprints.is_compatible(fingerprint, current) then
     return true
   end
   if self.refused ~= origin then -- a client that reads no reply cannot report it
@@ -138,17 +211,18 @@ function methods:accepts(origin, fingerprint)
 end
 
 ---Whether a release that this member, which leads, is about to log may get the commands of the one that it replaces.
----A leader that the command has not reached cannot tell a deploy from a rollback, and so assumes a rollback. Without a
----boundary, as after a deploy to stopped members, it assumes that only if the log returns to its predecessor.
+---A leader that the command has not reached assumes a rollback, unless a deploy to stopped members has recorded more.
+---Without a boundary, it assumes that only if the log returns to its predecessor.
 ---@param name string
 ---@param has_boundary boolean?
 ---@return boolean
 function methods:takes_earlier_commands(name, has_boundary)
-  local staged, logged = self.member.staged, self.driver:config().release
+  local staged, store, logged = self.member.staged, self.member.store, self.driver:config().release
   if staged and staged.name == name then
     return not has_boundary or not staged.is_rollback and name ~= releases.FILES
   end
-  return not (has_boundary or logged and logged.predecessor == name)
+  local may_be_forward = not has_boundary or store.name == name and store.is_forward == true
+  return may_be_forward and not (logged and logged.predecessor == name)
 end
 
 ---Whether this member, which leads, keeps proposals out of the log until that names the new release.
@@ -255,45 +329,89 @@ function methods:accepts_snapshot(index, release)
 end
 
 -- The plain files are not kept, and may have been edited since they ran.
-local function switch_back(self, logged)
-  local release = logged and stores.find(self.member.store, logged.name)
+local function switch_back(self, wanted)
+  local store = self.member.store
+  local release = wanted and stores.find(store, wanted.name)
   if not release then
     return "this member does not keep that code"
-  elseif self.replicated:has_failed_at_next() then
-    return "its `apply` has failed there"
   end
-  local was_back = self.is_back
+  if not self.waiting then
+    logger.info("deploy: starting %s for the entries after %d", messages.label(release.name), self.driver.applied)
+  end
+  local was_back, rejection = self.is_back, self.member.node.rejection
   self.is_back = true -- already, because that code can get an entry before `switch` returns
   local err = self.member:switch(release, false, true)
   self.is_back = was_back or not err
-  return err
+  if err then
+    self.member.node.rejection = rejection -- nobody has asked for a reload
+    return "it does not start: " .. err:match "[^\n]*"
+  end
+  for _, port in ipairs(is_newer(store, self.driver:config().release) and rpc_ports(self) or {}) do
+    port.suspension:begin(HOLD) -- the leader is about to log the new release, which clients expect
+  end
 end
 
 -- The leader can only send the outcome of these commands once the cluster has passed them.
-local function ask_for_snapshot(self, logged)
+local function ask_for_snapshot(self, wanted)
   local driver = self.driver
-  if self.rebuilt == driver.applied or not is_newer(driver:committed_config().release, logged) then
+  if not is_newer(driver:committed_config().release, wanted) or not driver:rebuild() then
     return false
   end
-  self.rebuilt = driver.applied
-  return driver:rebuild()
+  self.rebuilt, self.rebuild_at = driver.applied, loop.now() + RETRY
+  return true
+end
+
+local function await_snapshot(self, wanted)
+  if self.driver:get_health().has_sound_leader and loop.now() >= self.rebuild_at then
+    ask_for_snapshot(self, wanted)
+  end
+end
+
+local function waive(self, wanted, is_same)
+  self.waiver = { generation = generation_of(wanted), name = self.member.store.name, is_same = is_same }
+  return self.is_back and return_to_committed(self) or nil
+end
+
+-- The log names no code for the plain files, and an `apply` with a higher version must follow `entry.version`.
+local function may_replace(self, wanted)
+  local _, version = self.replicated.history:find(name_of(wanted))
+  return name_of(wanted) == releases.FILES or self.replicated:version() > math.max(self.version, version or 0)
 end
 
 -- The member has committed a later release than the one that the next command needs.
-local function finish_earlier(self, logged)
-  local driver, label = self.driver, messages.label(name_of(logged))
-  local err = switch_back(self, logged)
-  if not err then
-    logger.info("deploy: %s runs until its entries are applied", label)
-  elseif self.replicated:has_failed_at_next() or not ask_for_snapshot(self, logged) then
-    self.waived = generation_of(logged)
-    if self.is_back then -- to a still earlier release
-      return_to_committed(self)
-    end
-    if driver:config().release then -- a restored cluster has none
-      logger.warn("deploy: the entries after %d belong to %s, but %s applies them, because %s", driver.applied, label,
-        messages.label(self.member:running()), err:match "[^\n]*")
-    end
+local function finish_earlier(self, wanted)
+  local driver, history, name, waiting = self.driver, self.replicated.history, name_of(wanted), self.waiting
+  if fingerprints.has_same_apply(history:find(name), (history:find(self.member.store.name))) then
+    return waive(self, wanted, true)
+  elseif waiting and waiting.index == driver.applied and loop.now() < waiting.retry_at then
+    return await_snapshot(self, wanted)
+  end
+  local began = loop.clock()
+  local cause = switch_back(self, wanted)
+  if not cause then
+    return logger.info("deploy: %s runs until its entries are applied", messages.label(name))
+  end
+  local err = self.is_back and return_to_committed(self) -- from a still earlier release
+  if err or not waiting and self.rebuilt ~= driver.applied and ask_for_snapshot(self, wanted) then
+    return err or nil
+  elseif not may_replace(self, wanted) then
+    local retry_at = loop.now() + RETRY + RETRY_FACTOR * (loop.clock() - began)
+    self.waiting = { index = driver.applied, name = name, cause = cause, retry_at = retry_at }
+    return nil
+  end
+  if driver:config().release then -- a restored cluster has none
+    logger.warn("deploy: the entries after %d belong to %s, but %s applies them, because %s", driver.applied,
+      messages.label(name), messages.label(self.member:running()), cause)
+  end
+  return waive(self, wanted)
+end
+
+local function skip_failed(self)
+  local wanted = needed(self)
+  local successor = self.driver:release_after(generation_of(wanted))
+  local is_committed = successor and not is_newer(successor, self.driver:committed_config().release)
+  if is_committed and not self.halt:skip(wanted, successor) then
+    await_snapshot(self, wanted)
   end
 end
 
@@ -308,16 +426,17 @@ local function expects_snapshot(self, logged)
 end
 
 local function unblock(self)
-  local member, logged = self.member, self.driver:applied_release()
+  local member, wanted = self.member, needed(self)
   if member.staged and member.staged.undo then
-    return member:undo_trial()
-  elseif is_newer(logged, member.store) then
+    return not self:problem() and member:undo_trial() or nil -- otherwise the old code could not continue either
+  elseif is_halted(self, wanted) then
+    return nil
+  elseif is_newer(wanted, member.store) then
     return member:follow()
-  elseif self.is_back and member:running() == name_of(logged) then
-    self.waived = generation_of(logged)
-    return return_to_committed(self)
-  elseif is_newer(member.store, logged) and not expects_snapshot(self, logged) then
-    finish_earlier(self, logged)
+  elseif self.is_back and member:running() == name_of(wanted) then -- the command has a higher version
+    return waive(self, wanted)
+  elseif is_newer(member.store, wanted) and not expects_snapshot(self, wanted) then
+    return finish_earlier(self, wanted)
   end
 end
 
@@ -330,7 +449,7 @@ end
 
 ---To be called several times a second.
 function methods:tick()
-  if has_stalled_trial(self) then
+  if has_stalled_trial(self) or self.is_back or self:problem() then
     schedule(self)
   end
 end
@@ -342,30 +461,46 @@ function methods:follow()
   if driver.closed then
     return nil
   end
+  if self.halt:is_active() then
+    skip_failed(self)
+  end
   self.is_back = self.is_back and member:running() ~= member.store.name
   local is_on_trial = member.staged and member.staged.undo
-  if self.is_back and not (is_on_trial or is_newer(member.store, driver:applied_release())) then
+  if self.is_back and not (is_on_trial or is_newer(member.store, needed(self))) then
     err = return_to_committed(self)
-  elseif self.is_blocked and not self:has_right_code() then
-    err = unblock(self)
   elseif has_stalled_trial(self) then
     err = member:undo_trial()
+  elseif self.is_blocked and not self:has_right_code() then
+    err = unblock(self)
   end
   if self.is_blocked and self:has_right_code() then
     driver:go_on()
   end
+  report(self)
   return err
 end
 
 ---Whether this member runs an earlier release than it has committed, or has entries for which it will.
 ---@return boolean
 function methods:is_behind()
-  local driver, logged = self.driver, self.driver:applied_release()
+  local driver, wanted = self.driver, needed(self)
   if self.is_back or driver.closed then
     return self.is_back
   end
-  local will_apply = driver:leader() ~= nil and not (driver:refusal() or expects_snapshot(self, logged))
-  return will_apply and is_newer(driver:committed_config().release, logged) and not self:has_right_code()
+  local will_apply = driver:leader() ~= nil and not (driver:refusal() or expects_snapshot(self, wanted))
+  return will_apply and is_newer(driver:committed_config().release, wanted) and not self:has_right_code()
+end
+
+---Waits until the machine applies entries again, unless the committed release has failed too.
+---@param seconds number  at most
+function methods:await_recovery(seconds)
+  local deadline = loop.now() + seconds
+  while not self:follow() and self:problem() and loop.now() < deadline do
+    if self.halt:is_own() and not is_newer(self.member.store, needed(self)) then
+      return
+    end
+    task.sleep(MAX_POLL)
+  end
 end
 
 ---Waits until this member has applied an entry, while it has a leader and makes progress.
@@ -391,11 +526,17 @@ end
 ---@return lunode.node.custom.boundary
 function M.open(member)
   local replicated = member.node.replicated
-  replicated.boundary = setmetatable({
+  local self = setmetatable({
     member = member, replicated = replicated, driver = replicated.driver, is_back = false, is_blocked = false,
-    version = 1, is_due = false, offered = 0, waived = nil, rebuilt = nil, refused = nil, unlogged = nil,
+    version = 1, is_due = false, offered = 0, waiver = nil, rebuilt = nil, refused = nil, unlogged = nil,
+    waiting = nil, rebuild_at = 0, halt = halts.new(member.node),
   }, metatable)
-  return replicated.boundary
+  local health = self.driver:get_health()
+  health:watch("waiting", function() return describe_wait(self) end)
+  health:watch("apply", function() return not describe_wait(self) and self.halt:problem() end)
+  replicated.code:set_skipped(self.halt.skipped)
+  replicated.boundary = self
+  return self
 end
 
 return M

@@ -42,6 +42,7 @@ local QUIET, AGAIN = 10, 300 -- seconds before the states are compared, and afte
 ---@field private is_mixed boolean
 ---@field private is_unequal boolean?  the last comparison has found different states
 ---@field private logged string?
+---@field private skipped integer?  see halt.lua
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.custom.machine_code" }
 
@@ -52,17 +53,6 @@ function M.version_error(version, needed)
   if version < needed then
     return ("the cluster uses version %d of the state machine, but this script has version %d; a version cannot be "
       .. "lowered, so run the newer script"):format(needed, version)
-  end
-end
-
----The last entry that a stopped member has applied.
----@param storage lunode.raft.storage
----@return integer?  nil after a crash, when it may be any in its log
-function M.last_applied(storage)
-  local note = storage:note(NOTE)
-  local kept = note and msgpack.decode(note) or {}
-  if kept.has_stopped then
-    return math.max(kept.current.last or 0, kept.previous and kept.previous.last or 0)
   end
 end
 
@@ -95,7 +85,17 @@ end
 function methods:fact_of(id)
   return id == self.driver.id and {
     current = self.current, previous = self.previous, probe = self.probe, is_mixed = self.is_mixed,
+    skipped = self.skipped,
   } or self.facts.told[id]
+end
+
+---Tells the other members which releases this one has given up.
+---@param generation integer
+function methods:set_skipped(generation)
+  if generation >= 0 then
+    self.skipped = generation
+    self.facts:tell_all()
+  end
 end
 
 ---@param index integer  of the entry after which the leader wants the states compared
@@ -185,7 +185,7 @@ function methods:note_unnamed()
   end
 end
 
----`apply` has raised an error, and the member stops.
+---`apply` has raised an error, and the entry is undone.
 ---@param index integer  of that entry
 function methods:stop_before(index)
   local span, earlier = self.current, self.previous

@@ -1,7 +1,7 @@
 -- Passes releases between the members of a cluster, because a log has only their names. A service needs this only for a
 -- process that starts: its log has the whole release.
 --
---   "release" generation name [bytes previous [has_boundary replaced]]   `replaced`: the bytes of `previous`
+--   "release" generation name [bytes previous [has_boundary replaced is_forward]]   `replaced`: the bytes of `previous`
 --   "release" generation name false previous outline                     over a link that is not authenticated
 
 local auth = require "lunode.raft.links.auth"
@@ -109,7 +109,7 @@ local function send(self, to)
   if self:passes_bytes() then
     local bytes = own.current and own.current.bytes or ""
     self.peers.tell(to, own.generation, own.name, bytes, own.previous or false, own.has_boundary or false,
-      replaced_bytes(self, #bytes))
+      replaced_bytes(self, #bytes), own.is_forward or false)
   elseif own.current and self.member.log then
     self.peers.tell(to, own.generation, own.name, false, own.previous or false, outlines.of(own.current))
   end
@@ -133,7 +133,7 @@ local function on_discovered(self, id, is_connected)
   end
 end
 
-local function on_message(self, from, generation, name, bytes, previous, outline, replaced)
+local function on_message(self, from, generation, name, bytes, previous, outline, replaced, is_forward)
   local member = self.member
   if member.deployer.logged or math.type(generation) ~= "integer" or type(name) ~= "string" then
     return
@@ -141,6 +141,7 @@ local function on_message(self, from, generation, name, bytes, previous, outline
   self.announced[from] = name
   local own, theirs = member.store, { generation = generation, name = name, has_boundary = outline == true or nil }
   theirs.previous = type(previous) == "string" and previous or nil
+  theirs.is_forward = is_forward == true or nil
   if self.ahead then
     self.ahead[from] = is_newer(theirs, own) and theirs or nil
   end

@@ -206,7 +206,11 @@ end
 local function submit_proposals(self)
   local payloads, proposals, is_awaited, control = self.payloads, self.proposals, self.is_awaited, self.control
   self.payloads, self.proposals, self.is_awaited = { nil }, { nil }, nil -- with room for one
-  if control.core.role ~= "leader" then
+  if control.is_stuck() then
+    local refusal = errors.definite("ENOLEADER", control.refusal())
+    refusal.passing = true -- a follower that is healthy asks the next leader
+    return fail_all(self, proposals, refusal)
+  elseif control.core.role ~= "leader" then
     return fail_all(self, proposals, no_leader("ENOTLEADER", "not the leader", control.core.leader))
   end
   local node = control.options.node
@@ -309,6 +313,19 @@ local function end_placed(self, last, err)
     if index <= last then
       self.placed[index] = nil
       finish(self, placed, nil, err)
+    end
+  end
+end
+
+---The member applies no entry for now. Changes keep waiting, because a deploy may be the remedy.
+---@param reason string
+function methods:abandon(reason)
+  for _, index in ipairs(sorted.keys(self.placed)) do
+    local placed = self.placed[index]
+    if placed.bytes then
+      self.placed[index] = nil
+      self.space:release(placed.bytes)
+      later(placed.fn, unknown(reason))
     end
   end
 end

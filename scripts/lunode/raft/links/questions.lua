@@ -87,7 +87,7 @@ function methods:was_told(from, what, answer)
   local handler = self.routes[what[3]] or self.answer
   handler(from, function(...)
     answer { self.word, what[2], ... }
-  end, table.unpack(what, 3, 8))
+  end, table.unpack(what, 3, 10))
 end
 
 function methods:was_answered(from, what)

@@ -127,6 +127,7 @@ function M.main(dir)
     watch_start()
     watch_raft()
     rawset(require "lunode.node.code.resources", "log_failure", report) -- errors of a script's `stop`
+    rawset(require "lunode.node.custom.halt", "log_failure", report) -- a release's `apply` does not end its process
   end
   options.words[0] = options.executable
   local code = require("lunode.cli.run").main(options.words)

@@ -1,0 +1,143 @@
+-- Keeps a member in its cluster after an error in the `apply` of a release. The entry is undone, and the machine gets
+-- it again at intervals. Once the log has committed a later release, that one gets the entry and all up to its own.
+--
+--   log    … command │ command (fails)  command │ release B │ command …
+--   code   release A │            release B
+--
+-- Replacing the release of an entry is safe only if no member has applied it. So the leader decides, and only if no
+-- other voter is healthy. A follower whose leader has passed the entry by itself gets that leader's snapshot.
+
+local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+local messages = require "lunode.node.release.messages"
+local secrets = require "lunode.secrets"
+local stores = require "lunode.node.release.store"
+
+local M = {}
+
+local FAILED, SKIPPED = "failed entry", "skipped release" -- the names of notes
+local UNSAVED = " unsaved" -- follows the index in FAILED
+local RETRY = 2 -- seconds
+local RETRY_FACTOR = 10 -- times the duration of an attempt, which restores and saves the whole state
+local RETRY_UNSAVED = 10 -- seconds for a deploy to arrive, if the last attempt has ended the process
+local BEFORE_RESTART = "see the log before the last restart"
+
+---@class lunode.node.custom.halt
+---@field skipped integer  no release up to this generation applies further entries; -1: all do
+---@field private node lunode.node.custom.member
+---@field private driver lunode.raft.driver
+---@field private index integer?  of the last entry that has failed
+---@field private message string  of its error
+---@field private code lunode.node.custom.code?  that has raised it
+---@field private retry_at number
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.node.custom.halt" }
+
+---Reports an error of `apply`. The test runner wraps this function.
+---@param text string
+function M.log_failure(text)
+  logger.traceback(text)
+end
+
+---@param node lunode.node.custom.member  that has started, with a machine
+---@return lunode.node.custom.halt
+function M.new(node)
+  local driver = assert(node.replicated).driver
+  local number, suffix = (driver:note(FAILED) or ""):match "^(%d+)(.*)"
+  local index, is_unsaved = math.tointeger(number), suffix == UNSAVED
+  driver:ask_before(index)
+  return setmetatable({
+    node = node, driver = driver, skipped = math.tointeger(driver:note(SKIPPED)) or -1, index = index,
+    message = BEFORE_RESTART, code = node.code, retry_at = loop.now() + (is_unsaved and RETRY_UNSAVED or RETRY),
+  }, metatable)
+end
+
+---`apply` has raised an error at the next entry.
+---@param message string
+---@param frames string
+---@param undo fun()  restores and saves the state before the entry, or raises an error
+---@return boolean is_undone  otherwise the process must end
+function methods:begin(message, frames, undo)
+  local index, began = self.driver.applied + 1, loop.clock()
+  self.driver:keep_note(FAILED, tostring(index))
+  local ok, err = pcall(undo)
+  if not ok then
+    self.driver:keep_note(FAILED, index .. UNSAVED)
+    self.driver:sync_notes()
+    logger.warn("the state before the failed entry was not saved, so the next start applies entries again: %s", err)
+    return false
+  end
+  local line = message:match "^[^\n]*"
+  if index ~= self.index or line ~= self.message or self.code ~= self.node.code then
+    M.log_failure(("%s\napply has failed at entry %d.%s"):format(message, index, frames))
+  end
+  self.index, self.message, self.code = index, line, self.node.code
+  self.retry_at = loop.now() + RETRY + RETRY_FACTOR * (loop.clock() - began)
+  return true
+end
+
+---Whether the next entry has failed, and no other attempt has begun.
+---@return boolean
+function methods:is_active()
+  return self.index == self.driver.applied + 1 and self.driver:note(FAILED) ~= nil
+end
+
+---Whether the running code has failed at the next entry.
+---@return boolean
+function methods:is_own()
+  return self:is_active() and self.code == self.node.code
+end
+
+---@return boolean
+function methods:is_resting()
+  return self:is_own() and loop.now() < self.retry_at
+end
+
+---The machine is about to get the entry again. If it succeeds, a restart must not give the entry to other code.
+function methods:retry()
+  self.driver:keep_note(FAILED, false)
+  self.driver:sync_notes()
+end
+
+local function has_healthy_voter(driver)
+  for _, id in ipairs(driver:config().voters) do
+    if id ~= driver.id and driver:is_healthy(id) then
+      return true
+    end
+  end
+  return false
+end
+
+---Gives up the release that has failed, unless another member may have applied the entry with it.
+---@param failed lunode.raft.release?
+---@param successor lunode.raft.release  the next one in the log, which is committed
+---@return boolean has_skipped
+function methods:skip(failed, successor)
+  local driver, code = self.driver, assert(self.node.replicated).code
+  local generation, leader = failed and failed.generation or 0, driver:leader()
+  if leader == driver.id then
+    if has_healthy_voter(driver) then -- it will take over
+      return false
+    end
+  elseif not leader or ((code:fact_of(leader) or {}).skipped or -1) < generation then
+    return false
+  end
+  logger.warn("deploy: the `apply` of %s has failed at entry %d, so %s applies that entry",
+    messages.label(stores.name_of(failed)), self.index, messages.label(successor.name))
+  self.skipped = generation
+  driver:keep_note(SKIPPED, tostring(generation))
+  self:retry()
+  code:set_skipped(generation)
+  return true
+end
+
+---Why the member applies nothing, and the remedy.
+---@return string?
+function methods:problem()
+  if self.index == self.driver.applied + 1 then
+    return ("`apply` has failed at entry %d: %s; deploy a release that handles the entry, or run `lunode deploy "
+      .. "--rollback DATA…`"):format(self.index, secrets.redact(self.message))
+  end
+end
+
+return M

@@ -1,0 +1,279 @@
+-- Members that cannot apply their next entry: its `apply` raises an error, or they cannot run its release.
+-- spec/workloads/releases_model_spec.lua has the generated histories.
+local apps = require "spec.workloads.releases.apps"
+local histories = require "spec.workloads.releases.histories"
+local operators = require "spec.workloads.releases.operator"
+local sim = require "lunode.sim"
+
+local QUIET = { is_quiet = true }
+local KINDS = { "table machine", "snapshot machine", "store machine" }
+
+local world, run, members
+
+local function start(kind)
+  world = sim.new { seed = 1 }
+  run = operators.start(world, histories.kind(kind or "table machine"))
+  members = run.cluster.members
+end
+
+local function lunode(files, ...)
+  local command = run.cluster:command({ ... }, files)
+  assert(world:run_until(function() return command.exit_code end, 120))
+  return command.exit_code, command:output() .. command:output "stderr"
+end
+
+local function on_all(files, ...)
+  local words = { ... }
+  table.move({ "/n1", "/n2", "/n3" }, 1, 3, #words + 1, words)
+  return lunode(files, table.unpack(words))
+end
+
+local function states()
+  local list = {}
+  for i, member in ipairs(members) do
+    list[i] = member.node.state == "up" and run.runtimes[member.node].health.state or "down"
+  end
+  return table.concat(list, ", ")
+end
+
+local function await_states(expected, seconds)
+  world:run_until(function() return states() == expected end, seconds or 10)
+  assert.equal(expected, states())
+end
+
+local function call(member, ...)
+  local results, args = nil, { ... }
+  run:on_each(function() results = table.pack(run.cluster:call(member, table.unpack(args))) end, { member })
+  return table.unpack(results, 1, results.n)
+end
+
+local function values()
+  local found = run:ask "get"
+  return { found[members[1]], found[members[2]], found[members[3]] }
+end
+
+local function find_roles()
+  local leader, follower
+  for _, member in ipairs(members) do
+    if run.runtimes[member.node].driver:is_leader() then
+      leader = member
+    else
+      follower = member
+    end
+  end
+  return leader, follower
+end
+
+describe("an error in the `apply` of a release", function()
+  local FAILED = "apply failed, apply failed, apply failed"
+
+  -- `touch` writes the release's mark, and then fails on the members that have the variable BROKEN.
+  local function files_of(weight, before_failure)
+    local files = apps.files(run.kind, run:new_app { weight = weight })
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("touch = function%(%)", ([[%%0
+      rows:put("b", rows:get "b" .. "touched" .. mark()) %s assert(not os.getenv "BROKEN", "a bug")]]):format(
+      before_failure or ""))
+    return files
+  end
+
+  local function set_broken(list, value)
+    for _, member in ipairs(list) do
+      member.env.BROKEN = value
+    end
+  end
+
+  local function fail_all(kind, before_failure)
+    start(kind)
+    assert.equal(0, (on_all(files_of(1, before_failure), "deploy", apps.SCRIPT)))
+    set_broken(members, "yes")
+    return select(2, call(find_roles(), "touch", ""))
+  end
+
+  local function assert_touched(mark)
+    for _, value in ipairs(values()) do
+      assert.equal("touched" .. mark, value:match "touched.*")
+    end
+  end
+
+  it("is shown with its entry, logged once, and refuses calls definitely", function()
+    local err = fail_all()
+    assert.same({ "EUNKNOWN", false }, { err.code, err.definite })
+    await_states(FAILED)
+    world:run(5)
+    local code, output = lunode(nil, "cluster", "status", "--data=/n1")
+    assert.equal(1, code)
+    assert.matches("`apply` has failed at entry %d+: [^\n]*a bug; deploy a release", output)
+    for _, member in ipairs(members) do
+      assert.equal(1, select(2, member.node:output "stderr":gsub("apply has failed at entry", "")))
+      err = select(2, call(member, "append", "b", "x"))
+      assert.same({ "ENOLEADER", true }, { err.code, err.definite })
+    end
+  end)
+
+  it("refuses the proposals of a leader that does not forward", function()
+    fail_all()
+    await_states(FAILED)
+    local leader = find_roles()
+    run.runtimes[leader.node].driver.forwarding = nil
+    local _, err = call(leader, "append", "b", "x")
+    assert.same({ "ENOLEADER", true }, { err.code, err.definite })
+  end)
+
+  it("lets no reload and no repeated deploy exit with 0", function()
+    fail_all()
+    local name = run.runtimes[members[1].node].releases.store.name
+    for _, words in ipairs {
+      { "reload", "/n1" }, { "deploy", "--rollback", "--to=" .. name, "/n1", "/n2", "/n3" },
+      { "deploy", "--no-hold", "--rollback", "--to=" .. name, "/n1", "/n2", "/n3" },
+    } do
+      local code, output = lunode(nil, table.unpack(words))
+      assert.equal(3, code, output)
+      assert.matches("`apply` has failed at entry", output)
+    end
+  end)
+
+  for _, kind in ipairs(KINDS) do
+    it("ends when another attempt succeeds, and no later release gets that entry: " .. kind, function()
+      fail_all(kind)
+      await_states(FAILED)
+      set_broken(members, nil)
+      await_states("ok, ok, ok", 3)
+      assert_touched "+"
+      run:cut_power()
+      local files = files_of(2)
+      for _, member in ipairs(members) do
+        assert.equal(0, (run.cluster:command_on(member, { "deploy", apps.SCRIPT, "/" .. member.id }, files)))
+      end
+      run:start_all()
+      assert_touched "+"
+    end)
+  end
+
+  for _, role in ipairs { "leader", "follower" } do
+    it("on one member gives the entry to no other release: " .. role, function()
+      start()
+      assert.equal(0, (on_all(files_of(1), "deploy", apps.SCRIPT)))
+      local leader, follower = find_roles()
+      local broken = role == "leader" and leader or follower
+      set_broken({ broken }, "yes")
+      call(leader, "touch", "")
+      run:await_problem({ broken }, "the error", "a bug")
+      local files = apps.files(run.kind, run:new_app { weight = 2 })
+      on_all(files, "deploy", apps.SCRIPT)
+      await_states "ok, ok, ok"
+      assert_touched "+"
+    end)
+  end
+
+  it("is corrected by a deploy with --no-hold", function()
+    fail_all()
+    await_states(FAILED)
+    assert.equal(0, (on_all(apps.files(run.kind, run:new_app { weight = 1 }), "deploy", "--no-hold", apps.SCRIPT)))
+    assert.equal("ok, ok, ok", states())
+  end)
+
+  it("ends the process if it cannot be undone, but a restarted member waits for the correction", function()
+    fail_all("store machine", "rows:begin()")
+    for _ = 1, 2 do -- a follower may meet the entry only after the others have returned
+      world:run(3)
+      assert.matches("down", states())
+      run:start_all()
+    end
+    await_states(FAILED)
+    assert.equal(0, (on_all(apps.files(run.kind, run:new_app { weight = 2 }), "deploy", apps.SCRIPT)))
+    assert.not_matches("touched", table.concat(values()))
+  end)
+end)
+
+describe("stopped members with unsaved entries of a release that no longer starts", function()
+  local WAITING = "no code, no code, no code"
+  local before
+
+  local function deploy_stopped(fields, option)
+    local app, output = run:new_app(fields), nil
+    for _, member in ipairs(members) do
+      local code
+      code, output = run:deploy_on(member, app, option)
+      assert.equal(0, code, output)
+    end
+    run:start_all()
+    return output
+  end
+
+  before_each(function()
+    start()
+    run:deploy(run:new_app { weight = 1 }, QUIET)
+    world:run(2)
+    run:write()
+    before = values()
+    run:cut_power()
+    for _, member in ipairs(members) do
+      member.env.OBJECTS_TO = "1"
+    end
+  end)
+
+  it("wait, say for what, and continue when it starts again on one of them", function()
+    assert.matches("n3 first applies its unsaved entries with release %x+.*waits", deploy_stopped { weight = 2 })
+    await_states(WAITING)
+    local code, output = lunode(nil, "cluster", "status", "--data=/n1")
+    assert.equal(1, code)
+    local pattern = "need release %x+, but it does not start: [^\n]*an objection; this member waits[^\n]*%-%-no%-hold"
+    assert.matches(pattern, output)
+    assert.matches(pattern, members[2].node:output "stderr")
+    assert.is_true(select(2, call(members[1], "append", "b", "x")).definite)
+    code, output = on_all(apps.files(run.kind, run:new_app { weight = 2 }), "deploy", apps.SCRIPT)
+    assert.equal(3, code)
+    assert.matches(pattern, output)
+    select(2, find_roles()).env.OBJECTS_TO = nil
+    await_states "ok, ok, ok"
+    assert.same(before, values())
+    assert.same({ 3, 3, 3 }, run:running())
+  end)
+
+  it("continue after the command that their status names", function()
+    deploy_stopped { weight = 2 }
+    await_states(WAITING)
+    local name = run.runtimes[members[1].node].health:problem():match "`lunode deploy %-%-rollback %-%-to (%x+) DATA"
+    assert.equal(0, (on_all(nil, "deploy", "--rollback", "--to=" .. name, "--no-hold")))
+    assert.equal("ok, ok, ok", states())
+  end)
+
+  it("do not wait if the new release has the same `apply`", function()
+    deploy_stopped { weight = 1 }
+    assert.same(before, values())
+    world:run(1)
+    for _, member in ipairs(members) do
+      assert.is_nil(run.runtimes[member.node].code().deploy)
+      assert.not_matches("an objection", member.node:output "stderr")
+    end
+  end)
+
+  it("do not wait if the new release has a higher `version`", function()
+    deploy_stopped { weight = 1, version = 2 }
+    assert.same(before, values())
+  end)
+
+  it("do not wait after a deploy with --no-hold, which warns", function()
+    assert.matches("acknowledged writes may change", deploy_stopped({ weight = 1, dialects = { 0, 5 } }, "--no-hold"))
+    assert.same(before, values())
+  end)
+
+  it("serve no call with the old code, and fail no write, once that starts", function()
+    for _, member in ipairs(members) do
+      member.env.OBJECTS_TO = nil
+    end
+    deploy_stopped { weight = 2 }
+    run.same_apply_since = 0 -- no write may fail
+    local labels = {}
+    run:on_each(function(member)
+      for _ = 1, 150 do
+        labels[run.cluster:call(member, "label") or "2 2"] = true
+        run:start_calls()
+        run.client:require("lunode.task").sleep(0.02)
+      end
+    end)
+    assert.same({ ["2 2"] = true }, labels)
+    run.model:commit(run.model:after { number = 2, version = 1 }, true)
+    run:check()
+  end)
+end)
