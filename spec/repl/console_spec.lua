@@ -28,6 +28,24 @@ local function console_peer(node)
 end
 
 describe("attach", function()
+  it("reaches a node whose clients have used all descriptors but the reserve", function()
+    local dir, port = tmp.dir(), ports.free()
+    local script = tmp.write(dir .. "/node.lua", [[return require("lunode.node").define { name = "test",
+      start = function(self) self:serve {} end }]])
+    local node = lunode.start { "run", script, "--data", dir .. "/data", "--listen", "127.0.0.1:" .. port,
+      wrapper = { "prlimit", "--nofile=100:100" } }
+    wait.till(function() return (node:stdout() .. node:stderr()):find "is listening" end, 20, "the node to start")
+    for _ = 1, 100 do
+      local conn = assert(tcp_client.connect("127.0.0.1", port, {}))
+      cleanup.add(function() conn:abort() end)
+    end
+    local function count_clients()
+      return tonumber(evaluate({ dir = dir .. "/data" }, "#connections()"))
+    end
+    wait.till(function() return count_clients() > 40 end, 20, "the clients")
+    assert.is_true(count_clients() < 100)
+  end)
+
   it("evaluates in the node, which logs who did what, and how it ended", function()
     local node = lunode.kv()
     local client = node:client()

@@ -21,6 +21,8 @@ local M = {}
 
 local STATUS_PATIENCE = 1 -- seconds that members have to answer
 local CHANGE_PATIENCE = 10
+local TRANSFER_POLL = 0.01 -- seconds
+local RETRY_TRANSFER = 1.5 -- election timeouts after which a stopping leader asks no further successor
 
 ---What a kind of node knows about its members.
 ---@class lunode.raft.node
@@ -97,6 +99,9 @@ local function own_status(admin)
   end
   for _, id in ipairs(core.config.ids) do
     own.unreached[#own.unreached + 1] = id ~= core.id and not admin.transport:is_ready(id) and id or nil
+  end
+  if core.leader and not (core.config.members[core.leader] or admin.transport:is_ready(core.leader)) then
+    table.insert(own.unreached, core.leader) -- a member that joins has no configuration yet
   end
   return own
 end
@@ -214,21 +219,52 @@ function methods:verify(run, fn)
   self.repair.integrity:verify(type(run) == "string" and run or nil, fn)
 end
 
+local function next_successor(self, tried)
+  local core, excluded = self.control.core, collections.merge({}, tried)
+  for _, id in ipairs(core.config.ids) do
+    excluded[id] = excluded[id] or not self.transport:is_ready(id) or nil
+  end
+  return core:successor(self.health.handicap, excluded)
+end
+
+-- A successor may be stopping too, or hang. The next one is asked as soon as that shows.
+local function try_successors(self, tried, deadline, fn)
+  local control = self.control
+  local best = not control.closed and loop.now() < deadline and next_successor(self, tried)
+  if not best then
+    return fn()
+  end
+  local is_over, timer = false, nil
+  local function finish(_, err)
+    if is_over then
+      return
+    end
+    is_over = true
+    timer:close()
+    if not err then
+      return fn()
+    end
+    logger.warn("leadership could not be transferred to %s: %s", best, err.message)
+    try_successors(self, tried, deadline, fn)
+  end
+  timer = loop.timer(TRANSFER_POLL, function()
+    if control.core.role == "leader" and not (control.core.transferee and self.transport:is_ready(best)) then
+      finish(nil, { message = "it has stopped, or does not answer" })
+    end
+  end, TRANSFER_POLL)
+  local replaces = next(tried) ~= nil
+  tried[best] = true
+  control.transfer(best, finish, replaces)
+end
+
 ---Hands the leadership over before this member ends, if it leads and anybody else can: so the others need not find out
 ---first that it is gone. Calls fn() once, perhaps at once.
 ---@param fn fun()
 function methods:hand_over(fn)
-  local core = self.control.core
-  local best = core and core:successor(self.health.handicap)
-  if not best then
+  if not self.control.core then
     return fn()
   end
-  self.control.transfer(best, function(_, err)
-    if err then
-      logger.warn("leadership could not be transferred to %s: %s", best, err.message)
-    end
-    fn()
-  end)
+  try_successors(self, {}, loop.now() + RETRY_TRANSFER * self.control.options.election_timeout, fn)
 end
 
 -- ---------------------------------------------------------------- status
@@ -269,8 +305,8 @@ local function missing_link(config, id, answers)
   for _, other in ipairs(config.ids) do
     local unreached = answers[other] and answers[other].unreached
     if type(unreached) == "table" and collections.index_of(unreached, id) then
-      return ("%s cannot connect to it at %s; check that address and the network"):format(other,
-        config.members[id].address or "?")
+      return ("%s cannot connect to it at %s; check that address and the network, or give it --cluster-address "
+        .. "if it has moved"):format(other, config.members[id].address or "?")
     end
   end
 end

@@ -62,6 +62,20 @@ describe("a service's time", function()
     expect_no_harm(follower)
   end)
 
+  sim_it("takes the time of the log's last entry in a tie after a power cut", { seeds = 1, full = 20 }, function(world)
+    local cluster, _, leader, follower = start(world, 3)
+    local before = cluster:call(leader, "now")
+    world:run(0.2)
+    for _, name in ipairs(cluster.names) do
+      world:crash(name)
+    end
+    world:jump_clock(follower, -DAYS)
+    world:restart(follower)
+    world:restart(leader)
+    world:run(8)
+    assert.near(before + 8, cluster:call(leader, "now"), 2)
+  end)
+
   for _, second in ipairs { "the leader", "another follower" } do
     sim_it("ignores a jump on " .. second .. " after a correction that nobody has seen", { seeds = 1, full = 20 },
       function(world)

@@ -14,6 +14,8 @@ local DRAIN, POLL = 2, 0.01 -- seconds for which a member may finish its writes,
 local LAPSE = 10 -- seconds after which a member serves again if it has not been removed
 local LEAVING = "this member is being removed from the cluster"
 local LAST_HEALTHY = "%s is the only healthy voter; repair or add another one first (see `lunode cluster status`)"
+local NO_MAJORITY = "without %s, the voters would have no majority, because the leader cannot reach %s; start or "
+  .. "remove the members that are down first (see `lunode cluster status`)"
 
 ---@class lunode.raft.departure
 ---@field is_busy fun(): boolean  whether this member waits for the outcome of its clients' writes
@@ -91,6 +93,20 @@ local function is_last_healthy(self, id)
   return self.control.core.config:is_voter(id) and is_healthy(self, id)
 end
 
+-- A configuration takes effect before it is committed, so no later change could undo one whose majority is missing.
+local function lack_of_majority(self, change)
+  local control, missing = self.control, {}
+  local config = control.core.role == "leader" and control.core.config:with(change)
+  for _, voter in ipairs(config and config.voters or {}) do
+    if voter ~= control.id and not control.is_reachable(voter) then
+      missing[#missing + 1] = voter
+    end
+  end
+  if missing[1] and #config.voters - #missing < config.quorum then
+    return NO_MAJORITY:format(change.id, table.concat(missing, ", "))
+  end
+end
+
 -- The new leader refuses changes until it has committed an entry, which a read waits for.
 local function hand_over(self, successor, change, fn, change_here)
   self.control.transfer(successor, function(ok)
@@ -127,14 +143,18 @@ function methods:change(change, fn)
     fn(false, err.message, err.definite, err.passing)
   end
   local function change_here()
-    if is_valid and core.role == "leader" and is_last_healthy(self, id) then
+    local is_last = is_valid and core.role == "leader" and is_last_healthy(self, id)
+    local refusal = is_last and LAST_HEALTHY:format(id) or lack_of_majority(self, change)
+    if refusal then
       return loop.defer(function()
-        finish(nil, { message = LAST_HEALTHY:format(id), definite = true, passing = true })
+        finish(nil, { message = refusal, definite = true, passing = true })
       end)
     end
     control.change(change, finish)
   end
-  if successor then
+  if lack_of_majority(self, change) then -- the member must keep its leadership and its clients
+    change_here()
+  elseif successor then
     hand_over(self, successor, change, fn, change_here)
   elseif drains then
     questions:ask(id, DRAIN + 1, change_here, "leave", true) -- whatever it answers

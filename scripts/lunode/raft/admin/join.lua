@@ -31,6 +31,8 @@ local NO_LEADER = "there is no leader" -- part of the protocol
 local WAITING, UNCONTACTED = "waiting to become a voter: %s", "cannot contact the member at %s: %s"
 local SEVERAL = "the addresses of --join belong to several clusters (%s); give those of one"
 local UNREACHED = "the leader %s cannot reach %s at %s: %s; check --cluster-address"
+local NO_WAY_BACK = "this member cannot connect to the leader %s at %s (%s); if that is not its address, restart %s "
+  .. "with --cluster-address"
 
 -- ---------------------------------------------------------------- who is asked
 
@@ -117,6 +119,13 @@ local function ask_later(self)
   end
 end
 
+-- A learner gets no entry until it has connected to the leader, which may advertise an address that it no longer has.
+local function unreached_leader(self)
+  local leader, transport = self.control.core.leader, self.transport
+  local trouble = leader and not transport:is_ready(leader) and transport:trouble(leader)
+  return trouble and NO_WAY_BACK:format(leader, transport:hint(leader) or "its address", trouble, leader)
+end
+
 -- Whoever leads is asked next; if that leads nowhere, all addresses of --join again.
 local function on_joined(self, asked, frame)
   local verdict, text, leader = frame[2], tostring(frame[3]), frame[4]
@@ -131,7 +140,7 @@ local function on_joined(self, asked, frame)
     tell(self, "the cluster at %s refuses %s: %s", asked, what, text)
   elseif verdict == "waits" and self.request == "join" then
     self.at = asked
-    tell(self, WAITING, text)
+    tell(self, WAITING, unreached_leader(self) or text)
   end
 end
 

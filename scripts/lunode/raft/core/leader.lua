@@ -241,13 +241,14 @@ end
 
 ---The best voter to hand over to: the soundest of those that answer, then a fast one, then the most up to date.
 ---@param max_handicap integer
+---@param excluded? table<string, true>  by id
 ---@return string? id
-function M:successor(max_handicap)
+function M:successor(max_handicap, excluded)
   local best
   for _, p in ipairs(self.peer_list) do
     local can_catch_up = not self.health.is_wrong or p.match + 1 >= self.log.first -- wrong data make no snapshot
     if p.voter and p.handicap and p.handicap <= max_handicap and self.now - p.heard < 2 * self.options.election_timeout
-      and can_catch_up and (not best or p.handicap < best.handicap
+      and can_catch_up and not (excluded and excluded[p.id]) and (not best or p.handicap < best.handicap
         or p.handicap == best.handicap and self:is_better_successor(p, best)) then
       best = p
     end
@@ -255,7 +256,7 @@ function M:successor(max_handicap)
   return best and best.id
 end
 
----@param event { to: string, id: any }
+---@param event { to: string, id: any, replaces: boolean? }  `replaces`: it ends a transfer that is in progress
 function M:transfer(event)
   local to = event.to
   if self.role ~= "leader" then
@@ -266,7 +267,7 @@ function M:transfer(event)
     return self:refuse("transfer", event.id, ("%s is not a voter"):format(tostring(to)))
   elseif (self.peers[to].handicap or 0) > self.health.handicap then
     return self:refuse("transfer", event.id, ("%s is not sound; see `lunode cluster status`"):format(to))
-  elseif self.transferee then
+  elseif self.transferee and not event.replaces then
     return self:refuse("transfer", event.id, ("a transfer to %s is in progress"):format(self.transferee), true)
   end
   self.transferee, self.transferee_told = to, false

@@ -7,6 +7,7 @@
 --   {"clock", monotonic time of the sender, whether its own clock has changed}      {"clock", that time, wall time}
 
 local buggify = require "lunode.buggify"
+local cores = require "lunode.raft.core"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 
@@ -16,6 +17,8 @@ local TOLERANCE = 1 -- seconds that a clock may be off; also the longest round t
 local CHANGE = TOLERANCE / 4
 -- Seconds; a host's two clocks drift together, so only a new comparison shows that they have
 local REFRESH = buggify.value("raft clock refresh", 60, 0.3)
+local MAX_SEARCHED = 100 -- entries without a time at the end of the log
+local COMMAND, HEAD = cores.COMMAND, cores.HEAD
 
 ---@class lunode.raft.clock
 ---@field control lunode.raft.control
@@ -46,6 +49,18 @@ function M.new(control, send)
   }, metatable)
 end
 
+-- After a crash, the state machine is only at its last flush, whereas the log has the later entries.
+local function time_of_log(self)
+  local log, time = self.control.core.log, self.control.time()
+  for index = log.last, math.max(log.first, log.last - MAX_SEARCHED), -1 do
+    local entry = (log:entries(index, 1, index) or {})[1]
+    if entry and entry.type == COMMAND then
+      return math.max(time, (HEAD:unpack(entry.payload)))
+    end
+  end
+  return time
+end
+
 local function median_of(self, offsets)
   local config, votes = self.config, {}
   for _, id in ipairs(config and config.ids or {}) do
@@ -53,7 +68,7 @@ local function median_of(self, offsets)
     votes[#votes + 1] = config:is_voter(id) and vote or nil
   end
   if #votes > 0 and #votes % 2 == 0 then -- a tie leaves the time as it was; after a start, that is the log's
-    votes[#votes + 1] = self.has_compared and self.agreed or self.control.time() / 1000 - loop.clock()
+    votes[#votes + 1] = self.has_compared and self.agreed or time_of_log(self) / 1000 - loop.clock()
   end
   table.sort(votes)
   return votes[#votes // 2 + 1] or self.own, #votes
