@@ -121,6 +121,7 @@ function methods:on_granted(fn)
   elseif type(fn) ~= "function" then
     error(("lease:on_granted: outside a task, a callback function is required, got %s"):format(tostring(fn)), 2)
   end
+  fn = self.client.own and self.client.own(fn) or fn
   task.spawn(function()
     if not self:on_granted() then
       fn(self)

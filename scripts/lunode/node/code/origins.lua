@@ -37,13 +37,16 @@ function M.pass_on(fn)
   end
 end
 
----Gives a callback the release of the caller.
+---Gives a callback the release of the caller. A term of leadership has no successor on its member that could take over
+---what the callback starts, so it stays the owner.
 ---@param owner lunode.node.resources?  of the caller
 ---@param fn any  a value other than a function is returned as it is
 ---@return any
 function M.keep(owner, fn)
   if not (owner and owner.release_name and type(fn) == "function") then
     return fn
+  elseif owner.is_term then
+    return owner:bind(fn)
   end
   local release, versions = M.current() or owner.release_name, owner.versions
   return function(...)

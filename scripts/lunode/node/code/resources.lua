@@ -59,6 +59,7 @@ local MAX_NAMED = 10 -- requests in a line of the log
 ---@field deadline number  when the handlers of a draining set are cancelled
 ---@field is_whole boolean?  it also has what other tasks open with its `require`, and only the tasks that it spawns
 ---  while loading are cancelled without a grace period; for custom nodes, whose requests run in tasks of their own
+---@field is_term boolean?  of a `leader_task`: it owns every callback that is passed under it, and every timer
 ---@field listeners table<string, lunode.node.listener>  by address; not those on port 0
 ---@field predecessors lunode.node.resources[]  sets whose listening sockets it takes over, newest first
 ---@field ending { seconds: number?, last: fun()? }?  how it will be closed, once a successor has taken over
@@ -239,6 +240,12 @@ end
 ---@return lunode.task
 function methods:spawn(fn, ...)
   return self:adopt(task.spawn(fn, ...), cancel)
+end
+
+---@param fn any  a value other than a function is returned as it is
+---@return any callback  whose timers, tasks and sockets belong to the set
+function methods:bind(fn)
+  return ownership.bind(self, fn)
 end
 
 ---Calls a function now, as a task of the set. It must not wait.

@@ -32,6 +32,21 @@ local function stop_listening(server)
   server:stop_listening()
 end
 
+-- Returns the arguments of a call, with the callbacks among their options bound to the set.
+local function bind_callbacks(set, ...)
+  local args = table.pack(...)
+  for i = 1, args.n do
+    local given = args[i]
+    for name, value in next, type(given) == "table" and not getmetatable(given) and given or {} do -- into a copy
+      if type(name) == "string" and (name == "callback" or name:find "^on_") then
+        args[i] = args[i] == given and collections.merge({}, given) or args[i]
+        args[i][name] = ownership.bind(set, value)
+      end
+    end
+  end
+  return table.unpack(args, 1, args.n)
+end
+
 -- Opens a TCP or UDP listener. A TCP listener joins the memory budget and the expiry warnings.
 local function listen(set, address, stop, options, open)
   local tls = type(options) == "table" and type(options.tls) == "table" and options.tls ---@type any
@@ -61,6 +76,9 @@ end
 
 local function listen_on_port(set, prefix, fn, host, port, first, second)
   local is_unix = tostring(host):find "^unix:"
+  if set.is_term then -- a version's listeners need no binding: see `find` in ownership.lua
+    first = bind_callbacks(set, first)
+  end
   return listen(set, is_unix and host or ("%s%s:%s"):format(prefix, host, port), close, first, function(is_spare)
     return fn(is_spare and is_unix and "127.0.0.1" or host, is_spare and 0 or port, first, second)
   end)
@@ -111,21 +129,6 @@ local function stream_handler(set, handler)
     set:adopt(task.current(), resources.stop_stream)
     return handler(origins.keep_in("on_hangup", set, stream))
   end or handler
-end
-
--- Returns the arguments of a call, with the callbacks among their options bound to the set.
-local function bind_callbacks(set, ...)
-  local args = table.pack(...)
-  for i = 1, args.n do
-    local given = args[i]
-    for name, value in next, type(given) == "table" and not getmetatable(given) and given or {} do -- into a copy
-      if type(name) == "string" and (name == "callback" or name:find "^on_") then
-        args[i] = args[i] == given and collections.merge({}, given) or args[i]
-        args[i][name] = ownership.bind(set, value)
-      end
-    end
-  end
-  return table.unpack(args, 1, args.n)
 end
 
 -- A rehearsal ends before anything has an effect outside of the process.
@@ -220,6 +223,12 @@ local function timer(set, fn, delay, on_time, ...)
     move()
   end)
   return object
+end
+
+-- Such a timer outlasts a reload, but not a term of leadership.
+local function at_time(set, fn, time, on_time)
+  local object = fn(time, origins.keep(set, on_time))
+  return set.is_term and set:add(release, object) or object
 end
 
 local function defer(set, fn, deferred)
@@ -440,7 +449,7 @@ local WRAPPERS = {
     end,
   },
   ["lunode.udp"] = { bind = bind },
-  ["lunode.wall_clock"] = { at = function(set, fn, time, on_time) return fn(time, origins.keep(set, on_time)) end },
+  ["lunode.wall_clock"] = { at = at_time },
 }
 
 ---One of lunode's modules, as a script gets it.

@@ -52,6 +52,7 @@ function methods:tick()
   elseif self.fn and not self.task and self.driver:is_established() and loop.now() >= self.retry_at then
     self.set = resources.new(self.code)
     self.set.release_name = assert(self.code).release_name
+    self.set.is_term = true
     self.task = self.set:spawn(self.fn, self.argument)
   end
 end
