@@ -97,12 +97,15 @@ end
 local function lack_of_majority(self, change)
   local control, missing = self.control, {}
   local config = control.core.role == "leader" and control.core.config:with(change)
-  for _, voter in ipairs(config and config.voters or {}) do
+  if not config then
+    return nil
+  end
+  for _, voter in ipairs(config.voters) do
     if voter ~= control.id and not control.is_reachable(voter) then
       missing[#missing + 1] = voter
     end
   end
-  if missing[1] and #config.voters - #missing < config.quorum then
+  if #config.voters - #missing < config.quorum then
     return NO_MAJORITY:format(change.id, table.concat(missing, ", "))
   end
 end
