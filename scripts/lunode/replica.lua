@@ -145,12 +145,12 @@ function methods:expect_log()
   end
 end
 
----The default of the internal option `accept`.
+---The default of the internal option `accept`, which gets this function as its third argument.
 ---@param rows lunode.store_handle
 ---@param dir string
 ---@return string? guard
 ---@return string? err, lunode.code? code, string? reason
-function M.accept_standalone(rows, dir)
+local function accept_standalone(rows, dir)
   if is_members(rows) then
     return nil, ("%s belongs to a member of a cluster"):format(dir), "EFOREIGN", "member"
   elseif is_custom_nodes(rows) then
@@ -221,7 +221,7 @@ function M.open(options)
     return nil, err, code
   end
   local guard, reason
-  guard, err, code, reason = (options.accept or M.accept_standalone)(self.store, options.dir)
+  guard, err, code, reason = (options.accept or accept_standalone)(self.store, options.dir, accept_standalone)
   if guard then
     self.log, err, code = guarded_log.open(options.dir .. "/log",
       { segment_size = options.segment, create = guard ~= "expected" }, guard)
