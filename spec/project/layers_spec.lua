@@ -479,6 +479,17 @@ describe("the simulated world", function()
     assert.same({}, found)
   end)
 
+  it("has each field that the simulator reads", function()
+    local methods, found = require("lunode.sim.world").methods, {}
+    for path, code in pairs(sources) do
+      local is_reader = path:find "^sim/" or path:find "^test/seeds" or path:find "^repl/debugger"
+      for name in code:gmatch(is_reader and "%f[%w_]world%.([%w_]+)" or "\0") do
+        found[path] = not (known[name] or methods[name]) and name or found[path]
+      end
+    end
+    assert.same({}, found)
+  end)
+
   it("changes the modules of nodes only in sim/patches", function()
     local found = {}
     for path, code in pairs(sources) do

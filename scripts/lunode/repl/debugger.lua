@@ -240,7 +240,7 @@ local function writing_line(self, fn, at, entries, wanted)
     if thread and not timeline.lines.is_runner[thread] then
       return
     end
-    local now = self.scopes:as_writer(timeline.world.current, entries, text_of, self, fn)
+    local now = self.scopes:as_writer(timeline.world.cpu.node, entries, text_of, self, fn)
     local previous = follow(now and thread and file, line, thread)
     if previous and now == wanted and text ~= wanted then
       found = previous

@@ -62,7 +62,7 @@ local M = {}
 ---@field steps integer  events so far
 ---@field event table?  the agenda's latest entry
 ---@field running boolean
----@field current lunode.sim.node?  whose code runs
+---@field cpu { node: lunode.sim.node? }  whose code runs; lunode.sim.os.loop switches it
 ---@field is_in_spec boolean  a callback of the spec runs
 ---@field is_observed boolean  the prompt is evaluating an expression
 ---@field plans lunode.sim.plans
@@ -139,6 +139,7 @@ function M.new(options, is_real)
     agenda = agendas.new(),
     steps = 0,
     running = false,
+    cpu = {},
     is_in_spec = false,
     is_observed = false,
     schedule = {},
@@ -255,11 +256,6 @@ end
 function methods:add_thread(thread)
   self:emit("thread", thread)
   return thread
-end
-
----@param node lunode.sim.node?  whose code runs from now on
-function methods:enter(node)
-  self.current = node
 end
 
 ---@param is_observed boolean

@@ -159,7 +159,7 @@ end
 local function watch_assertions(world)
   local thread = coroutine.running()
   function harness.on_assertion()
-    if world.current or coroutine.running() ~= thread then
+    if world.cpu.node or coroutine.running() ~= thread then
       local place = body.place()
       world.warnings:add(CAUGHT, place, place)
     end

@@ -128,7 +128,7 @@ describe("a workload", function()
 
   it("checks the result of a call that outlasts the final reads of the other clients", function()
     local workload, world = started(function(world)
-      return world.current.name == "client2" and "is slow"
+      return world.cpu.node.name == "client2" and "is slow"
     end)
     workload:check()
     world:run(60)

@@ -37,7 +37,7 @@ end
 
 -- The line that the current node is about to run. Without a thread, it has no locals and no callers.
 local function position_of(timeline, file, line, thread)
-  local node = assert(timeline.world.current)
+  local node = assert(timeline.world.cpu.node)
   local frames, locals = { frame_of(node, file, line) }, {}
   if thread then
     locals = source_lines.describe_locals(thread, 0)
@@ -119,7 +119,7 @@ function M.new(timeline, place, condition, entered, keeps_last)
   local self = { place = place, entered = entered, files = {}, others = {} }
   local env = setmetatable({}, {})
   local globals = setmetatable({}, { __index = function(_, name)
-    local value = _G[name] or assert(timeline.world.current).env[name]
+    local value = _G[name] or assert(timeline.world.cpu.node).env[name]
     if value == nil then
       names.refuse(name)
     end
@@ -131,7 +131,7 @@ function M.new(timeline, place, condition, entered, keeps_last)
     if not lines then
       return false
     end
-    local name = assert(timeline.world.current).name
+    local name = assert(timeline.world.cpu.node).name
     lines[line] = true
     if line ~= place.line then
       return false

@@ -41,7 +41,7 @@ end
 -- The nodes are compared, because another node may have a handler that is suspended at the same line.
 local function is_at(self, thread, file, line)
   local node = self.threads[thread]
-  local info = (node == true or node == self.world.current) and coroutine.status(thread) == "normal"
+  local info = (node == true or node == self.world.cpu.node) and coroutine.status(thread) == "normal"
     and debug.getinfo(thread, 0, "Sl")
   return info and info.currentline == line and info.source:sub(2) == file
 end
@@ -68,7 +68,7 @@ local function count_lines(self, fn)
     if not source_lines.is_script(file) then
       return false
     end
-    local thread = self.world.current and find_thread(self, file, line)
+    local thread = self.world.cpu.node and find_thread(self, file, line)
     if not thread then
       return true
     end
@@ -125,7 +125,7 @@ function methods:attach(world, driver)
   self.world, self.driver, self.latest = world, driver, nil
   self.threads = setmetatable({ [driver] = true, [top_level] = true }, WEAK_KEYS)
   world:on("thread", function(thread)
-    self.threads[thread] = is_limited(thread) and world.current or true
+    self.threads[thread] = is_limited(thread) and world.cpu.node or true
   end)
   patches.watch_runners(world, function(node, runner)
     local thread = thread_of(runner)
@@ -140,7 +140,7 @@ end
 function methods:follow_returns(fn)
   local world = self.world
   local hook = source_lines.hook(function(file, line)
-    if world.current then
+    if world.cpu.node then
       fn(file, line)
     end
   end)

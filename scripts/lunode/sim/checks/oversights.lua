@@ -82,7 +82,7 @@ local function track(world, sites, event, caller)
     caller = debug.getinfo(fn, "S")
     caller.currentline = caller.linedefined
   end
-  if world.current or not caller or is_library(caller) then
+  if world.cpu.node or not caller or is_library(caller) then
     return
   end
   local by_place, place = sites[injects_fault(fn) and LATE_FAULT or LATE_CALL], place_of(caller)

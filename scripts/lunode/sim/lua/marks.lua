@@ -82,7 +82,7 @@ function M.load(world, source, name, globals)
   end
   local script = scripts[key]
   local function reach(index)
-    return marks.listener and world.current and marks.listener(script.marks[index])
+    return marks.listener and world.cpu.node and marks.listener(script.marks[index])
   end
   return script and load(script.source, name, "t", { reach = reach, globals = globals }) or nil
 end

@@ -22,7 +22,7 @@ local is_seeded = setmetatable({}, { __mode = "k" }) -- by world: the spec gave 
 
 -- Notes a call of the function that calls this one, if it comes from a function of the spec that runs in a node.
 local function note(name)
-  if not (running and running.current) or first_calls[running] then
+  if not (running and running.cpu.node) or first_calls[running] then
     return
   end
   local caller = debug.getinfo(3, "Sl")
@@ -38,13 +38,13 @@ function M.why_unrepeatable(world)
 end
 
 local function refuse_in_apply(name)
-  if running and running.current then
-    libraries.determinism(running.current).varies(name, "entry.time")
+  if running and running.cpu.node then
+    libraries.determinism(running.cpu.node).varies(name, "entry.time")
   end
 end
 
 local function lent_random(...)
-  local node = running and not is_seeded[running] and running.current
+  local node = running and not is_seeded[running] and running.cpu.node
   return (node and node.lent_random or random)(...)
 end
 
@@ -96,7 +96,7 @@ function M.lend(world)
   local outer, real_require, replaced = running, require, {}
   running = world
   rawset(_G, "require", function(name)
-    local node = world.current
+    local node = world.cpu.node
     if node and type(name) == "string" and name:find "^lunode%." and not code.is_for_tests(name) then
       return node:require(name)
     end

@@ -62,7 +62,7 @@ local metatable = { __index = methods, __name = "lunode.sim.loop" }
 -- ---------------------------------------------------------------- calls into the node
 
 local function leave(self, previous, index, ok, err, reason, where, ...)
-  self.world:enter(previous)
+  self.world.cpu.node = previous
   strings.__index = index
   if ok then
     return ok, err, reason, where, ...
@@ -79,9 +79,9 @@ local function enter(self, handler, fn, ...)
   if self.dead then
     return false
   end
-  local world, index = self.world, strings.__index
-  local previous = world.current
-  world:enter(self.node)
+  local cpu, index = self.world.cpu, strings.__index
+  local previous = cpu.node
+  cpu.node = self.node
   self.calls, strings.__index = self.calls + 1, self.strings
   return leave(self, previous, index, guarded(self.name, handler, fn, ...))
 end
@@ -228,20 +228,21 @@ end
 
 function turn(self)
   local world, node, index = self.world, self.node, strings.__index
-  local now, previous = world.now, world.current
+  local now, cpu = world.now, world.cpu
+  local previous = cpu.node
   if self.lag > 0 then -- the main chunk has waited
     return suspend(self, self.phase)
   elseif node.lateness and self.phase == 0 and self.due <= now then
     self.late = node.lateness()
   end
-  world:enter(node)
+  cpu.node = node
   self.turning, strings.__index = true, self.strings
   local ok, phase, calls, where = guarded(self.name, handle, run, self.process, self.phase, now)
   if not ok then
     told(self, leave(self, previous, index, ok, phase, calls, where))
     return
   end
-  world:enter(previous)
+  cpu.node = previous
   self.calls, strings.__index = self.calls + calls, index
   if self.reported[1] then
     poll.recheck(self)
