@@ -154,14 +154,14 @@ function lease_methods:keep(seconds, size)
     take(pools, pool, 1).socket:close()
   end
   if not pools.is_closed and pools.idle_count < MAX_IDLE then
-    local idle, link = { socket = self.socket, uses = self.uses }, self.socket.link
+    local idle, link = { socket = self.socket, uses = self.uses }, assert(self.socket.link)
     self.socket = nil
     table.insert(pool.idle, idle)
     pools.idle_count = pools.idle_count + 1
     link.conn:set { idle_timeout = seconds }
     link.conn:resume()
     function link.on_idle_input()
-      take(pools, pool, collections.index_of(pool.idle, idle)).socket:close()
+      take(pools, pool, assert(collections.index_of(pool.idle, idle))).socket:close()
     end
   end
   self:close()

@@ -61,7 +61,7 @@ local function call(self, operation, fn, ...)
   if not lease then
     return nil, "closed"
   end
-  local link = lease.socket.link
+  local link = assert(lease.socket.link)
   lease.socket:settimeout(self.timeouts[operation])
   local ok, result, err, partial = pcall(fn, lease.socket, ...)
   if not ok then
@@ -113,7 +113,7 @@ local function establish(lease, host, port, seconds)
   lease.socket = luasocket.new()
   lease.socket.is_cosocket = true
   lease.socket:settimeout(seconds)
-  return lease.socket:connect(host:match "^%[(.*)%]$" or host, port)
+  return lease.socket:connect(host:match "^%[(.*)%]$" or host, port --[[@as integer]])
 end
 
 function methods:connect(host, port, options)
@@ -260,7 +260,7 @@ function methods:setkeepalive(milliseconds, size)
   if not lease then
     return nil, "closed"
   end
-  local link = lease.socket.link
+  local link = assert(lease.socket.link)
   if next(link.waiting) then
     return nil, link.waiting.receive and "socket busy reading" or "socket busy writing"
   elseif link.buffer.size > 0 then
