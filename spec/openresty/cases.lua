@@ -266,7 +266,8 @@ case("computes digests and encodings", function(_, note)
   for _, text in ipairs { "", "YQ==", "YQ", "YWJj", "Y", "YW!j", "YW-_", "YQ==YQ" } do
     note(text, ngx.decode_base64(text))
   end
-  note(ngx.md5(nil), type(ngx.null), ngx.ERR, ngx.WARN, ngx.NOTICE, ngx.INFO, ngx.DEBUG, unpack { 1, 2 })
+  note(ngx.md5(nil), type(ngx.null), (pcall(ngx.quote_sql_str, {})), unpack { 1, 2 })
+  note(ngx.STDERR, ngx.EMERG, ngx.ALERT, ngx.CRIT, ngx.ERR, ngx.WARN, ngx.NOTICE, ngx.INFO, ngx.DEBUG)
   note(os.date("!%Y", 0.5), math.abs(ngx.now() - ngx.time()) < 60)
 end)
 
@@ -284,6 +285,7 @@ case("matches regular expressions", function(_, note)
   note(ngx.re.find("a12b", [[(\d)(\d)]]))
   note(ngx.re.find("a12b", [[(\d)(\d)]], "", nil, 2))
   note(ngx.re.find("ab", "x"))
+  note(type(select(3, ngx.re.find("a", "("))), type(select(3, ngx.re.sub("a", "(", ""))))
   for _, replace in ipairs { ngx.re.sub, ngx.re.gsub } do
     note(replace("a1b22", [[(\d+)(x)?]], "<$1${1}0$2$$$0}>"))
     note(replace("a1b22", [[\d*]], "-"))

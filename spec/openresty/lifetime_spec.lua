@@ -1,6 +1,7 @@
 -- What lunode.openresty does that cannot be compared with nginx: when its sockets end, and its further limits.
 
 local environments = require "lunode.openresty.environment"
+local tmp = require "lunode.test.tmp"
 
 describe_both("a socket of lunode.openresty", function(world)
   -- The body gets a function that connects, and a function that waits until so many connections are open.
@@ -86,6 +87,17 @@ describe_both("a socket of lunode.openresty", function(world)
     await_open(0)
   end)
 
+  test("frees its place if another task closes it while it waits for one", function(connect, _, environment)
+    local options, second = { pool = "one", pool_size = 1, backlog = 1 }, environment.ngx.socket.tcp()
+    local first = connect(options)
+    local waiter = world.task.spawn(second.connect, second, "127.0.0.1", 9, options)
+    world.task.yield()
+    second:close()
+    first:setkeepalive()
+    assert.same({ nil, "closed" }, { waiter:join() })
+    assert.equal(1, connect(options):getreusedtimes())
+  end)
+
   test("is not pooled after its version's pools have closed", function(connect, await_open, environment)
     local first, second = connect(), connect()
     first:setkeepalive()
@@ -164,4 +176,32 @@ it("the modules that OpenResty implements with ffi work", function()
   object[1], object.key = 1, 2
   modules["table.clear"](object)
   assert.same({}, object)
+end)
+
+describe("install", function()
+  local SCRIPT = [[
+require("lunode.openresty").install { grace = 3 }
+local function report()
+  ngx.log(ngx.WARN, #require("resty.random").bytes(2), nil, require("socket.core").tcp(), ngx.now() % 1 > 0)
+  ngx.log(ngx.DEBUG, "hidden")
+end
+]]
+  local function check(world)
+    world:run(3)
+    local log = world:get("n1"):output() .. world:get("n1"):output "stderr"
+    assert.matches("warn: 2nillunode.socket.tcp: %S+true\n", log)
+    assert.not_matches("hidden", log)
+    assert.equal(3, world:get("n1"):require("lunode.socket.tcp").grace)
+  end
+
+  sim_it("prepares a plain script", { seeds = 1 }, function(world)
+    world:node("n1", tmp.write(tmp.dir() .. "/s.lua", SCRIPT .. 'require("lunode.loop").timer(0.5, report)'))
+    check(world)
+  end)
+
+  sim_it("prepares a service", { seeds = 1 }, function(world)
+    local text = 'return require("lunode.service").define { name = "s", read = { report = report }, serve = report }'
+    require("lunode.service").simulate(world, tmp.write(tmp.dir() .. "/s.lua", SCRIPT .. text), 1)
+    check(world)
+  end)
 end)
