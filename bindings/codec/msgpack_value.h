@@ -76,4 +76,9 @@ bool ln_msgpack_push(lua_State *L, const char *data, size_t size, bool keep_bin,
  * the stack. */
 void ln_msgpack_new_blob(lua_State *L, int user_value, int8_t type);
 
+/* Whether the value is the null of cjson and of OpenResty, which is encoded as our own. */
+static inline bool ln_is_null_pointer(lua_State *L, int index) {
+    return lua_islightuserdata(L, index) && !lua_touserdata(L, index);
+}
+
 #endif

@@ -268,6 +268,7 @@ case("computes digests and encodings", function(_, note)
   end
   note(ngx.md5(nil), type(ngx.null), (pcall(ngx.quote_sql_str, {})), unpack { 1, 2 })
   note(ngx.STDERR, ngx.EMERG, ngx.ALERT, ngx.CRIT, ngx.ERR, ngx.WARN, ngx.NOTICE, ngx.INFO, ngx.DEBUG)
+  note(ngx.null == require("cjson").null)
   note(os.date("!%Y", 0.5), math.abs(ngx.now() - ngx.time()) < 60)
 end)
 

@@ -14,6 +14,7 @@ local values = require "lunode.openresty.values"
 
 local M = {}
 
+local has_cjson, cjson = pcall(require, "cjson")
 local text_of = values.text_of
 
 local LOGGERS = { [0] = "error", "error", "error", "error", "error", "warn", "info", "info", "debug" }
@@ -24,7 +25,7 @@ local SQL_ESCAPES = {
 
 local shared = {
   STDERR = 0, EMERG = 1, ALERT = 2, CRIT = 3, ERR = 4, WARN = 5, NOTICE = 6, INFO = 7, DEBUG = 8,
-  null = json.null,
+  null = has_cjson and cjson.null or json.null, -- programs expect that cjson can encode it
   config = { subsystem = "stream", ngx_lua_version = 10023, debug = false },
   re = regex,
 }
