@@ -66,7 +66,7 @@ end
 function M.start(words)
   assert(words[1], "process.start: no program given")
   local dir = tmp.dir()
-  local stdin = words.stdin and tmp.write(dir .. "/in", words.stdin) or words.stdin_path or "/dev/null"
+  local stdin = words.stdin and tmp.write(dir .. "/in", words.stdin) or "/dev/null"
   local pid, err = posix.spawn(stdin, dir .. "/out", dir .. "/err", command(words))
   if not pid then
     error(("cannot start %s through setpriv, with its output in %s: %s"):format(words[1], dir, err), 2)

@@ -1,19 +1,19 @@
--- Lets the process of a spec file read the terminal, for a debugger. No deadline passes while it waits for a person.
+-- Lets the process of a spec file read lines from the terminal, for a debugger. No deadline passes while it waits for a
+-- person. Its standard input stays empty, for code that reads all of it and for the programs that it starts.
 -- luacheck: globals io.read debug.debug
 
 local body = require "lunode.test.body"
 local channel = require "lunode.test.channel"
+local posix = require "lunode.posix"
 
 local M = {}
 
-M.PATH = "/proc/self/fd/0"
-
----Whether the standard input is a terminal that a child can be given. A pipe is not: its bytes may be for the shell.
----@return boolean
-function M.is_available()
+---A pipe does not count, because its bytes may be for the shell. Nobody types at the terminal of a CI job.
+---@return string? path  of the terminal that is the standard input
+function M.find()
   local found, term = pcall(require, "term")
-  local file <close> = found and term.isatty(io.stdin) and io.open(M.PATH) or nil
-  return file ~= nil
+  local is_attended = found and term.isatty(io.stdin) and (os.getenv "CI" or "") == ""
+  return is_attended and posix.realpath "/proc/self/fd/0" or nil
 end
 
 local RESUME = setmetatable({}, { __close = function()
@@ -21,33 +21,51 @@ local RESUME = setmetatable({}, { __close = function()
   channel.emit { kind = "input", is_waiting = false }
 end })
 
----@param read function
-local function await(read, ...)
-  io.stdout:flush()
-  channel.emit { kind = "input", is_waiting = true }
-  local _ <close> = RESUME
-  return read(...)
+-- As Lua's own, which reads the standard input in C.
+local function debug_prompt()
+  while true do
+    io.stderr:write "lua_debug> "
+    local line = io.stdin:read()
+    if not line or line == "cont" then
+      return
+    end
+    local chunk, err = load(line, "=(debug command)")
+    local ok = false
+    if chunk then
+      ok, err = pcall(chunk)
+    end
+    if not ok then
+      io.stderr:write(tostring(err), "\n")
+    end
+  end
 end
 
 ---Replaces the functions with which debuggers read their commands.
-function M.install()
-  local methods = getmetatable(io.stdin).__index
-  local read_default, read, prompt = io.read, methods.read, debug.debug
+---@param path string  from `find`
+function M.install(path)
+  local terminal, methods = io.open(path), getmetatable(io.stdin).__index
+  if not terminal then -- it may belong to another user
+    return
+  end
+  local read_default, read = io.read, methods.read
+
+  function methods.read(file, ...)
+    if file ~= io.stdin or not tostring(... or "l"):find "^%*?[lL]" then
+      return read(file, ...)
+    end
+    io.stdout:flush()
+    channel.emit { kind = "input", is_waiting = true }
+    local _ <close> = RESUME
+    return read(terminal, ...)
+  end
+
   io.read = function(...) ---@diagnostic disable-line: duplicate-set-field
     if io.input() == io.stdin then
-      return await(read_default, ...)
+      return io.stdin:read(...)
     end
     return read_default(...)
   end
-  function methods.read(file, ...)
-    if file == io.stdin then
-      return await(read, file, ...)
-    end
-    return read(file, ...)
-  end
-  debug.debug = function() ---@diagnostic disable-line: duplicate-set-field
-    return await(prompt)
-  end
+  debug.debug = debug_prompt
 end
 
 return M
