@@ -58,6 +58,16 @@ describe("a file of a simulated node", function()
     end
   end)
 
+  it("is not the project's, of which the test warns", function()
+    local world = sim.new()
+    local node = world:node("n", function() print((io.open "README.md"), (io.open "missing.md")) end)
+    world:run(1)
+    assert.equal("nil\tnil\n", node:output())
+    local found = world.warnings:list()
+    assert.equal(1, #found)
+    assert.matches("could not open 'README.md', which the project has", found[1].text)
+  end)
+
   it("reports a full disk", function()
     local world = sim.new()
     local node = world:node("n", function()

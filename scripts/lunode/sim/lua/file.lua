@@ -37,8 +37,12 @@ function M.flush(stream)
   local text = stream.inode.get()
   local at = stream.appends and #text or stream.position
   stream.pending, stream.position = "", at + #pending
-  local err, number = stream.inode.set(text:sub(1, at) .. ("\0"):rep(at - #text) .. pending
-    .. text:sub(at + #pending + 1))
+  if at < #text then
+    text = text:sub(1, at) .. pending .. text:sub(at + #pending + 1)
+  else
+    text = text .. ("\0"):rep(at - #text) .. pending
+  end
+  local err, number = stream.inode.set(text)
   if err then
     return nil, err, number
   end

@@ -4,8 +4,14 @@
 local errors = require "lunode.sim.lua.errors"
 local handles = require "lunode.sim.lua.file"
 local plain_files = require "lunode.sim.os.files"
+local warnings = require "lunode.sim.warnings"
 
 local M = {}
+
+local MISSING_FILE = warnings.declare {
+  scope = "one seed", severity = "pedantic",
+  text = "node %s could not open '%s', which the project has; give it to the node with its option files",
+}
 
 local NUMBERS = { ENOENT = 2, EIO = 5, ENOSPC = 28 }
 
@@ -43,6 +49,9 @@ local function add_names(node, io, os)
 
   local function open(inode, mode)
     local file, stream = handles.new(inode, mode)
+    while writers[1] and writers[#writers].is_closed do
+      writers[#writers] = nil
+    end
     writers[#writers + 1] = stream.is_writable and stream or nil
     return file
   end
@@ -73,6 +82,9 @@ local function add_names(node, io, os)
     local code = node.disk:read()
     if not exists and (mode:find "^r" or path == "" or not node.disk:has_parent(path)) then
       code = "ENOENT"
+    end
+    if code == "ENOENT" and mode:find "^r" and plain_files.is_in_project(path) then -- the script may use a default
+      node.world.warnings:add(MISSING_FILE, "file " .. path, node.name, path)
     end
     if code then
       return failure(path, code)

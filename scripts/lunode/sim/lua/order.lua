@@ -339,7 +339,7 @@ end
 
 -- Lua finalizes an object only if its metatable has `__gc` at the call of `setmetatable`.
 local function make_setmetatable(self)
-  local finalizable = {} -- without its finalizer, an object must not vanish from lunode's weak tables either
+  local finalizable = {} -- without its finalizer, a socket must not vanish from lunode's weak tables either
   return key_lists.metatable_function(setmetatable, function(object, meta)
     if rawget(meta, "__mode") and not is_lunode(3) then
       make_strong(meta)
@@ -347,7 +347,7 @@ local function make_setmetatable(self)
     local finalizer = rawget(meta, "__gc")
     local ok, err = pcall(setmetatable, object, rawset(meta, "__gc", nil))
     rawset(meta, "__gc", finalizer)
-    finalizable[#finalizable + 1] = finalizer and object or nil
+    finalizable[#finalizable + 1] = finalizer and is_lunode(3) and object or nil
     return ok and self:take(object) or error(err, 3)
   end, self.ordinals)
 end

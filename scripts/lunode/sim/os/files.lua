@@ -14,9 +14,16 @@ local MAX_QUEUED = 1024 -- operations behind the running one, as in the real thr
 local MESSAGES = { ENOENT = "No such file or directory", EMSGSIZE = "the file is too long",
   ENOSPC = "No space left on device", EIO = "Input/output error", ENOTDIR = "Not a directory" }
 
+---Whether a relative path names a real file.
+---@param path string
+---@return boolean?
+function M.is_in_project(path)
+  return path:find "^[^/\0][^\0]*$" and fs.kind(path) == "file"
+end
+
 local function describe(path, code)
   local text = path .. ": " .. MESSAGES[code]
-  if code == "ENOENT" and path:find "^[^/\0][^\0]*$" and fs.kind(path) == "file" then
+  if code == "ENOENT" and M.is_in_project(path) then
     return text .. "; a simulated node has only the files in its option `files`"
   end
   return text
