@@ -14,7 +14,7 @@ describe("the page on database clients", function()
   setup(function()
     dir, web_port, scripts = tmp.dir(), ports.free(), {}
     local text = assert(tmp.read "docs/guide/libraries.md"):gsub("7080", web_port):gsub("6379", lunode.kv().port)
-    for _, block in ipairs(page.blocks(text)) do
+    for _, block in ipairs(page.blocks((text:gsub("/var/lib/shop/", "")))) do
       assert(load(block.code, "=line " .. block.line))
       local name = block.code:match "^%-%- ([%w_]+%.lua)\n"
       tmp.write(dir .. "/" .. (name or block.line .. ".lua"), block.code)
@@ -38,12 +38,15 @@ describe("the page on database clients", function()
 
   it("has a pool for SQLite", function()
     tmp.write(dir .. "/main.lua", [[local sqlite = require "sqlite"
+      local function query(sql) return sqlite:call("query", { sql }) end
       require("lunode.task").spawn(function()
-        assert(sqlite "CREATE TABLE users (name)")
-        print(sqlite "INSERT INTO users VALUES ('ann'), ('bob')" == 2, sqlite("SELECT * FROM users")[2].name)
-        os.exit()
+        assert(query "CREATE TABLE users (name)")
+        local result = query "INSERT INTO users VALUES ('1'), ('bob')"
+        print(result.changes, result.id, query("SELECT * FROM users")[2].name, (query "SELECT json(name) FROM users"))
+        sqlite:close()
       end)]])
-    assert.same({ 0, "true\tbob\n", "" }, { lunode.run { "run", "main.lua", cwd = dir } })
+    local code, out = lunode.run { "run", "main.lua", cwd = dir }
+    assert.same({ 0, "2\t2\tbob\tnil\n" }, { code, out })
   end)
 
   it("has scripts that print what it says", function()

@@ -87,6 +87,16 @@ describe_both("a socket of lunode.openresty", function(world)
     await_open(0)
   end)
 
+  test("has no idle timeout once it is taken from the pool", function(connect, await_open)
+    connect({ pool_size = 1 }):setkeepalive(1)
+    await_open(0)
+    connect():setkeepalive(world.simulated and 50 or 0)
+    local socket = connect { backlog = 0 }
+    world.task.sleep(world.simulated and 1 or 0)
+    assert.equal(1, socket:send "x")
+    assert.equal(0, connect():getreusedtimes()) -- the first pool's size has gone with it
+  end)
+
   test("frees its place if another task closes it while it waits for one", function(connect, _, environment)
     local options, second = { pool = "one", pool_size = 1, backlog = 1 }, environment.ngx.socket.tcp()
     local first = connect(options)
@@ -204,4 +214,28 @@ end
     require("lunode.service").simulate(world, tmp.write(tmp.dir() .. "/s.lua", SCRIPT .. text), 1)
     check(world)
   end)
+end)
+
+sim_it("a pooled connection counts as verified only if it was", { seeds = 1 }, function(world)
+  world:node("server", function()
+    assert(require("lunode.tcp_server").listen("0.0.0.0", 443, { tls = { cert = "cert.pem" } }))
+  end)
+  local node = world:node("client", function()
+    require("lunode.openresty").install()
+    require("lunode.task").spawn(function()
+      for _, verifies in ipairs { false, true, true, false, true } do
+        local socket = assert(ngx.socket.connect("server", 443)) -- luacheck: ignore 113
+        io.write(socket:getreusedtimes(), socket:sslhandshake(nil, "server", verifies) and "+ " or "- ")
+        socket:setkeepalive()
+      end
+    end)
+  end)
+  world:run(5)
+  assert.equal("0+ 1- 0+ 1+ 2+ \n", node:output())
+end)
+
+it("lunode's encoders take ngx.null, which is cjson's", function()
+  local null = environments.new().ngx.null
+  assert.equal('{"a":[null]}', require("lunode.json").encode { a = { null } })
+  assert.equal("\x91\xc0", require("lunode.msgpack").encode { null })
 end)

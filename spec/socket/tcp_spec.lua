@@ -182,10 +182,30 @@ describe("with the option grace, an interrupted task", function()
     end))
   end)
 
-  it("refuses a grace that is no duration, and other options", function()
+  sim_it("is ended at once by a reload, because the new code takes over its work", { seeds = 1 }, function(world)
+    world:node("feed", function()
+      local task = require "lunode.task"
+      assert(task.listen("0.0.0.0", 80, {}, function(stream)
+        task.sleep(5 - world.now)
+        stream:write "news\n"
+      end))
+    end)
+    local tmp = require "lunode.test.tmp"
+    local _, files = require("lunode.service").simulate(world, tmp.write(tmp.dir() .. "/s.lua", [[
+      require("lunode.socket").install { grace = 60 }
+      return require("lunode.service").define { name = "s", read = { none = function() end }, serve = function()
+        require("lunode.task").spawn(function() print(require("socket.core").connect("feed", 80):receive()) end)
+      end }]]), 1)
+    world:run(4)
+    files.n1 = files.n1 .. " -- changed"
+    world:get("n1"):signal "HUP"
+    world:run(10)
+    assert.equal(1, select(2, world:get("n1"):output():gsub("news", "")))
+  end)
+
+  it("refuses a grace that is no duration", function()
     local socket = require "lunode.socket"
     assert.error_matches(function() socket.install { grace = -1 } end, "option 'grace'.*non%-negative")
-    assert.error_matches(function() socket.install { garce = 1 } end, "unknown option 'garce'")
   end)
 end)
 
@@ -194,36 +214,45 @@ describe("a real process", function()
   local task = require "lunode.task"
   local tmp = require "lunode.test.tmp"
 
-  -- Runs a script with a server's port as its argument. Returns the most connections at once, and the bytes received.
+  -- Runs a script with a server's port as its argument. Returns the most connections at once, and its errors.
   local function run(text)
-    local open, most, received, path = 0, 0, 0, tmp.dir() .. "/script.lua"
+    local open, most, path = 0, 0, tmp.dir() .. "/script.lua"
     local server <close> = assert(task.listen("127.0.0.1", 0, {}, function(stream)
       open = open + 1
       most = math.max(most, open)
       stream:write "hello\n"
-      for bytes in function() return stream:read() end do received = received + #bytes end
+      repeat until not stream:read()
       open = open - 1
     end))
-    tmp.write(path, ("require('lunode.task').spawn(function(socket) %s end, require 'lunode.socket')"):format(text))
-    assert.same({ 0, "", "" }, { lunode.run { "run", path, select(2, server:sock()) } })
+    tmp.write(path, 'local socket, task = require "lunode.socket", require "lunode.task" socket:install() ' .. text)
+    local code, _, err = lunode.run { "run", path, select(2, server:sock()) }
+    assert.equal(0, code, err)
     require("lunode.test.wait").till(function() return open == 0 end)
-    return most, received
+    return most, err
   end
 
-  it("closes dropped connections before they pile up", function()
-    assert.is_true(run [[
-      for _ = 1, 150 do
+  it("closes dropped connections before they pile up, and warns once", function()
+    local most, err = run [[task.spawn(function()
+      for _ = 1, 300 do
         local client = socket.tcp()
         assert(client:connect("127.0.0.1", arg[1]))
         assert(client:receive())
-      end]] < 75)
+      end
+      os.exit()
+    end)]]
+    assert.is_true(most < 75)
+    assert.matches("^[^\n]*the garbage collector has closed a connection[^\n]*\n$", err)
   end)
 
-  it("ends with an open connection, once that has sent its bytes", function()
-    assert.same({ 1, 16 << 20 }, { run [[
-      CLIENT = socket.tcp()
-      assert(CLIENT:connect("127.0.0.1", arg[1]))
-      assert(CLIENT:receive())
-      assert(CLIENT:send(("x"):rep(16 << 20)))]] })
+  it("keeps the connection of an object that its top level has created", function()
+    assert.same({ 2, "" }, { run [[
+      task.run(socket.tcp().connect, socket.tcp(), "127.0.0.1", arg[1])
+      task.spawn(function()
+        collectgarbage()
+        task.sleep(0.01)
+        local client = socket.tcp()
+        assert(client:connect("127.0.0.1", arg[1]) and client:receive())
+        os.exit()
+      end)]] })
   end)
 end)

@@ -152,11 +152,16 @@ function methods:sslhandshake(_, server_name, verifies)
   local lease = open_lease(self)
   if not lease then
     return nil, "closed"
-  elseif lease.socket.link.conn:tls() then -- it is from the pool
+  end
+  local link = assert(lease.socket.link)
+  local options = { server_name = server_name or "", verify = verifies and true or false }
+  if link.conn:tls() and verifies and link.verified_name ~= options.server_name then
+    lease:close()
+    return nil, "the pooled connection was not verified for this name; give it a pool of its own"
+  elseif link.conn:tls() then
     return true
   end
-  lease.socket = luasocket.take(lease.socket)
-  local options = { server_name = server_name or "", verify = verifies and true or false }
+  lease.socket, link.verified_name = luasocket.take(lease.socket), verifies and options.server_name or nil
   local conn, err = call(self, "connect", luasocket.handshake, options)
   return conn and true, err
 end

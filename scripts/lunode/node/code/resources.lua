@@ -134,7 +134,7 @@ local function release(object)
 end
 
 local function cancel(one)
-  one:cancel "the script is being replaced or stopped"
+  scheduler.cancel_finally(one, "the script is being replaced or stopped")
 end
 
 local function is_running(holder)

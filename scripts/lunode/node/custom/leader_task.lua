@@ -3,6 +3,7 @@
 
 local loop = require "lunode.loop"
 local resources = require "lunode.node.code.resources"
+local scheduler = require "lunode.task.scheduler"
 
 local M = {}
 
@@ -30,7 +31,7 @@ function methods:cancel()
   local set, one = self.set, self.task
   self.set, self.task = nil, nil
   if set and one then
-    one:cancel "the leader's task has ended with the leadership or the script"
+    scheduler.cancel_finally(one, "the leader's task has ended with the leadership or the script")
     set:close(0)
   end
 end
