@@ -38,6 +38,24 @@ local function longest_gap(node)
 end
 
 describe("a real world", function()
+  real.it("fails for an error in the `apply` of a release, although the member stays up", function(world)
+    local script = tmp.write(tmp.dir() .. "/node.lua", [[
+      return require("lunode.node").define { name = "test", start = function(self)
+        local raft = self:replicate { forward = true, state = {}, apply = function() error "a bug" end }
+        self:serve { write = function() return raft:propose {} end }
+      end }]])
+    world:cluster(script, 1)
+    local member = world:get "n1"
+    member.options.errors = "record"
+    world:eventually("the deploy", function() return lunode.run { "deploy", script, member.dir .. "/data" } == 0 end)
+    world:node("client", function()
+      require("lunode.task").spawn(function() require("lunode.rpc").peer "n1:7000":call("write", {}) end)
+    end)
+    world:eventually("the failure", function() return world.failures[1] end)
+    assert.matches("a bug.*apply has failed at entry", table.remove(world.failures).text)
+    assert.equal("up", member.state)
+  end)
+
   real.it("drops datagrams one way", function(world)
     local a, b = world:node("a", beacon, { "127.1.0.2" }), world:node("b", beacon, { "127.1.0.1" })
     await_lines(world, a, 1)

@@ -152,6 +152,13 @@ describe("the fingerprint of a release", function()
     assert.equal(original, fingerprint_of(edit(FILES, "script", "local round", "-- a comment\n\nlocal round")))
   end)
 
+  it("does not depend on a large table that `restore` has filled", function()
+    local files = edit(edit(FILES, "script", "rows.step = 4", ""), "script", "restore = function(state)",
+      "restore = function(state) for i = 1, state do rows[i] = i end")
+    assert.matches("^%x+ ", fingerprint_of(files, 60000))
+    assert.equal(fingerprint_of(files), fingerprint_of(files, 60000))
+  end)
+
   it("has no first half if `apply` reaches something that cannot be compared", function()
     for _, value in ipairs {
       "require", "load", "_ENV", "io.open", "io.stdout", 'require("lunode.file").read', "coroutine.create(print)",
@@ -182,6 +189,23 @@ describe("the fingerprint of a release", function()
       files.rules = "local M = {} function M.run() return 1 end return M"
       assert.equal(expected, is_compatible(files, "rules"))
     end
+  end)
+
+  it("has no second half if a handler in a third file calls `apply`", function()
+    local files = machine('local rules, handlers = require "rules", require "handlers"', "rules.run")
+    files.rules = "local M = {} function M.run() return 1 end return M"
+    files.handlers = 'local rules = require "rules" return { check = function() return rules.run() end }'
+    assert.matches(" %-$", fingerprint_of(files))
+  end)
+
+  it("changes with an operator that the script gives to strings", function()
+    local function with_operator(n)
+      local result = fingerprint_of(machine(("getmetatable('').__shl = function() return %d end"):format(n), "print"))
+      getmetatable("").__shl = nil
+      return result
+    end
+    assert.is_true(fingerprints.has_same_apply(with_operator(1), with_operator(1)))
+    assert.is_false(fingerprints.has_same_apply(with_operator(1), with_operator(2)))
   end)
 
   it("matches nothing if it is missing or malformed", function()

@@ -266,10 +266,10 @@ describe("stopped members with unsaved entries of a release that no longer start
     run.same_apply_since = 0 -- no write may fail
     local labels = {}
     run:on_each(function(member)
-      for _ = 1, 150 do
+      for _ = 1, 60 do
         labels[run.cluster:call(member, "label") or "2 2"] = true
         run:start_calls()
-        run.client:require("lunode.task").sleep(0.02)
+        run.client:require("lunode.task").sleep(0.05)
       end
     end)
     assert.same({ ["2 2"] = true }, labels)

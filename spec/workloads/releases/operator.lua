@@ -148,17 +148,16 @@ function methods:stop(members)
   end
 end
 
----Waits until the members run, but report an error of `apply` that matches the pattern. One of 0.10.0 exits instead.
+---Waits until the members run, but report an error of `apply` that matches the pattern. One of 0.10.0 exits instead,
+---which may leave the others without a majority.
 function methods:await_problem(members, what, pattern)
   for _, member in ipairs(members) do
     local function is_reported()
       return (self.runtimes[member.node].health.causes.apply or ""):find(pattern)
     end
     self.world:run_until(function() return member.node.exit_code or is_reported() end, DEADLINE)
-    if not member.is_old then
-      assert(not member.node.exit_code, what .. " ends a process")
-      assert(is_reported(), what .. " is not reported")
-    end
+    assert(member.is_old or not member.node.exit_code, what .. " ends a process")
+    assert(is_reported() or self.kind.old_scripts, what .. " is not reported")
   end
 end
 

@@ -336,7 +336,8 @@ local function switch_back(self, wanted)
     return "this member does not keep that code"
   end
   if not self.waiting then
-    logger.info("deploy: starting %s for the entries after %d", messages.label(release.name), self.driver.applied)
+    logger.info("deploy: starting %s for the entries after %d; if that ends the process, see --no-hold of `lunode "
+      .. "deploy`", messages.label(release.name), self.driver.applied)
   end
   local was_back, rejection = self.is_back, self.member.node.rejection
   self.is_back = true -- already, because that code can get an entry before `switch` returns

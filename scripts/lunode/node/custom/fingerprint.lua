@@ -17,6 +17,7 @@ local text_file = require "lunode.text_file"
 local M = {}
 
 local FORMAT, UNKNOWN = "1", "-"
+local LARGE = 10000 -- fields; a table that `restore` fills beyond this is only data, and too slow to copy
 
 ---Tells a machine's data from its code. The data are in the variables and fields that `restore` or `attach` change, and
 ---only their initial values count.
@@ -25,7 +26,7 @@ local FORMAT, UNKNOWN = "1", "-"
 ---@field private machine lunode.node.machine
 ---@field private roots any[]
 ---@field private initial table<any, table>  copies of what the machine reaches, before it has got the state
----@field private restored table<any, table>  the same afterwards
+---@field private restored table<any, table>  the same afterwards, except for the tables that have become large
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.custom.fingerprinter" }
 
@@ -41,6 +42,17 @@ local function copy(holder)
     fields[key] = value
   end
   return fields
+end
+
+local function is_large(holder)
+  local count = 0
+  for _ in next, type(holder) == "table" and holder or {} do -- only counts
+    count = count + 1
+    if count > LARGE then
+      return true
+    end
+  end
+  return false
 end
 
 local function hash_of(ok, description)
@@ -66,11 +78,11 @@ end
 
 -- What `start` has changed after `self:replicate` counts again.
 local function without_data(self, holder)
-  local fields, initial, restored = copy(holder), self.initial[holder], self.restored[holder]
-  if not initial then
-    return fields
+  local initial, restored = self.initial[holder], self.restored[holder]
+  if not restored then
+    return initial or copy(holder)
   end
-  local result = {}
+  local fields, result = copy(holder), {}
   for key, value in next, initial do -- into another table
     if rawequal(fields[key], restored[key]) then
       result[key] = value
@@ -144,15 +156,25 @@ local function compile(text)
   return bytecode.read(assert(text_file.compile(text, "release", "t")))
 end
 
+local function sources_of(code)
+  local texts = { code.release.text }
+  for _, name in ipairs(sorted.keys(code.texts)) do
+    texts[#texts + 1] = code.texts[name].text
+  end
+  return texts
+end
+
 -- A handler that tries its command on a copy of the state depends on `apply`, so the rest is not independent then.
 local function describe_rest(code, fn)
   local release, info = assert(code.release), debug.getinfo(fn, "S")
   local text = assert(code.chunks[info.source:sub(2)])
   local chunk = compile(text)
   local apply, name = find(chunk, info, bytecode.canonical(bytecode.read(fn)))
-  local script = text == release.text and chunk or compile(release.text)
-  assert(name and not is_named_inside(script, apply, name, code.start_info))
-  assert(script == chunk or not is_named_inside(chunk, apply, name, code.start_info))
+  assert(name and not is_named_inside(chunk, apply, name, code.start_info))
+  for _, other in ipairs(sources_of(code)) do
+    local may_name = other ~= text and (other == release.text or other:find(name, 1, true)) -- most need no compiling
+    assert(not (may_name and is_named_inside(compile(other), apply, name, other == release.text and code.start_info)))
+  end
   local parts = {}
   for _, files in ipairs { { [""] = release.text }, release.modules, release.files } do
     for _, path in ipairs(sorted.keys(files)) do
@@ -181,8 +203,10 @@ end
 
 ---The machine has got the state.
 function methods:note_restored()
-  for holder in next, self.initial do -- into another table
-    self.restored[holder] = copy(holder)
+  for holder, initial in next, self.initial do -- into another table
+    if is_large(initial) or not is_large(holder) then
+      self.restored[holder] = copy(holder)
+    end
   end
 end
 

@@ -232,6 +232,13 @@ function M.describe(roots, loader, state, contents)
   for _, root in ipairs(roots) do
     visit(walk, root)
   end
+  local operators = debug.getmetatable "" or {}
+  for _, name in ipairs(sorted.keys(operators)) do
+    if type(operators[name]) == "function" and is_script(operators[name]) then
+      add(walk, name)
+      visit(walk, operators[name])
+    end
+  end
   return table.concat(walk.parts)
 end
 
