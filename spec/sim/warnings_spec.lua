@@ -3,6 +3,7 @@
 local kit = require "spec.test.kit"
 local process = require "lunode.test.process"
 local sim = require "lunode.sim"
+local strictness = require "lunode.test.seeds.strictness"
 local tallies = require "lunode.test.seeds.tally"
 local tmp = require "lunode.test.tmp"
 local warnings = require "lunode.sim.warnings"
@@ -37,7 +38,68 @@ describe("a warning", function()
     assert.is_nil(of_seeds("no seed", { { false }, { true } }))
   end)
 
+  describe("of a test", function()
+    local tally
+
+    local function add(event, ...)
+      event.name, event.cpu, event.kind, event.warnings = "", 0, event.kind or "seed", { ... }
+      event.counts = { histories = 2, undecided = event.undecided or 0, empty = 0, violated = 0 }
+      tally:add("", event)
+    end
+
+    local function make(scope, text, flag)
+      return warnings.make { scope = scope, severity = "strict", text = text, [flag or "is_step"] = true }
+    end
+
+    local function texts(is_partial)
+      local list = {}
+      for i, warning in ipairs(tally:warnings("", "", is_partial)) do
+        list[i] = warning.text
+      end
+      return table.concat(list, "; ")
+    end
+
+    before_each(function()
+      tally = tallies.new()
+      add({ seed = 4, is_complete = true, undecided = 1 }, make("no seed", "a"), make("every seed", "b"),
+        make("no seed", "c", "is_goal"), make("one seed", "d"))
+      add({ seed = 5, kind = "future", is_plain = true }, make("one seed", "d"), make("one seed", "e"),
+        make("one seed", "f", "names_run"))
+    end)
+
+    local OF_RUNS, UNDECIDED = "in seed 4, d; in a plain run of seed 5, e; f; ", "1 of 4 histories were undecided"
+
+    it("names its first run, and is listed by scope", function()
+      assert.equal(OF_RUNS .. "c; " .. UNDECIDED .. "; in every seed, b; in every seed, a", texts())
+    end)
+
+    it("is left out while further seeds may clear it", function()
+      assert.equal(OF_RUNS .. UNDECIDED, texts(true))
+      add { seed = 6, failed = true }
+      add { seed = 7 }
+      assert.equal(OF_RUNS .. "c; 1 of 8 histories were undecided", texts())
+    end)
+  end)
+
+  it("fails a test by its severity, unless the test allows it or the run excuses it", function()
+    local function fails(options, severity, is_excused)
+      local warning = warnings.make { scope = "one seed", severity = severity, text = "n1 is idle" }
+      local test = { options = options, fn = fails }
+      return not pcall(strictness.check, test, { warning }, function() return is_excused end)
+    end
+    local strict, pedantic = { strict = true }, { pedantic = true }
+    assert.same({ true, false, false },
+      { fails(strict, "strict"), fails(strict, "pedantic"), fails(strict, "advisory") })
+    assert.same({ true, true, false },
+      { fails(pedantic, "strict"), fails(pedantic, "pedantic"), fails(pedantic, "advisory") })
+    assert.is_false(fails({}, "strict"))
+    assert.is_false(fails(strict, "strict", true))
+    assert.is_false(fails({ strict = true, allow = { "busy", "n%d is" } }, "strict"))
+    assert.is_true(fails({ strict = true, allow = { "busy" } }, "strict"))
+  end)
+
   it("needs a known scope and severity", function()
+    assert.error(function() warnings.declare { scope = "one seed", severity = "strict", text = "", is_stpe = true } end)
     assert.error(function() warnings.declare { scope = "seed", severity = "strict", text = "" } end)
     assert.error(function() warnings.declare { scope = "one seed", severity = "error", text = "" } end)
   end)
@@ -76,7 +138,7 @@ describe("a failure", function()
     assert.equal("spec_mistake", (of_node(function() return nil + 1 end)))
     assert.equal("mistake", (of_node(function() error("n.lua:1: attempt to call a nil value", 0) end)))
     assert.equal("budget", (of_node(function() repeat until false end, { budget = 0.01 })))
-    local kinds, world = of_node(function() error "no" end)
+    local kinds, world = of_node(function() error "no (a-b)" end)
     assert.equal("error", kinds)
     assert.equal("error", world.verdicts:kind_of(world.failures[1]))
     assert.same({ node = "n", t = 0, text = world.failures[1].text }, world.failures[1])
@@ -88,9 +150,12 @@ describe("a failure", function()
       world:run(1)
     end
     assert.equal("invariant", (causes_of(violate)))
-    assert.equal("eventually", (causes_of(function(world) world:eventually("x", function() end, 1) end)))
-    assert.equal("", (causes_of(function(world)
-      pcall(violate, world)
+    assert.equal("eventually", (causes_of(function(other) other:eventually("x", function() end, 1) end)))
+    local _, world = causes_of(violate)
+    local _, identity = world.verdicts:quoted_in 'x.lua:1: always "x" is violated at 1.000000 s: why\nmore'
+    assert.equal('x.lua:1: always "x" is violated', identity)
+    assert.equal("", (causes_of(function(other)
+      pcall(violate, other)
       error 'always "y" is violated at 1 s'
     end)))
   end)
