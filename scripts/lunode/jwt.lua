@@ -217,6 +217,7 @@ end
 ---@class lunode.jwt.parts
 ---@field header table
 ---@field payload string  not decoded
+---@field claims table?  the payload, once it has been decoded
 ---@field text string  the part that is signed
 ---@field signature string
 
@@ -312,29 +313,31 @@ local function has_audience(aud, audience)
   return aud == audience or type(aud) == "table" and collections.index_of(aud, audience) ~= nil
 end
 
----@param claims table?
+---@param parts lunode.jwt.parts
 ---@param options lunode.jwt.verify_options
----@return string? fault
-local function fault_of_claims(claims, options)
-  local now, leeway = options.now or loop.time(), options.leeway or 0
+---@return string? fault, string? claim  its name
+local function fault_of_claims(parts, options)
+  parts.claims = parts.claims or object_of(parts.payload)
+  local claims, now, leeway = parts.claims, options.now or loop.time(), options.leeway or 0
   if not claims then
     return "the token's claims are not a JSON object in base64url"
   elseif not has_numeric_times(claims) then
     return "the token's exp or nbf is not a number"
   elseif claims.exp and now - leeway >= claims.exp then
-    return "the token has expired (exp)"
+    return "the token has expired (exp)", "exp"
   elseif claims.nbf and now + leeway < claims.nbf then
-    return "the token is not valid yet (nbf)"
+    return "the token is not valid yet (nbf)", "nbf"
   elseif options.issuer and claims.iss ~= options.issuer then
-    return "the token is not from the expected issuer (iss)"
+    return "the token is not from the expected issuer (iss)", "iss"
   elseif options.audience and not has_audience(claims.aud, options.audience) then
-    return "the token is not for the expected audience (aud)"
+    return "the token is not for the expected audience (aud)", "aud"
   elseif not options.audience and claims.aud ~= nil then
-    return "the token names an audience (aud), but the option audience is not set"
+    return "the token names an audience (aud), but the option audience is not set", "aud"
   end
 end
 
--- Why no key could make a token valid.
+-- Why no key could make a token valid. A program may take "expired" as proof of a valid signature, and renew the token,
+-- so a claim gets other words here.
 ---@param parts lunode.jwt.parts
 ---@param options lunode.jwt.verify_options
 ---@return string? fault
@@ -346,10 +349,13 @@ local function fault_without_key(parts, options)
   elseif #parts.signature < MIN_SIGNATURE_BYTES[algorithm] then
     return "the token's signature is invalid"
   end
-  return fault_of_claims(object_of(parts.payload), options)
+  local fault, claim = fault_of_claims(parts, options)
+  return claim and ("the token's key is unknown, and was not fetched because its claim %s rules it out"):format(claim)
+    or fault
 end
 
--- A hopeless token causes no fetch. If the set has its key, it is still refused for the same cause as in a table.
+-- A hopeless token causes no fetch. If the set has its key, it is still refused for the same cause as in a table. An
+-- unusable key is not the script's mistake here, and any client can name one, so it gives EAUTH.
 ---@param set table  a lunode.jwt.key_set
 ---@param parts lunode.jwt.parts
 ---@param options lunode.jwt.verify_options
@@ -358,17 +364,14 @@ local function fault_of_fetched(set, parts, options)
   local key_sets, kid = require "lunode.jwt.key_set", parts.header.kid
   local hopeless = fault_without_key(parts, options)
   if hopeless then
-    local fault, code = fault_of_keys(key_sets.known_keys(set), parts, kid)
-    if fault and fault ~= NO_KEY then
-      return fault, code
-    end
-    return hopeless, "EAUTH"
+    local fault = fault_of_keys(key_sets.known_keys(set), parts, kid) or fault_of_claims(parts, options)
+    return fault ~= NO_KEY and fault or hopeless, "EAUTH"
   end
   local list, err, code = key_sets.keys_for(set, kid)
   if not list then
     return err, code
   end
-  return fault_of_keys(list, parts, kid)
+  return fault_of_keys(list, parts, kid), "EAUTH"
 end
 
 ---The options of `jwt.verify`.
@@ -420,12 +423,11 @@ function M.verify(token, key, options)
   if fault then
     return nil, fault, code
   end
-  local claims = object_of(parts.payload)
-  fault = fault_of_claims(claims, options)
+  fault = fault_of_claims(parts, options)
   if fault then
     return nil, fault, "EAUTH"
   end
-  return claims
+  return parts.claims
 end
 
 return M

@@ -123,7 +123,9 @@ describe("a key set from a URL", function()
 
   test("refuses a token that no key could make valid without a fetch", function()
     for token, cause in pairs {
-      [jwt.sign({ exp = 1 }, jwk("a", true))] = "expired", [jwt.sign({ aud = "x" }, jwk("a", true))] = "audience",
+      [jwt.sign({ exp = 1 }, jwk("a", true))] = "claim exp rules",
+      [jwt.sign({ nbf = 1 << 40 }, jwk("a", true))] = "claim nbf rules",
+      [jwt.sign({ aud = "x" }, jwk("a", true))] = "claim aud rules",
       [forge({ alg = "HS512" }, { a = 1 }, 64)] = "algorithm HS512 is not",
       [forge({ alg = "<b>" }, { a = 1 }, 64)] = "algorithm (alg) is not",
       [forge({ typ = "JWT" }, { a = 1 }, 64)] = "algorithm (alg) is not",
@@ -136,11 +138,14 @@ describe("a key set from a URL", function()
     assert.is_true(set:wait())
     task.sleep(600)
     assert.matches("expired", (select(2, jwt.verify(jwt.sign({ exp = 1 }, jwk("a", true)), set))))
+    for _, kid in ipairs { "a", "other" } do -- only a valid signature earns that word
+      assert.not_matches("expired", (select(2, jwt.verify(jwt.sign({ exp = 1 }, jwk("b", true), { kid = kid }), set))))
+    end
     task.sleep(5)
     assert.equal(1, provider.fetches)
   end)
 
-  test("answers as the same keys in a table do", function()
+  test("gives the reasons that the same keys in a table give, but always as EAUTH", function()
     local secret = { kty = "oct", kid = "s", k = crypto.base64url(("s"):rep(32)) }
     local other = jwk "p"
     other.alg = "PS256"
@@ -152,7 +157,8 @@ describe("a key set from a URL", function()
           jwt.sign(claims, jwk("a", true), { kid = kid or nil }), jwt.sign(claims, secret, { kid = kid or nil }),
           (forge({ alg = "PS256", kid = kid or nil }, claims, 256)),
         } do
-          assert.same({ jwt.verify(token, provider.body) }, { jwt.verify(token, set) })
+          local accepted, err = jwt.verify(token, provider.body)
+          assert.same({ accepted, err, err and "EAUTH" }, { jwt.verify(token, set) })
         end
       end
     end
@@ -164,7 +170,7 @@ describe("a key set from a URL", function()
     provider.body = { keys = { jwk "a", { use = "enc" } } }
     assert.is_true(set:wait())
     provider.body = { keys = { jwk "b", { use = "enc" } } }
-    assert.equal("ok 2", verify "b")
+    assert.same({ "ok 2", "EAUTH 2" }, { verify "b", verify "a" })
   end)
 
   test("retries its first fetch until the timeout", function()
