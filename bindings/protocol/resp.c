@@ -203,12 +203,10 @@ static int raw_tostring(lua_State *L) {
 static int raw_index(lua_State *L) {
     const char *bytes = luaL_checkudata(L, 1, LN_RESP_RAW_TYPE);
     size_t len = lua_rawlen(L, 1);
-    const char *name = luaL_tolstring(L, 2, NULL);
-    bool is_ok = strcmp(name, "ok") == 0;
-    if (!is_ok && strcmp(name, "err") != 0)
-        return luaL_error(L, "a status or an error has the fields ok and err, not %s", name);
+    const char *name = lua_type(L, 2) == LUA_TSTRING ? lua_tostring(L, 2) : "";
     bool is_one_line = len >= 3 && memchr(bytes, '\n', len) == bytes + len - 1;
-    if (is_one_line && bytes[0] == (is_ok ? '+' : '-'))
+    if (is_one_line && ((bytes[0] == '+' && strcmp(name, "ok") == 0) ||
+                        (bytes[0] == '-' && strcmp(name, "err") == 0)))
         lua_pushlstring(L, bytes + 1, len - 3);
     else
         lua_pushnil(L);

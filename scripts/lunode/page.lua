@@ -135,11 +135,11 @@ local function as_utf8(value)
   elseif type(value) ~= "table" then
     return value
   end
-  local copy = {}
-  for key, field in pairs(value) do -- into another table: the order does not show
+  local copy, metatable = {}, getmetatable(value) -- it may mark a JSON object
+  for key, field in next, value do -- into another table: the order does not show
     copy[as_utf8(key)] = as_utf8(field)
   end
-  return setmetatable(copy, getmetatable(value))
+  return setmetatable(copy, type(metatable) == "table" and metatable or nil)
 end
 
 ---Returns the page's routes, and its sampler, which must be closed with them.

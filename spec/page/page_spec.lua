@@ -167,7 +167,9 @@ sim_it("the page escapes text that is not UTF-8", { seeds = 1 }, function(world)
     assert(require("lunode.metrics").listen("127.0.0.1:80", {
       ready = function() return false, "caf\xe9" end,
       view = {
-        tables = function() return { { title = "café\n", columns = {}, rows = { { "\xff", 1 } } } } end,
+        tables = function()
+          return { { title = "café\n", columns = {}, rows = { setmetatable({ "\xff", 1 }, { __metatable = 0 }) } } }
+        end,
         keys = function(query) return { keys = { [query.key] = true } } end,
       },
     }))

@@ -285,7 +285,7 @@ for _, sync in ipairs { "no", "always" } do
       assert.same({ "", 0, "+" }, call { "C.READ", "EVAL", "return {ok = ''}", "0" })
       assert_replays(node)
       assert.same({}, { resp.raw "+a\r\n+b\r\n".ok, resp.raw "".ok, resp.raw ":1\r\n".err })
-      assert.error_matches(function() return resp.OK.code end, "has the fields ok and err, not code")
+      assert.same({}, { resp.OK.code, resp.error "NO".code, resp.OK[1] })
     end)
 
     it("needs only permission to read its keys if it cannot write", function()
