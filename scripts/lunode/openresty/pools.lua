@@ -154,7 +154,8 @@ function lease_methods:keep(seconds, size)
     take(pools, pool, 1).socket:close()
   end
   if not pools.is_closed and pools.idle_count < MAX_IDLE then
-    local idle, link = { socket = self.socket, uses = self.uses }, assert(self.socket.link)
+    local idle = { socket = self.socket, uses = self.uses }
+    local link = self.socket.link --[[@as lunode.socket.link]]
     self.socket = nil
     table.insert(pool.idle, idle)
     pools.idle_count = pools.idle_count + 1

@@ -61,7 +61,7 @@ local function call(self, operation, fn, ...)
   if not lease then
     return nil, "closed"
   end
-  local link = assert(lease.socket.link)
+  local link = lease.socket.link --[[@as lunode.socket.link]]
   lease.socket:settimeout(self.timeouts[operation])
   local ok, result, err, partial = pcall(fn, lease.socket, ...)
   if not ok then
@@ -153,7 +153,7 @@ function methods:sslhandshake(_, server_name, verifies)
   if not lease then
     return nil, "closed"
   end
-  local link = assert(lease.socket.link)
+  local link = lease.socket.link --[[@as lunode.socket.link]]
   local options = { server_name = server_name or "", verify = verifies and true or false }
   if link.conn:tls() and verifies and link.verified_name ~= options.server_name then
     lease:close()
@@ -265,7 +265,7 @@ function methods:setkeepalive(milliseconds, size)
   if not lease then
     return nil, "closed"
   end
-  local link = assert(lease.socket.link)
+  local link = lease.socket.link --[[@as lunode.socket.link]]
   if next(link.waiting) then
     return nil, link.waiting.receive and "socket busy reading" or "socket busy writing"
   elseif link.buffer.size > 0 then
