@@ -206,6 +206,11 @@ local TABLE = {
       local words = { "up", "--members", "1", "--listen", host .. ":7001", self.kind.text and "app.lua" }
       return self:begins(words, "is ready")
     end, all = works "is ready", script = refused "start a plain script.*`lunode run app.lua`" },
+    { "shows the error of a module", function(self)
+      tmp.write(self.home .. "/main.lua", 'return require "app"')
+      tmp.write(self.home .. "/app.lua", (self.kind.text:gsub('name = "app"', 'nmae = "app"')))
+      return self:run("up", "main.lua")
+    end, all = refused "nmae", script = false, kv = false },
   },
   cluster = {
     { "status", function(self) return self:running():run("cluster", "status", "--data", "data") end,

@@ -105,6 +105,9 @@ describe("a directory that store.open has created", function()
     succeeds("check", "data")
     succeeds("backup", "data", "copy")
     assert.matches('entry 1 term 0: "my own entry"', succeeds("dump", "copy"))
+    start 'db = store.open "data" repl.listen "data/console.sock"'
+    assert.matches("cannot be copied while the script runs", fails("backup", "data", "online"))
+    assert.matches("stop the script", succeeds("check", "data"))
   end)
 
   it("is refused if its record has a later format", function()
@@ -143,7 +146,7 @@ describe("a node's directory", function()
     node:client():call("SET", "fruit", "red")
     node:stop()
     local script = start 'db = store.open "data" repl.listen "data/console.sock"'
-    assert.matches("may belong to a node", fails("backup", "data", "copy"))
+    assert.matches("log in data cannot be copied", fails("backup", "data", "copy"))
     script:kill "KILL"
     script:wait()
     node:start()
@@ -171,8 +174,25 @@ describe("a running script", function()
     assert.same({ b = "1" }, rows_in "copy")
     assert.matches("2 open stores", fails("backup", "unix:other.sock", "other"))
     assert.matches('"a" +"1"\n"b" +"1"', succeeds("attach", "b", "-e", "rows()"))
-    assert.matches("give it a console", succeeds("check", "a"))
-    assert.matches("give it a console", fails("dump", "a"))
+    assert.matches("only with a console", succeeds("check", "a"))
+    assert.matches("only with a console", fails("dump", "a"))
+  end)
+
+  it("is not backed up from another store than the one that was asked for", function()
+    fill("data", { a = "1" })
+    start 'db, other = store.open("data2", { for_node = true }), store.open "data" repl.listen "data2/console.sock"'
+    assert.matches("has not opened", fails("backup", "data2", "copy"))
+  end)
+
+  it("without a store says so", function()
+    start 'repl.listen "console.sock"'
+    assert.matches("no open store", fails("backup", "unix:console.sock", "copy"))
+  end)
+
+  it("is backed up through a console elsewhere, if it has one store", function()
+    start 'db = store.open("data", { group_commit = true }) db:put("a", "1") repl.listen "console.sock"'
+    succeeds("backup", "unix:console.sock", "copy")
+    assert.same({ a = "1" }, rows_in "copy")
   end)
 
   it("keeps its own `rows` and its own backup method", function()

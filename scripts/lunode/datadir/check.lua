@@ -133,7 +133,7 @@ local function check_store(report, opened, config, poll)
     if parts.is_replicated(opened.dir) then -- a part cannot be backed up alone
       remedy = "stop the member first"
     elseif directory.has_running_script(opened.dir) then
-      remedy = each_store.NO_CONSOLE
+      remedy = each_store.STOP_SCRIPT
     end
     report.not_checked[1] = ("the store, because process %s has it open: %s"):format(opened.info.pid or "?", remedy)
   elseif opened.err then

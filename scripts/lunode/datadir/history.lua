@@ -76,6 +76,9 @@ function M.start_of(dir)
   local is_base_backup = dir:find(NAME .. "/*$") ~= nil -- a node that runs from one must not block the others
   local opened <close> = directory.open_usable(dir, is_base_backup)
   must(not opened.member, dir .. " is the data directory of a cluster member, which has no earlier states; omit --to")
+  if opened.script then
+    return { time = opened.script.saved or 0, index = opened.rows:applied() }
+  end
   local saved = opened.rows:get(marks.SAVED_ROW)
   return { time = saved and marks.saved(saved) or 0, index = opened.rows:applied() }
 end

@@ -31,7 +31,7 @@ function M.rows(prefix)
   return rows.list(kind, {}, prefix)
 end
 
--- `lunode backup DATA` has found the console in DATA. A console elsewhere stands for the script's only store.
+-- `lunode backup DATA` has found the console in DATA. A console in no data directory stands for the script's only store.
 local function choose(console)
   local stores, dirs = list()
   local home = posix.realpath(console:match "^(.*/)" or ".")
@@ -40,7 +40,9 @@ local function choose(console)
       return store, dirs[store]
     end
   end
-  if #stores == 0 then
+  if home and fs.kind(home .. "/FORMAT") then
+    refuse("ENOENT", "the script has not opened %s with store.open; stop it, and back up that directory", home)
+  elseif #stores == 0 then
     refuse("ENOENT", "the script behind this console has no open store")
   elseif #stores > 1 then
     refuse("ENOENT", "the script has %d open stores, and none in the directory of this console; give each one a "
@@ -64,8 +66,8 @@ end
 ---@return table result
 function M.backup(ctx, console)
   local store, dir = choose(console)
-  if fs.kind(dir .. "/log") and not fs.kind(dir .. "/KIND") then
-    refuse("EFOREIGN", "%s has a log, and may belong to a node; stop the script, and back up that directory", dir)
+  if fs.kind(dir .. "/log") then
+    refuse("ENOTSUP", "the log in %s cannot be copied while the script runs; stop it, and back up that directory", dir)
   end
   local snapshot <close>, err, code = snapshot_of(store)
   if not snapshot then
