@@ -85,10 +85,18 @@ describe("a property that needs the simulator", function()
     assert.not_matches("no seed reached", out)
   end)
 
-  it("skips a test whose own code then fails, because that may rely on it, but not one whose servers fail", function()
-    kit.fails(SPEC:format("sim_it", 'error "no leader"'), "no leader", "0 passed, 0 failed, 1 skipped", { "--real" })
+  it("skips a test that fails because it relies on what the property records", function()
+    kit.fails(SPEC:format("sim_it", [[local seen
+      world:always("records", function() seen = cluster:get "n1" or seen end)
+      world:run(0.1)
+      assert(seen, "no member")]]), "the spec relies on", "0 passed, 0 failed, 1 skipped", { "--real" })
+  end)
+
+  it("excuses no other failure", function()
+    kit.fails(SPEC:format("sim_it", 'assert(not world.is_real, "only here")'), "only here", "0 passed, 1 failed",
+      { "--real" })
     kit.fails(SPEC:format("sim_it", 'world:always("next", function() return false end) world:run(1)'), "is violated",
-      "0 passed, 0 failed, 1 skipped", { "--real" })
+      "0 passed, 1 failed", { "--real" })
     kit.fails(SPEC:format("sim_it", [[local h = require("lunode.sim.history").new { world = world }
       h:ok(h:invoke("ann", "read", "x"), 1) assert(h:check "register")]]), "linearizable", "0 passed, 1 failed",
       { "--real" })

@@ -160,6 +160,13 @@ function M.with_traceback(err)
   return type(err) == "string" and tracebacks.add(err, 2) or err
 end
 
+---Reports a bug of a command. The simulator wraps this function.
+---@param command string
+---@param text string
+function M.log_failure(command, text)
+  logger.traceback(("command %s: %s"):format(command, text))
+end
+
 ---The reply to a command that raised, and whether its connection must be closed.
 ---@param entry table?
 ---@param err any
@@ -175,8 +182,7 @@ function M.answer_for(entry, err, store)
     return M.refusal("MISCONF", "The command was not executed: " .. failure), true
   end
   local shown, text = pcall(tostring, err)
-  logger.traceback(("command %s: %s"):format(entry and entry.name or "?",
-    shown and text or "an error value that cannot be shown"))
+  M.log_failure(entry and entry.name or "?", shown and text or "an error value that cannot be shown")
   return INTERNAL_ERROR, getmetatable(err) ~= M.CUSTOM_FAILURE
 end
 

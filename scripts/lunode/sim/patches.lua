@@ -64,6 +64,19 @@ function M.watch_shutdown(world, on_error)
   end })
 end
 
+---Reports the errors of kv's commands that are bugs, for which a client only gets "ERR internal error".
+---@param world lunode.sim.world
+---@param on_error fun(node: lunode.sim.node, command: string, text: string)
+function M.watch_commands(world, on_error)
+  install(world, { ["lunode.kv.errors"] = function(node, module)
+    local log = module.log_failure
+    function module.log_failure(command, text)
+      log(command, text)
+      on_error(node, command, text)
+    end
+  end })
+end
+
 local DRIVER, FACADE = "lunode.raft.driver", "lunode.raft.driver.facade"
 
 -- A script's call of `open` remains a tail call, so that an error names its line. Its driver shows in the facade.

@@ -11,13 +11,14 @@ local M = {}
 ---@field activity lunode.sim.on_activity|false  for the faults that wait for a node to do something
 ---@field marks lunode.sim.marks?  in a search and in a future
 ---@field has_fired table<string, boolean>  by the requested kind of fault
+---@field omitted table<string, any>  the properties that the run leaves out, such as `always "name"`
 ---@field private last_id integer  in the schedule
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.plans" }
 
 ---@return lunode.sim.plans
 function M.new()
-  return setmetatable({ calm_at = 0, activity = false, has_fired = {}, last_id = 0 }, metatable)
+  return setmetatable({ calm_at = 0, activity = false, has_fired = {}, omitted = {}, last_id = 0 }, metatable)
 end
 
 ---@param plan lunode.sim.plan
@@ -43,6 +44,11 @@ end
 ---@param listener lunode.sim.on_activity  it replaces the previous one, and may call it
 function methods:follow_activity(listener)
   self.activity = listener
+end
+
+---@param properties table<string, any>
+function methods:omit(properties)
+  self.omitted = properties
 end
 
 function methods:record_marks()

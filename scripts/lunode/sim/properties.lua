@@ -51,7 +51,9 @@ end
 -- Runs `fn` after each event and after time without events, or at the end of the test if no event follows.
 local function add_check(world, what, name, fn)
   local steps = world.steps
-  if world.is_real then
+  if world.plans.omitted[("%s %q"):format(what, name)] then
+    return
+  elseif world.is_real then
     fn = (world --[[@as lunode.test.real.world]]):guard_property(what, name, fn)
   end
   world:on("step", fn)

@@ -534,9 +534,9 @@ local function allows_other_runs(self)
   return not is_replay and (os.getenv "LUNODE_REWRITE" or "") == ""
 end
 
--- A test that lists its seeds or gets them from the command line runs exactly these.
+-- A test that lists its seeds runs exactly these.
 local function count_plain_runs(self, seeds)
-  if not allows_other_runs(self) or options_of_run.seeds or type(self.options.seeds) == "table" then
+  if not allows_other_runs(self) or type(self.options.seeds) == "table" then
     return 0
   end
   if seeds >= SECOND_PLAIN_FROM then

@@ -70,7 +70,7 @@ describe("a sim_it", function()
     ]]):format(name, options, patience, rest or "")
   end
 
-  it("gets one with three seeds and two with ten, unless its seeds are listed or given", function()
+  it("gets one with three seeds and two with ten, unless its seeds are listed", function()
     local specs = spec("two", "seeds = 2", 99) .. spec("three", "seeds = 3", 99) .. spec("ten", "", 99)
       .. spec("listed", "seeds = { 1, 2, 3 }", 99) .. spec("directed", "world = { keep = {} }", 99)
       .. 'sim_it("unexplored", function() end)'
@@ -78,7 +78,7 @@ describe("a sim_it", function()
     kit.has("three: 3 seeds, 1 plain run, ", out)
     kit.has("ten: 10 seeds, 2 plain runs, ", out)
     assert.equal(2, select(2, out:gsub("plain run", "")))
-    assert.not_matches("plain run", kit.passes(specs, "6 passed", { "--seeds", "3" }))
+    kit.has("two: 3 seeds, 1 plain run, ", kit.passes(specs, "6 passed", { "--seeds", "3" }))
   end)
 
   it("runs its body and its hooks once for each seed, as far as its file can tell", function()
@@ -107,8 +107,7 @@ describe("a sim_it", function()
 
   it("finds a bug that needs one long partition, and replays it", function()
     local text = spec("a", "", "(world.seed == 1 and 6 or 99)")
-    kit.passes(text, "1 passed", { "--seeds", "10" })
-    for _, words in ipairs { {}, { "--for", "1h", "--seeds", "1" } } do
+    for _, words in ipairs { {}, { "--seeds", "11" }, { "--for", "1h", "--seeds", "1" } } do
       local _, out = kit.run(text, words)
       assert.matches("the peer is forgotten.*faults, 1 of the 1 that were drawn:\n[^\n]*a isolated", out)
       kit.has("--seed 1 --keep 1000701 ", out)
@@ -118,7 +117,7 @@ describe("a sim_it", function()
 
   it("fails if an invariant is violated only without faults", function()
     local text = spec("a", "seeds = 3", 99, 'world:always("hit", function() return world.now < 9 or is_hit() end)')
-    kit.passes(text, "1 passed", { "--seeds", "3" })
+    kit.passes(text, "1 passed", { "--seeds", "2" })
     kit.fails(text, "--seed 1 --keep none ", "0 passed, 1 failed")
   end)
 

@@ -9,6 +9,10 @@ local M = {}
 local SHUTDOWN = warnings.declare {
   scope = "one seed", severity = "strict", text = "%s raised an error during a shutdown or reload: %s",
 }
+local COMMAND = warnings.declare {
+  scope = "one seed", severity = "strict", text = "the command %s raised an error on %s: %s",
+  manual = "Of kv. Not with `errors = \"record\"`.",
+}
 local APPLY_RAISED = warnings.declare {
   scope = "one seed", severity = "advisory", text = "node %s exited because apply raised an error: %s",
   manual = "A spec may provoke that.",
@@ -24,6 +28,15 @@ local function note_shutdown_error(node, text)
   end
 end
 
+local function note_command_error(node, command, text)
+  local world = node.world
+  local is_expected = (node.options.errors or world.errors) == "record"
+  local may_be_of_disk = node.disk and node.disk.failed and not errors.is_mistake(text)
+  if not (is_expected or may_be_of_disk) then
+    world.warnings:add(COMMAND, "command " .. command, command, node.name, text:match "^[^\n]*")
+  end
+end
+
 -- A process tells why it has exited only in its log.
 local function note_end(node, how)
   local output, list = how == "exit" and node.last_exit.output, node.world.warnings
@@ -35,6 +48,7 @@ end
 ---@param world lunode.sim.world
 function M.attach(world)
   patches.watch_shutdown(world, note_shutdown_error)
+  patches.watch_commands(world, note_command_error)
   world:on("end", note_end)
   world:on("finish", function()
     for _, node in ipairs(world.nodes) do

@@ -8,6 +8,7 @@ local decide = require "lunode.sim.history.decide"
 local harness = require "lunode.test.harness"
 local options_of_run = require "lunode.test.options"
 local seeds = require "lunode.test.seeds"
+local sorted = require "lunode.sorted"
 local strictness = require "lunode.test.seeds.strictness"
 local tallies = require "lunode.test.seeds.tally"
 local warnings = require "lunode.sim.warnings"
@@ -25,7 +26,6 @@ local function new_world(options, self)
   return world
 end
 
--- Any other failure may come from the spec's own code, which can rely on what a skipped property would have recorded.
 local function is_failure_of_servers(world)
   local failure = world.failures[1]
   for _, node in ipairs(failure and world.nodes or {}) do
@@ -34,6 +34,13 @@ local function is_failure_of_servers(world)
     end
   end
   return decide.counts.violated > 0
+end
+
+-- The spec may rely on what a skipped property would have recorded. Then it passes the simulator only with it.
+local function needs_skipped(self, seed, skipped)
+  local simulated = { options = self.options, fn = self.fn, is_used = true }
+  local without = seeds.attempt(simulated, seed, nil, nil, function(world) world.plans:omit(skipped) end)
+  return without.failed and not seeds.attempt(simulated, seed).failed
 end
 
 local function run_seed(self, name, seed)
@@ -51,24 +58,29 @@ local function run_seed(self, name, seed)
     harness.skip(world.refusal)
   end
   for subject, skipped in pairs(world.skipped or {}) do
-    local refusal = skipped.refusal
-    if result.failed and not is_failure_of_servers(world) then
-      harness.skip(("%s; the spec may rely on %s, and has failed without it: %s"):format(refusal, subject,
-        assert(result.text):match "^[^\n]*"))
-    elseif not (result.failed or clients.has_checked(world)) then
-      harness.skip(refusal)
+    if not (result.failed or clients.has_checked(world)) then
+      harness.skip(skipped.refusal)
     end
-    world.warnings:add(SKIPPED, subject, subject, refusal)
+    world.warnings:add(SKIPPED, subject, subject, skipped.refusal)
     if skipped.goal then
       world.checks.goals:forget(skipped.goal)
     end
   end
   local event = seeds.summary(result, "seed", name, os.clock() - cpu)
+  local report, brief
+  if result.failed then
+    report, brief = require("lunode.test.real.report").failure(result, name)
+  end
+  local subject = sorted.keys(world.skipped or {})[1]
+  if result.failed and subject and not is_failure_of_servers(world) and needs_skipped(self, seed, world.skipped) then
+    harness.skip(("%s; the spec relies on %s, and has failed without it: %s"):format(world.skipped[subject].refusal,
+      subject, assert(result.text):match "^[^\n]*"))
+  end
   channel.emit(event)
   self.tally:add("", event)
   seeds.show(result, name)
   if result.failed then
-    seeds.fail(require("lunode.test.real.report").failure(result, name))
+    seeds.fail(report, brief)
   end
 end
 
