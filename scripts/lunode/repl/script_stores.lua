@@ -31,7 +31,7 @@ function M.rows(prefix)
   return rows.list(kind, {}, prefix)
 end
 
--- `lunode backup DATA` has found the console in DATA. A console in no data directory stands for the script's only store.
+-- `lunode backup DATA` has found the console in DATA. One outside of any data directory stands for the only store.
 local function choose(console)
   local stores, dirs = list()
   local home = posix.realpath(console:match "^(.*/)" or ".")
