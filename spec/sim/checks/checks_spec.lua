@@ -52,7 +52,7 @@ describe("at the end of a test", function()
 
   for _, has_fault in ipairs { false, true } do
     it(has_fault and "a schedule with a fault has fired" or "a schedule without faults has not fired", function()
-      world:swarm { duration = 0 }
+      world.plans:note_planned(world.now) -- as a swarm that has drawn nothing
       if has_fault then
         world:kill "n"
       end
