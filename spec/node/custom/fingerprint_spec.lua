@@ -140,6 +140,44 @@ describe("the fingerprint of a release", function()
     assert.is_false(fingerprints.has_same_apply(fingerprint_of(FILES, nil, 2), original))
   end)
 
+  it("changes with a value that `apply` reaches indirectly", function()
+    for _, case in ipairs {
+      { "local t = setmetatable({}, { __index = { fee = N } })", "function() return t.fee end" },
+      { "local t = setmetatable({}, { __newindex = function() return N end })", "function() t.fee = 0 end" },
+      { "local function f(n) return n > 0 and f(n - 1) or N end", "function() return f(3) end" },
+      { "local t = { fee = N } t.self = t", "function() return t end" },
+      { "local t = { a = {}, b = N }", "function(key) local u = t local v = u.a return v, u[key] end" },
+      { "local t = N < 2 and { a = { b = 1 }, c = 1 } or { a = { b = 1, c = 1 } }", "function() return t end" },
+      { "local a = {} local t = { a, N < 2 and a or {} }", "function() return t end" },
+      { "local t = { fee = 0 }", "function() return t end", "t.fee = N < 2 and 0 or nil" },
+    } do
+      local function with(n)
+        return fingerprint_of { script = machine(table.unpack(case)).script:gsub("%f[%w]N%f[%W]", n) }
+      end
+      assert.is_true(fingerprints.has_same_apply(with "1", with "1"), case[1])
+      assert.is_false(fingerprints.has_same_apply(with "1", with "2"), case[1])
+    end
+  end)
+
+  it("covers an `apply` that a helper defines, or that `start` replaces later, but not the table `state`", function()
+    local files = { script = [[
+      local function open(self)
+        local machine = { state = { data = 1 } }
+        function machine.apply() return machine.state, 2 end
+        self:replicate(machine)
+        return machine
+      end
+      return require("lunode.node").define { name = "bank", start = function(self)
+        local machine = open(self) -- later
+      end }]] }
+    local function compare(how, from, to)
+      return fingerprints[how](fingerprint_of(files), fingerprint_of(edit(files, "script", from, to)))
+    end
+    assert.is_true(compare("has_same_apply", "data = 1", "data = 3"))
+    assert.is_true(compare("is_compatible", "state, 2", "state, 3"))
+    assert.is_false(compare("has_same_apply", "-- later", "machine.apply = print"))
+  end)
+
   it("tells one table with two names from two equal tables", function()
     local apply = "function() a.n = 1 return b.n end"
     assert.is_false(fingerprints.is_compatible(fingerprint_of(machine("local a = {} local b = a", apply)),
@@ -163,6 +201,7 @@ describe("the fingerprint of a release", function()
     for _, value in ipairs {
       "require", "load", "_ENV", "io.open", "io.stdout", 'require("lunode.file").read', "coroutine.create(print)",
       '("x"):gmatch "x"', "{ [{}] = 1 }", 'require("lunode.task").handler(print)', '{ ("x"):rep(60000):byte(1, -1) }',
+      'require("lunode.msgpack").ext(1, "")',
     } do
       local result = fingerprint_of(machine("local value = " .. value, "function() return value end"))
       assert.matches("^%- %x+$", result, value)
