@@ -13,7 +13,7 @@ kit.prepare()
 
 for _, kind in ipairs { "server", "node", "service" } do
   describe("the spec of a new " .. kind, function()
-    local count = kind == "server" and 2 or 1
+    local count = kind == "server" and 4 or 1
     local dir
     before_each(function()
       assert.equal(0, (lunode.run { "new", kind, "app", cwd = kit.dir }))
@@ -22,19 +22,20 @@ for _, kind in ipairs { "server", "node", "service" } do
       tmp.write(dir .. "/app_spec.lua", (text:gsub("{ pedantic = true", "{ seeds = " .. SEEDS .. ", pedantic = true")))
     end)
 
-    local function passes(...)
+    local function passes(expected, ...)
       local code, out, err = lunode.run { cwd = dir, env = kit.env(), seconds = 200, "test", ... }
       assert.equal(0, code, out .. err)
-      kit.has(("\n%d passed, 0 failed\n"):format(count), out)
+      kit.has(("\n%d passed, 0 failed"):format(expected), out)
+      assert.not_matches("leaks were not checked", out)
     end
 
     it("passes in the simulator", function()
-      passes "--strict"
+      passes(count, "--strict")
     end)
 
     it("passes on real processes", function()
       real.require_sandbox()
-      passes("--real", "--strict")
+      passes(math.min(count, 3), "--real", "--strict") -- a step of the clock needs the simulator
     end)
 
     it("passes luacheck", function()

@@ -49,7 +49,7 @@ print("listening on " .. address)
 ]]
 
 M["NAME_spec.lua"] = [[
-sim_it("NAME answers each request", { pedantic = true, streams = true }, function(world)
+sim_it("NAME answers each request", { pedantic = true, streams = true, leaks = true }, function(world)
   local replies = {}
   world:node("server", "NAME.lua", { "data", "0.0.0.0:7000" })
   world:node("client", function()
@@ -86,11 +86,59 @@ local function call(address, operation, key, value)
   return reply:match "^VALUE (.*)"
 end
 
-sim_it("NAME is linearizable, whatever fails", { pedantic = true, streams = true }, function(world)
+sim_it("NAME is linearizable, whatever fails", { pedantic = true, streams = true, leaks = true }, function(world)
   world:node("server", "NAME.lua", { "data", "0.0.0.0:7000" })
   local workload = world:workload({ "server:7000" }, "register", { protocol = call })
   world:explore { duration = 5 }
   workload:check()
+end)
+
+-- Sends a request from a new node, and returns the reply.
+local function ask(world, name, request)
+  local reply
+  world:node(name, function()
+    local task = require "lunode.task"
+    task.spawn(function()
+      local stream <close> = assert(task.connect("server", 7000))
+      stream:write(request .. "\n")
+      reply = stream:read_line()
+    end)
+  end)
+  return world:eventually("the reply to " .. name, function() return reply end)
+end
+
+sim_it("NAME serves others while a client does not read", { seeds = 1, pedantic = true }, function(world)
+  world:node("server", "NAME.lua", { "data", "0.0.0.0:7000" })
+  world:run(1)
+  assert.equal("OK", ask(world, "writer", "SET big " .. ("x"):rep(4000)))
+  world:node("stuck", function()
+    local conn = require("lunode.tcp_client").connect("server", 7000, { on_connect = function(conn) conn:pause() end })
+    conn:write(("GET big\n"):rep(3000)) -- the replies fill all buffers
+  end)
+  world:run(1)
+  assert.equal("NONE", ask(world, "reader", "GET small"))
+end)
+
+sim_it("NAME ignores a step of the wall clock", { seeds = 1, pedantic = true }, function(world)
+  world:node("server", "NAME.lua", { "data", "0.0.0.0:7000" })
+  world:run(1)
+  local reply
+  world:node("client", function()
+    local task = require "lunode.task"
+    task.spawn(function()
+      local stream <close> = assert(task.connect("server", 7000))
+      stream:write "SET fruit apple\n"
+      stream:read_line()
+      task.sleep(4) -- a timeout that uses the wall clock ends the connection now
+      stream:write "GET fruit\n"
+      reply = stream:read_line() or "no reply"
+    end)
+  end)
+  for _, seconds in ipairs { 86400, -2 * 86400 } do
+    world:run(1.5)
+    world:jump_clock("server", seconds)
+  end
+  assert.equal("VALUE apple", world:eventually("a reply", function() return reply end))
 end)
 ]]
 

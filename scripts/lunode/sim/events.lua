@@ -8,7 +8,7 @@ local EVENTS = {
   -- nodes
   "load", -- node, name, module: see `world:on_load`. Only lunode.sim.patches subscribes
   "thread", -- thread: a node has created a coroutine
-  "dial", -- node, is_connected: a TCP connection is begun, or established
+  "dial", -- node, is_connected, socket: a TCP connection is begun, or established
   "entry", -- node, entry, store: a member of kv or of a service has applied a command
   "end", -- node, how: its life has ended by "exit", "kill" or "crash"
 

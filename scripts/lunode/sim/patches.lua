@@ -221,7 +221,7 @@ SOCKETS["lunode.node.custom.links"] = function(endpoints, node, module)
     local links = new(...)
     local emit = links.emit
     endpoints:note_links(node, links)
-    if run and run.watermarks then
+    if run and run.watermarks and run.kind.needs == "has_on_writable" then
       function links.emit(_, name, id, ...)
         local callback = links.callbacks[name]
         if name == "on_writable" and callback then -- within `emit`, which reports the error

@@ -15,6 +15,7 @@ local M = {}
 ---| "budget"        # a node has used too much CPU time in one event
 ---| "replica"       # a member has broken the contract of its state machine
 ---| "outcome"       # a call to a service took effect despite a definite error
+---| "leak"          # a finding of the leak run
 ---| "assertion"     # of the spec, in a node
 ---| "mistake"       # Lua itself has raised an error in a node
 ---| "spec_mistake"  # the same, at a line of a spec
@@ -25,6 +26,7 @@ local M = {}
 ---@field text string  the error, or its beginning
 ---@field head? string  the beginning of `text` that identifies the failure under other faults too
 ---@field at? number  virtual time of a timeout
+---@field operation? string  whose calls do not succeed
 ---@field breach? lunode.sim.breach  of a property
 ---@field violation? lunode.sim.violation  of a history
 

@@ -26,6 +26,7 @@ local fault_check = require "lunode.sim.checks.faults"
 local fields = require "lunode.sim.fields"
 local futures = require "lunode.sim.explore.futures"
 local harness = require "lunode.test.harness"
+local leaks = require "lunode.sim.checks.leaks"
 local loop = require "lunode.loop"
 local omissions = require "lunode.sim.checks.omissions"
 local options_of_run = require "lunode.test.options"
@@ -75,6 +76,15 @@ local IGNORED = warnings.declare {
   scope = "one seed", severity = "advisory", names_run = true,
   text = "the failure of a plain run was ignored, because the test may rely on its seeds: %s; see %s",
 }
+local LEAK = warnings.declare {
+  scope = "one seed", severity = "advisory", names_run = true, text = "after the test, %s",
+  manual = "A finding of the [leak run](stream-runs.md#the-leak-run).",
+}
+local NO_LEAK_RUN = warnings.declare {
+  scope = "one seed", severity = "advisory", names_run = true,
+  text = "leaks were not checked, because the leak run has failed for another reason: %s; see %s",
+  manual = "Only with `leaks = true`.",
+}
 
 ---The options of `sim_it` and `real_it`.
 ---@class lunode.test.sim_options
@@ -83,6 +93,8 @@ local IGNORED = warnings.declare {
 ---@field world? lunode.sim.options  options for sim.new; `seed` is the first seed (default 1)
 ---@field streams? boolean  true: every finding of a stream run fails the test; false: there are no such runs (default:
 ---  a finding is a warning, unless `explore` permits such a peer or `on_writable` raises)
+---@field leaks? boolean  true: a finding of the leak run fails the test; false: there is no such run (default: a
+---  finding is a warning)
 ---@field strict? boolean  warnings fail the test
 ---@field pedantic? boolean  as `strict`, and also the warnings fail it that a correct spec can get
 ---@field allow? string[]  Lua patterns for the warnings that do not fail a strict test
@@ -142,7 +154,7 @@ end
 local function simulated_world(options, self)
   local world = require("lunode.sim").new(options)
   patches.keep_tasks(world)
-  if self.options.streams ~= false then
+  if self.options.streams ~= false or self.options.leaks then
     world.net.endpoints = endpoints.observe(world, self.fn, self.options.streams == true)
     stream_run.attach(world, world.net.endpoints)
   end
@@ -215,9 +227,13 @@ local function summary(result, kind, name, cpu)
   }
 end
 
+local function is_extra_run(world)
+  return world.net.stream_run ~= nil or world.checks.leaks ~= nil
+end
+
 local function check_seed(self, result)
   result.world:emit("finish", blame.definition(self.fn))
-  if result.world.net.stream_run or not strictness.is_strict(self) then -- the seeds show whether it checks enough
+  if is_extra_run(result.world) or not strictness.is_strict(self) then -- the seeds show whether it checks enough
     return
   end
   local tally = tallies.new()
@@ -262,7 +278,7 @@ local function attempt(self, seed, keep, records, attach)
     end, ...)
   end
   -- The resets of a future leave more outcomes unknown than the test's own seeds do, which is no bug of its nodes.
-  decide.undecided_passes = futures.base_of(keep) ~= nil or world.net.stream_run ~= nil
+  decide.undecided_passes = futures.base_of(keep) ~= nil or is_extra_run(world)
   decide.unchecked_histories = result.world.checks.histories.unchecked
   -- busted has run before_each for the first attempt. after_each belongs to the attempt, because it may assert.
   local ok = not self.is_used or try(prepare)
@@ -301,7 +317,8 @@ end
 -- The records of an early violation may have been overwritten.
 local function with_all_records(self, failure)
   local log = failure.world.log
-  if not (explain.violated_at(failure) or explain.has_reason(failure)) or log.count <= log.limit then
+  local looks_back = explain.violated_at(failure) or explain.has_reason(failure) or failure.causes.progress
+  if not looks_back or log.count <= log.limit then
     return failure
   end
   local again = attempt(self, failure.seed, failure.keep, math.min(log.count, MAX_RECORDS))
@@ -397,7 +414,7 @@ local function conclude(self, name, result, event)
     return
   end
   local best, text, brief = result, announce(result, name)
-  if not result.late then
+  if not (result.late or result.causes.leak) then -- a leak run has no faults to drop
     best, text, brief = judge(self, result, name)
   end
   local shown, why = pcall(show, best, name)
@@ -505,6 +522,34 @@ local function run_streams(self, name, seed)
   end
 end
 
+-- By default, only a test with a protocol of its own gets the run.
+local function wants_leak_run(self)
+  if self.options.leaks ~= nil then
+    return self.options.leaks
+  end
+  return self.features.sockets and self.options.streams ~= false
+end
+
+local function run_leaks(self, name, seed)
+  if not (wants_leak_run(self) and has_time()) then
+    return
+  end
+  channel.emit { kind = "note", text = ("the leak run of seed %d"):format(seed) }
+  local cpu, is_required = os.clock(), self.options.leaks
+  local result = attempt(self, seed, { leaks.ID })
+  body.extend() -- a run that was late must not end the test
+  local event, leak, command = uncounted(name, cpu), result.causes.leak, explain.replay_command(result, name)
+  event.is_leak, event.seed, event.failed = true, seed, is_required and leak ~= nil
+  if leak and not is_required then
+    local text = ("%s\nto see it: %s\nleaks = true makes this a failure, and leaks = false turns this run off"):format(
+      leak.text, command)
+    event.warnings[1] = warnings.make(LEAK, "leaks", (text:gsub("\n", "\n    ")))
+  elseif result.failed and is_required and not leak then
+    event.warnings[1] = warnings.make(NO_LEAK_RUN, "leaks", result.text:match "^[^\n]*", command)
+  end
+  conclude(self, name, event.failed and result or {}, event)
+end
+
 local function search_seed(self, name, seed)
   local world = run_once(self, name, seed)
   for _, keep in ipairs(world.plans.exploration and plain.of_search(self.index) or {}) do
@@ -514,6 +559,9 @@ local function search_seed(self, name, seed)
   end
   if self.is_search and self.index % STREAM_INTERVAL == 0 then
     run_streams(self, name, seed)
+  end
+  if self.is_search and self.index == 0 then
+    run_leaks(self, name, seed)
   end
   for _, future in ipairs(self.choose_futures and self.choose_futures(world) or {}) do
     if self.choose_futures and has_time() then
@@ -564,7 +612,11 @@ local function run_all(self, name)
   if self.options.streams and allows_other_runs(self) then -- in this process, so that the busted command has them too
     run_streams(self, name, seed_at(0))
   end
-  local has_more = self.features.explore or self.features.sockets and not self.options.streams
+  if self.options.leaks and allows_other_runs(self) then
+    run_leaks(self, name, seed_at(0))
+  end
+  local has_more = self.features.explore
+    or self.features.sockets and not (self.options.streams and self.options.leaks ~= nil)
   if has_more and count_plain_runs(self, count) > 0 then
     channel.emit { kind = "plain", name = name, features = self.features }
   end
@@ -583,6 +635,9 @@ local function run_plain_runs(self, name)
   end
   if not self.options.streams then
     run_streams(self, name, seed_at(0))
+  end
+  if not self.options.leaks then
+    run_leaks(self, name, seed_at(0))
   end
 end
 
@@ -631,16 +686,17 @@ local function check(name, options, fn, what)
   elseif type(options) ~= "table" then
     error(("%s: options must be a table, got a %s"):format(what, type(options)), 4)
   end
-  fields.check(what, options, fields.set "seeds full world streams strict pedantic allow", 4)
+  fields.check(what, options, fields.set "seeds full world streams leaks strict pedantic allow", 4)
   local is_list = type(options.seeds) == "table" and options.seeds[1] ~= nil
   if is_list and not is_list_of(options.seeds, is_integer) or not is_integer((options.world or {}).seed or 1) then
     error(what .. ": each seed must be an integer", 4)
   elseif type(options.strict or false) ~= "boolean" or not is_list_of(options.allow or {}, is_pattern) then
     error(what .. ": strict must be a boolean, and allow a list of Lua patterns", 4)
-  elseif type(options.pedantic or false) ~= "boolean" then
-    error(("%s: pedantic must be true or false, got %s"):format(what, tostring(options.pedantic)), 4)
-  elseif type(options.streams or false) ~= "boolean" then
-    error(("%s: streams must be true or false, got %s"):format(what, tostring(options.streams)), 4)
+  end
+  for _, key in ipairs { "pedantic", "streams", "leaks" } do
+    if type(options[key] or false) ~= "boolean" then
+      error(("%s: %s must be true or false, got %s"):format(what, key, tostring(options[key])), 4)
+    end
   end
   for _, key in ipairs { "full", not is_list and "seeds" or nil } do
     local count = options[key]

@@ -1,4 +1,5 @@
-sim_it("counts during partitions, and converges", { seeds = 2, strict = true, streams = true }, function(world)
+local options = { seeds = 2, strict = true, streams = true, leaks = true }
+sim_it("counts during partitions, and converges", options, function(world)
   local workload = world:cluster("examples/glomers/counter.lua", 3):workload("eventual_counter", { available = true })
   world:partition { { "n1" }, { "n2", "n3" }, duration = 4 }
   world:run(4)

@@ -1,4 +1,5 @@
-sim_it("is totally available at read committed", { seeds = 2, strict = true, streams = true }, function(world)
+local options = { seeds = 2, strict = true, streams = true, leaks = true }
+sim_it("is totally available at read committed", options, function(world)
   local cluster = world:cluster("examples/glomers/transactions.lua", 3)
   local workload = cluster:workload("read_committed", { available = true })
   world:partition { { "n1" }, { "n2", "n3" }, duration = 4 }

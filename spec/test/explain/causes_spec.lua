@@ -135,3 +135,35 @@ it("a seed of math.random that has a fraction only in a real process gets a warn
   kit.passes(SPEC:format "math.floor", "1 passed")
   assert.equal(pcall(math.randomseed, 0.5) and 0 or 1, (kit.run(SPEC:format "")))
 end)
+
+describe("the report of calls that stop succeeding", function()
+  it("ends with the last success and the first failure, and lists the half-open connections", function()
+    tmp.write(kit.dir .. "/idle.lua", 'require("lunode.tcp_client").connect("server", 7000, {})')
+    local _, out = kit.run [[sim_it("a", { seeds = 1 }, function(world)
+      local count = 0
+      world:node("server", function() require("lunode.tcp_server").listen("0.0.0.0", 7000, {}) end)
+      world:node("idle", "idle.lua")
+      local workload = world:workload({ "server:7000" }, "unique_ids", { clients = 1, protocol = function()
+        count = count + 1
+        if count > 3 then return nil, "broken" end
+        return count
+      end })
+      world:run(1)
+      world:crash "server"
+      world:restart "server"
+      workload:check()
+    end)]]
+    assert.matches("the last success, [^\n]*\n.* ok [^\n]*3\n.*%^  the first failure\n", out)
+    assert.not_matches("\n +[1-9]%d*%.%d+  client1", out)
+    kit.has("idle to server, without keepalive", out)
+  end)
+end)
+
+describe("the report of a node that has exited", function()
+  it("begins with the place in the spec", function()
+    kit.fails([[sim_it("a", { seeds = 1 }, function(world)
+      world:node("server", function() os.exit(1) end)
+      world:eventually("it answers", function() return false end, 1)
+    end)]], "a\n    spec/x_spec.lua:3: node server has exited with code 1", "0 passed, 1 failed")
+  end)
+end)

@@ -98,7 +98,7 @@ describe("a finding of a stream run", function()
   it("may come after the faults, when only reads in pieces continue", function()
     local faults = "world:explore { duration = 0.1, max_down = 0 }" .. ONLY_STREAMS
     fails(spec(listen(WHOLE), { faults = faults }), "pieces")
-    is_silent(spec(listen [[on_read = function(_, data) assert(not data:find "\n.") end]], { faults = faults }), 4)
+    is_silent(spec(listen [[on_read = function(_, data) assert(not data:find "\n.") end]], { faults = faults }), 5)
   end)
 
   it("fails beside a history if on_writable always raises, but not if a callback asserts a short write", function()
@@ -139,8 +139,8 @@ describe("a finding of a stream run", function()
 
   it("is none if the delays alone fail the test, or if it expects connections to last", function()
     local check = "assert.equal(30, #replies)"
-    is_silent(spec(listen(ECHO .. "read_timeout = 0.1"), { options = REQUIRED, check = check }), 4)
-    is_silent(spec(listen(ECHO .. "on_close = function(_, err) assert(not err) end"), { options = REQUIRED }), 4)
+    is_silent(spec(listen(ECHO .. "read_timeout = 0.1"), { options = REQUIRED, check = check }), 5)
+    is_silent(spec(listen(ECHO .. "on_close = function(_, err) assert(not err) end"), { options = REQUIRED }), 5)
   end)
 
   it("is not hidden by a test that needs its seeds' faults", function()
@@ -178,6 +178,17 @@ describe("stream runs find", function()
     fails(spec(script, { options = REQUIRED, check = "world:run(5) " .. ALL }), "full")
     script = script:gsub("remove%(backlog", "%0, 1")
     is_silent(spec(script, { options = REQUIRED, check = "world:run(5) " .. ALL }), 4)
+  end)
+
+  it("a script that pauses for good, but not one that resumes later or asserts its writes", function()
+    local script = listen [[decoder = "line", on_message = function(conn, line)
+      if not conn:write(line .. "\n") then conn:pause() end
+    end]]
+    local parts = { options = REQUIRED, check = ALL }
+    fails(spec(script, parts), "full")
+    local resumes = '%0 require("lunode.loop").timer(1, function() conn:resume() end)'
+    is_silent(spec(script:gsub("conn:pause%(%)", resumes), parts), 4)
+    is_silent(spec(script:gsub("conn:pause%(%)", 'error "full"'), parts), 4)
   end)
 
   it("a timeout within a message that the script does not expect", function()
@@ -230,7 +241,7 @@ describe("stream runs cover", function()
     is_silent(spec("", { start = start }), 0)
     fails(spec("", { start = start, faults = EXPLORE:format "" .. ONLY_STREAMS }), "pieces")
     fails(spec("", { start = start, options = REQUIRED }), "pieces")
-    is_silent(spec(listen(ECHO), { start = start .. 'world:node("n2", "server.lua")', options = REQUIRED }), 4)
+    is_silent(spec(listen(ECHO), { start = start .. 'world:node("n2", "server.lua")', options = REQUIRED }), 5)
   end)
 
   it("none of lunode's own protocols", function()

@@ -6,7 +6,7 @@ const view = $("view"), paper = $("paper"), over = $("over"), pen = paper.getCon
 const GUTTER = 96, MARK = 3.2;
 const MANY = 400; // records in view, from which on what is usual steps back behind what is not
 let dense = 0; // how many times that there are
-let lanes = [], laneWidth = 0, selected = -1, colors = {}, hits = [];
+let lanes = [], laneWidth = 0, selected = -1, colors = {}, hits = [], labels = [];
 
 function readColors() {
   const css = getComputedStyle(document.documentElement);
@@ -40,9 +40,19 @@ function arrange() {
 
 // ---- drawing, from the back to the front; `top` is the scroll position
 
-function text(s, x, y, color, width, bold) {
+const LINE = 11; // pixels between two labels on a lane
+
+function meets(label, n, y) { return label.n === n && Math.abs(label.y - y) < LINE; }
+function isFree(n, y) { return !labels.some(label => meets(label, n, y)); }
+
+// A label reaches to the next label or mark on its right.
+function drawLabel({ s, n, x, y, color, bold }) {
+  let end = view.clientWidth;
+  for (const other of [...labels, ...hits]) {
+    if (other.n !== n && other.x > x && Math.abs(other.y - y) < LINE) end = Math.min(end, other.x - 10);
+  }
   pen.font = (bold ? "600 " : "") + "11px ui-monospace, monospace";
-  const room = Math.max(1, Math.floor(width / 6.7));
+  const room = Math.max(1, Math.floor((end - x) / pen.measureText("m").width));
   if (s.length > room) s = s.slice(0, room - 1) + "…";
   pen.fillStyle = colors.back;
   pen.globalAlpha = 0.82;
@@ -52,9 +62,21 @@ function text(s, x, y, color, width, bold) {
   pen.fillText(s, x, y);
 }
 
-// Returns what is to be written over the lanes.
+// The label of a fault takes the first free line of its band, or else replaces that of an event.
+function placeFaultLabel(label) {
+  let y = label.y;
+  while (y < label.ends && !isFree(label.n, y)) y += 2;
+  if (!isFree(label.n, y)) {
+    y = label.y;
+    while (labels.some(other => other.ends !== undefined && meets(other, label.n, y))) y += 2;
+    labels = labels.filter(other => !meets(other, label.n, y));
+  }
+  labels.push({ ...label, y });
+}
+
+// Returns their labels, which get their places last.
 function drawFaults(top, bottom) {
-  const labels = [];
+  const wanted = [];
   for (const f of faults) {
     const y0 = f.from < 0 ? 0 : Y[f.from], y1 = Math.max(Y[f.to], y0 + 3);
     if (y1 < top || y0 > bottom) continue;
@@ -69,11 +91,11 @@ function drawFaults(top, bottom) {
       pen.fillRect(x, y0 - top, 3, y1 - y0);
       pen.fillRect(x, y0 - top, w, 1);
       if (f.to < R.length) pen.fillRect(x, y1 - top - 1, w, 1);
-      const y = Math.min(y1 - top - 2, Math.max(y0 - top + 8, 36 + f.row * 13));
-      labels.push([line(f.r.x || f.r.F || "fault"), x + 7, y, "rgb(" + rgb + ")", w - 8, true]);
+      const y = Math.min(y1 - top - 2, Math.max(y0 - top + 8, 36)), ends = Math.min(y1, bottom) - top;
+      wanted.push({ s: line(f.r.x || f.r.F || "fault"), n, x: x + 7, y, ends, color: "rgb(" + rgb + ")", bold: true });
     }
   }
-  return labels;
+  return wanted;
 }
 
 function drawLives(top, bottom) {
@@ -91,7 +113,7 @@ function drawLives(top, bottom) {
       pen.stroke();
       pen.setLineDash([]);
       if (s.state !== "up" && y1 - y0 > 26) {
-        text(s.state, x + 8, Math.max(y0 + 13, 50), pen.strokeStyle, laneWidth / 2, true);
+        labels.push({ s: s.state, n, x: x + 8, y: Math.max(y0 + 13, 50), color: pen.strokeStyle, bold: true });
       }
     }
   }
@@ -193,7 +215,6 @@ function colorOf(r) {
 const LOUD = new Set(["error", "crash", "kill", "boot", "exit", "pause", "resume", "signal", "clock"]);
 
 function drawMarks(top, bottom) {
-  const free = new Map(); // by lane: from where on there is room for a label
   for (const pass of [true, false]) { // what people and nodes say comes before what went over the network
     for (const r of visible) {
       const y = Y[r.at] - top;
@@ -214,13 +235,11 @@ function drawMarks(top, bottom) {
         pen.arc(x, y, 8, 0, 7);
         pen.stroke();
       }
-      hits.push({ x, y, at: r.at });
+      hits.push({ n: r.n, x, y, at: r.at });
       if (dense > 1 && !isMain) continue;
-      const taken = free.get(r.n) || free.set(r.n, []).get(r.n), label = labelOf(r);
-      if (label && !taken.some(t => Math.abs(t - y) < 11)) {
-        taken.push(y);
-        const quiet = r.k === "send";
-        text(label, x + 9, y, quiet ? colors.faint : color, quiet ? laneWidth * 0.55 : laneWidth - 16, LOUD.has(r.k));
+      const s = labelOf(r);
+      if (s && isFree(r.n, y)) {
+        labels.push({ s, n: r.n, x: x + 9, y, color: r.k === "send" ? colors.faint : color, bold: LOUD.has(r.k) });
       }
     }
   }
@@ -283,16 +302,18 @@ function drawOverview() {
 function draw() {
   const top = view.scrollTop, bottom = top + view.clientHeight;
   hits = [];
+  labels = [];
   pen.textBaseline = "middle";
   pen.fillStyle = colors.back;
   pen.fillRect(0, 0, view.clientWidth, view.clientHeight);
   dense = visible.reduce((n, r) => n + (Y[r.at] >= top && Y[r.at] <= bottom ? 1 : 0), 0) / MANY;
-  const labels = drawFaults(top, bottom);
+  const faultLabels = drawFaults(top, bottom);
   drawLives(top, bottom);
   if (shown.groups.has("operations")) drawOperations(top, bottom);
   if (shown.groups.has("messages")) for (const m of visibleMessages) drawMessage(m, top, bottom);
   drawMarks(top, bottom);
-  for (const label of labels) text(...label);
+  faultLabels.forEach(placeFaultLabel);
+  labels.forEach(drawLabel);
   drawAxis(top);
   drawHead();
   drawOverview();

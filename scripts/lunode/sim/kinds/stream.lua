@@ -6,12 +6,13 @@ local poll = require "lunode.sim.net.poll"
 ---The hooks are called only for the connections that the run affects.
 ---@class lunode.sim.stream_kind
 ---@field name string
----@field needs "sockets"|"splits_input"|"on_writable"  what a script must have; see lunode.sim.endpoints
+---@field needs "sockets"|"splits_input"|"has_on_writable"|"lacks_on_writable"  of a script; see lunode.sim.endpoints
 ---@field permitted_by string[]?  an `explore` with all these kinds of fault already permits such a peer
 ---@field disrupts boolean?  it makes the calls of correct programs fail
 ---@field outlasts_faults boolean?  it continues while the test expects calls to succeed, so a lost request shows
 ---@field usual lunode.sim.stream_form
 ---@field mild lunode.sim.stream_form?  is tried after a failure, because the usual delays may be too long for the test
+---@field confirms? fun(world: lunode.sim.world): boolean  whether a failure counts; it may run the world on
 ---@field accept? fun(run: lunode.sim.stream_run, socket: table)
 ---@field split? fun(run: lunode.sim.stream_run, socket: table, size: integer): integer  the size of the next segment
 ---@field arrival? fun(run: lunode.sim.stream_run, socket: table, time: number): number  the only hook of a control
@@ -107,7 +108,7 @@ local function unblock(socket, send_buffer)
 end
 
 table.insert(kinds, {
-  name = "full", needs = "on_writable",
+  name = "full", needs = "has_on_writable",
   usual = { text = "write returns false, and the send queue stays full for up to 200 ms", watermarks = TINY,
     delay = 0.2 },
   mild = { text = "write returns false, as it does for a full send queue", watermarks = TINY,
@@ -173,6 +174,44 @@ table.insert(kinds, {
       return data:sub(1, run.rng:pick { run.rng:integer(1, #data - 1), run.rng:integer(#data // 2, #data - 1) })
     end
     return run.rng:chance(0.5) and data or nil
+  end,
+})
+
+-- ---------------------------------------------------------------- a full send queue that nothing watches
+
+local RESUMES_WITHIN = 130 -- seconds
+
+local function has_paused_input(node)
+  for _, handle in ipairs(node.state == "up" and node.loop:handles() or {}) do
+    if getmetatable(handle).__name == "lunode.conn" then
+      local bytes, is_reading = handle:unread()
+      if not is_reading and bytes + handle:stats().kept > 0 then
+        return true
+      end
+    end
+  end
+  return false
+end
+
+-- A script without `on_writable` may assert its short writes, or drop a slow client. It must not stop reading for good.
+table.insert(kinds, {
+  name = "full", needs = "lacks_on_writable",
+  usual = { text = "write returns false: a script pauses the connection, and no on_writable resumes it",
+    watermarks = TINY },
+  confirms = function(world)
+    local paused = {}
+    for _, node in ipairs(world.nodes) do
+      paused[#paused + 1] = has_paused_input(node) and node or nil
+    end
+    if not (paused[1] and pcall(world.run, world, RESUMES_WITHIN)) then
+      return false
+    end
+    for _, node in ipairs(paused) do
+      if has_paused_input(node) then
+        return true
+      end
+    end
+    return false
   end,
 })
 

@@ -44,7 +44,7 @@ end
 -- ---------------------------------------------------------------- the answer to a SYN
 
 local function note_dial(socket, is_connected)
-  socket.world:emit("dial", socket.host.node, is_connected)
+  socket.world:emit("dial", socket.host.node, is_connected, socket)
 end
 
 local function on_answer(client_side, server_side)

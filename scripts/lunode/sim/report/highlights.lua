@@ -13,6 +13,7 @@ local RECENT = 5000 -- events at the end of a run, of which the latest are shown
 local FEW = 24 -- events with a value; more of them are likely to be about a key or a small number
 local WIDTH = 150 -- bytes of an event, without the remarks on it
 local CONNECTION = fields.set "accept close connect refused"
+local RESULTS = fields.set "ok failed unknown"
 local OUTPUT = fields.set "error print stderr"
 
 ---A record that a transcript points at.
@@ -214,6 +215,38 @@ function M.of_end(world, marker, ends, reason)
     table.insert(queues, queue)
   end
   return summary(world, events, title, marker, {}, queues)
+end
+
+---Finds where a workload's calls have stopped succeeding.
+---@param world table
+---@param verdict lunode.sim.verdict?  of the kind "progress"
+---@return lunode.sim.record? success  the last one
+---@return lunode.sim.marker? failure  the first call after it that has failed
+function M.end_of_successes(world, verdict)
+  local name, success, failure = verdict and verdict.operation, nil, nil
+  for _, record in ipairs(name and world:records() or {}) do
+    local is_result = RESULTS[record.kind] and record.text:sub(1, #name) == name
+    if is_result and record.kind == "ok" then
+      success, failure = record, nil
+    elseif is_result and not failure then
+      failure = { record = record, subject = "the first failure" }
+    end
+  end
+  return success, failure
+end
+
+---The events up to the results of `end_of_successes`, without the retries that follow.
+---@param world table
+---@param success lunode.sim.record?
+---@param failure lunode.sim.marker
+---@return lunode.test.layout.summary?
+function M.of_first_failure(world, success, failure)
+  local events = trail.events_of(world:records(), failure.record.t)
+  local latest = reversed(telling(table.move(events, math.max(1, #events - FEW), #events, 1, {})))
+  local title = success and "the last success, the first failure after it, and some events until then:"
+    or "no such call has succeeded; the events until the first failure:"
+  return summary(world, events, title, failure, with_record(events, success),
+    { latest, reversed(of_processes(events)), reversed(of_output(events)) })
 end
 
 ---The events that have led to a history's violation. REQUIRES: a history's check has failed.

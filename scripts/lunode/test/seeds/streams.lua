@@ -86,7 +86,12 @@ end
 -- Returns the finding of the mildest form that has one.
 local function find(trial, position, flags)
   local usual = trial.attempt(stream_run.keep(position, flags))
-  if usual.failed and kinds[position].mild then
+  local confirms = kinds[position].confirms
+  if usual.failed and confirms then -- in a world of its own, because the report needs this one as it is
+    if not confirms(trial.attempt(usual.keep).world) then
+      return nil
+    end
+  elseif usual.failed and kinds[position].mild then
     local mild = trial.attempt(stream_run.keep(position, flags | MILD))
     if is_finding(trial, position, flags | MILD, mild) then
       return mild

@@ -10,6 +10,7 @@ local MAX_LISTED = 40 -- tests; of more, only those with warnings are listed
 local KINDS = { seed = { field = "seeds", name = "seed" }, future = { field = "futures", name = "a future of seed" } }
 local PLAIN = { field = "plain_runs", name = "a plain run of seed" }
 local STREAM = { field = "stream_runs", name = "a stream run of seed" }
+local LEAK = { field = "leak_runs", name = "the leak run of seed" }
 
 ---@class lunode.test.tallied_warning: lunode.sim.warning
 ---@field runs integer  in which it has applied
@@ -22,6 +23,7 @@ local STREAM = { field = "stream_runs", name = "a stream run of seed" }
 ---@field futures integer
 ---@field plain_runs integer
 ---@field stream_runs integer
+---@field leak_runs integer
 ---@field complete_runs integer  the seeds and futures that have reported the warnings of all scopes
 ---@field warnings table<lunode.sim.warning_scope, table<string, lunode.test.tallied_warning>>  by subject
 ---@field cpu number  seconds
@@ -67,12 +69,12 @@ function methods:add(file, event)
   local test = self.tests[title]
   if not test then
     test = {
-      title = title, seeds = 0, futures = 0, plain_runs = 0, stream_runs = 0, complete_runs = 0, cpu = 0, counts = {},
-      warnings = { ["one seed"] = {}, ["every seed"] = {}, ["no seed"] = {} },
+      title = title, seeds = 0, futures = 0, plain_runs = 0, stream_runs = 0, leak_runs = 0, complete_runs = 0, cpu = 0,
+      counts = {}, warnings = { ["one seed"] = {}, ["every seed"] = {}, ["no seed"] = {} },
     }
     self.tests[title], self.count = test, self.count + 1
   end
-  local kind = event.is_plain and PLAIN or event.is_stream and STREAM or KINDS[event.kind]
+  local kind = event.is_plain and PLAIN or event.is_stream and STREAM or event.is_leak and LEAK or KINDS[event.kind]
   self.seeds, self.cpu = self.seeds + (event.kind == "seed" and 1 or 0), self.cpu + event.cpu
   test[kind.field], test.cpu = test[kind.field] + 1, test.cpu + event.cpu
   test.failed = test.failed or event.failed
@@ -87,7 +89,7 @@ end
 
 local function runs_of(test)
   local text = ("%d seeds"):format(test.seeds)
-  for _, kind in ipairs { "plain", "stream" } do
+  for _, kind in ipairs { "plain", "stream", "leak" } do
     local count = test[kind .. "_runs"]
     if count > 0 then
       text = ("%s, %d %s run%s"):format(text, count, kind, count > 1 and "s" or "")

@@ -1,0 +1,349 @@
+-- The leak run: a seed without its drawn faults, which goes on after the test has passed. The clients leave, their
+-- requests are repeated, and the peers of the scripts fail.
+--
+-- Each step compares a script with itself: a cache or a pool stops growing under the same load, and a leak does not.
+-- Idle time is cheap only for a node without heartbeats, so the long waits come only after a first sign of growth.
+
+local collections = require "lunode.collections"
+local holdings = require "lunode.sim.checks.holdings"
+local replay = require "lunode.sim.checks.replay"
+local sorted = require "lunode.sorted"
+
+local M = {}
+
+M.ID = 700090 -- for the world's option `keep`; it follows those of the stream runs
+
+local PAUSE, EXPIRY = 0.5, 7500 -- seconds after a round: at first, and for timeouts of up to two hours
+local OUTAGE, MAX_DIALS = 10, 1000 -- seconds, and the attempts that a node may make in them for each connection
+local PATIENCE = 1000 -- seconds for a reconnect; longer than the system's keepalive probes
+local MAX_EVENTS, MAX_BUSY_EVENTS = 30000, 300000 -- of a wait, and of a round or an outage
+local HANDSHAKE = 0.001 -- seconds
+local CROWD = 2400 -- connections, which fill a bounded holder
+local ENDINGS = { "close", "reset", "cut" }
+
+-- In the order of a report: the first ones often hold the others. Requests may add table entries on purpose.
+local KINDS = { "accepted connections", "outgoing connections", "timers", "tasks", "closed connections", "functions" }
+local IS_ACTIVE = collections.set_of { "accepted connections", "timers", "tasks" } -- no cache keeps these
+
+---@class lunode.sim.checks.leaks
+---@field world lunode.sim.world
+---@field outgoing table<lunode.sim.socket, true>
+---@field scripts lunode.sim.node[]  the nodes that are judged
+---@field sessions lunode.sim.session[]
+
+-- ---------------------------------------------------------------- time
+
+-- Returns whether the predicate has held, and the seconds that have passed. The errors of nodes do not count, because a
+-- replay may break the rules of a protocol.
+local function run(world, seconds, events, predicate)
+  local began, limit, has_held = world.now, world.steps + events, false
+  local function is_over()
+    has_held = predicate ~= nil and predicate()
+    return has_held or world.steps >= limit
+  end
+  while not is_over() and world.now < began + seconds do
+    local failures = #world.failures
+    local ok, err = pcall(world.drive, world, began + seconds, is_over)
+    if not ok and #world.failures == failures then
+      error(err, 0)
+    end
+  end
+  return has_held, world.now - began
+end
+
+local function play(self, endings, copies)
+  local node = replay.start(self.world, { sessions = self.sessions, endings = endings, copies = copies or 1 })
+  run(self.world, PATIENCE, MAX_BUSY_EVENTS, function() return not node:is_running() end)
+end
+
+-- ---------------------------------------------------------------- growth
+
+local function census(self, seconds)
+  local _, waited = run(self.world, seconds, MAX_EVENTS)
+  local counts = { waited = waited }
+  for _, node in ipairs(self.scripts) do
+    counts[node] = node.state == "up" and holdings.count(node, self.outgoing) or nil
+  end
+  return counts
+end
+
+local NOTHING = { total = 0, by_holder = {} }
+
+local function holding(counts, suspect)
+  return (counts[suspect.node] or {})[suspect.kind] or NOTHING
+end
+
+local function growth(before, after, suspect)
+  return holding(after, suspect).total - holding(before, suspect).total
+end
+
+local function growing(suspects, before, after, least)
+  local list = {}
+  for _, suspect in ipairs(suspects) do
+    if growth(before, after, suspect) >= least then
+      table.insert(list, suspect)
+    end
+  end
+  return list
+end
+
+local function describe(suspect, counts, what)
+  local before, after = holding(counts[2], suspect).by_holder, holding(counts[3], suspect).by_holder
+  local most, holder = 0, nil
+  for _, candidate in ipairs(sorted.keys(after)) do
+    local added = after[candidate] - (before[candidate] or 0)
+    if added > most then
+      most, holder = added, candidate
+    end
+  end
+  return ("%s leaks %s %s: it has %d, then %d, then %d after each %s"):format(suspect.node.name, suspect.kind, holder,
+    holding(counts[1], suspect).total, holding(counts[2], suspect).total, holding(counts[3], suspect).total, what)
+end
+
+local function without_bounded(self, suspects, counts, round)
+  local others = {}
+  for _, suspect in ipairs(suspects) do
+    if IS_ACTIVE[suspect.kind] then
+      return suspects
+    end
+  end
+  round.play(round.crowd)
+  local crowded = census(self, PAUSE)
+  for _, suspect in ipairs(suspects) do
+    if growth(counts[3], crowded, suspect) >= growth(counts[2], counts[3], suspect) * round.crowd / 2 then
+      table.insert(others, suspect)
+    end
+  end
+  return others
+end
+
+---@class lunode.sim.checks.leaks.round
+---@field what string
+---@field play fun(copies: integer?)
+---@field kinds lunode.sim.holding_kind[]
+---@field least integer  the growth in a round that counts
+---@field crowd integer?  the copies that fill a bounded holder; nil if so many would take too long
+
+-- REQUIRES: `before` follows a round, which has filled the caches.
+---@param round lunode.sim.checks.leaks.round
+---@return string? finding
+---@return table after  the latest census
+local function find_growth(self, round, before)
+  local suspects = {}
+  for _, node in ipairs(self.scripts) do
+    for _, kind in ipairs(round.kinds) do
+      table.insert(suspects, { node = node, kind = kind })
+    end
+  end
+  round.play()
+  local after = census(self, PAUSE)
+  if not growing(suspects, before, after, round.least)[1] then
+    return nil, after
+  end
+  local counts = { census(self, EXPIRY) }
+  for i = 2, 3 do
+    round.play()
+    counts[i] = census(self, EXPIRY)
+    suspects = growing(suspects, counts[i - 1], counts[i], round.least)
+    if not suspects[1] then
+      return nil, counts[i]
+    end
+  end
+  if round.crowd then
+    suspects = without_bounded(self, suspects, counts, round)
+  end
+  if not suspects[1] then
+    return nil, census(self, PAUSE)
+  end
+  local lines = {}
+  for i, suspect in ipairs(suspects) do
+    local is_consequence = suspect.kind == "functions" and i > 1 and suspects[i - 1].node == suspect.node
+    if not is_consequence then
+      table.insert(lines, describe(suspect, counts, round.what))
+    end
+  end
+  table.insert(lines, ("Each count came %.0f s after its round. A holder with a longer timeout or a high limit may be "
+    .. "bounded."):format(counts[3].waited))
+  return table.concat(lines, "\n"), counts[3]
+end
+
+local function find_leak_of_clients(self)
+  local count = #self.sessions
+  local requests = {
+    what = "round of the test's requests", kinds = KINDS, least = 1, crowd = CROWD // (count * #ENDINGS),
+    play = function(copies) play(self, ENDINGS, copies) end,
+  }
+  local visits = {
+    what = "round of clients that send nothing", kinds = { "table entries", table.unpack(KINDS) }, least = count,
+    crowd = CROWD // count, play = function(copies) play(self, { "silent" }, copies) end,
+  }
+  play(self, { "close" })
+  local finding, counts = find_growth(self, requests, census(self, PAUSE))
+  return finding or find_growth(self, visits, counts)
+end
+
+-- ---------------------------------------------------------------- a peer that fails
+
+-- The working connections that a script has opened to a peer.
+local function count_links(self, node, peer)
+  local count = 0
+  for _, socket in ipairs(self.world.net:host(node):list_sockets()) do
+    local endpoint = self.outgoing[socket] and socket.calm and self.world.net.endpoints:find(socket)
+    if endpoint and not endpoint.is_link and socket.peer.host.node == peer and not socket.peer.dead then
+      count = count + 1
+    end
+  end
+  return count
+end
+
+-- Returns the node's attempts to connect to the peer during `fn`, which gets a function that counts them so far.
+local function count_dials(world, node, peer, fn, on_connected)
+  local dials = 0
+  local function note_dial(dialer, is_connected, socket)
+    if dialer ~= node or socket.link.to.node ~= peer then
+      return
+    elseif not is_connected then
+      dials = dials + 1
+    elseif on_connected then
+      on_connected(socket)
+    end
+  end
+  world:on("dial", note_dial)
+  fn(function() return dials end)
+  world:off("dial", note_dial)
+  return dials
+end
+
+---@return string? finding
+---@return integer dials
+local function find_flood(world, node, peer, limit, what, on_connected)
+  local began = world.now
+  local dials = count_dials(world, node, peer, function(so_far)
+    run(world, OUTAGE, MAX_BUSY_EVENTS, function() return so_far() > limit end)
+  end, on_connected)
+  if dials <= limit then
+    return nil, dials
+  end
+  return ("%s floods %s with reconnects: it has made %d attempts in %.1f s while %s %s; wait before each attempt, and "
+    .. "start only one for each failure"):format(node.name, peer.name, dials, world.now - began, peer.name, what), dials
+end
+
+local function reset_once_accepted(socket)
+  if socket.peer.listener and not socket.dead then
+    socket.world:at(socket.world.now + HANDSHAKE, reset_once_accepted, socket)
+  else
+    socket:sever()
+  end
+end
+
+local function find_bad_reconnect(self, node, peer)
+  local world, limit = self.world, MAX_DIALS * count_links(self, node, peer)
+  local function is_linked()
+    return node.state ~= "up" or count_links(self, node, peer) > 0
+  end
+  local function send_requests()
+    play(self, { "close" })
+  end
+  -- Returns whether the node has failed to connect in all that time.
+  local function stays_away()
+    local has_linked, seconds = run(world, PATIENCE, MAX_EVENTS, is_linked)
+    return not has_linked and seconds > PATIENCE - 1
+  end
+
+  world:kill(peer)
+  local finding, retries = find_flood(world, node, peer, limit, "was down")
+  world:restart(peer)
+  if finding then
+    return finding
+  elseif retries > 0 and stays_away() and count_dials(world, node, peer, send_requests) == 0 then
+    return ("%s stops reconnecting to %s: it has made %d attempts during an outage of %d s, and none in the %d s after "
+      .. "it, nor for a request"):format(node.name, peer.name, retries, OUTAGE, PATIENCE)
+  elseif not run(world, PATIENCE, MAX_EVENTS, is_linked) then -- it connects on demand, as a pool does
+    return nil
+  end
+
+  local restarts = { what = "restart of " .. peer.name, kinds = KINDS, least = 1 }
+  function restarts.play()
+    world:kill(peer)
+    run(world, OUTAGE, MAX_EVENTS)
+    world:restart(peer)
+    run(world, PATIENCE, MAX_EVENTS, is_linked)
+  end
+  finding = find_growth(self, restarts, census(self, PAUSE))
+  if finding or not is_linked() then
+    return finding
+  end
+
+  world:crash(peer)
+  world:restart(peer)
+  if stays_away() then
+    return ("%s keeps a half-open connection to %s: it connects again after a kill, but not within %d s after a power "
+      .. "cut; set keepalive or read_timeout"):format(node.name, peer.name, PATIENCE)
+  end
+
+  world:restart(peer)
+  return (find_flood(world, node, peer, limit, "reset each connection", reset_once_accepted))
+end
+
+-- ---------------------------------------------------------------- the run
+
+local function dismiss_clients(self, records)
+  local world, servers, sockets = self.world, {}, {}
+  for _, node in ipairs(world.nodes) do
+    if world.net.endpoints.runs_script(node) then
+      table.insert(self.scripts, node)
+    elseif next(world.net:host(node).listeners) then
+      table.insert(servers, node)
+    else
+      node:stop("kill", nil, "the test is over")
+    end
+  end
+  self.scripts = self.scripts[1] and self.scripts or servers -- otherwise they are mocks, which may be careless
+  for socket in pairs(self.outgoing) do -- in any order
+    local node = socket.host.node
+    local has_left = not node:is_running() and (node.exit_code == 0 or not world.net.endpoints.runs_script(node))
+    sockets[socket.id] = has_left and socket.family == "tcp" and socket or nil
+  end
+  self.sessions = replay.sessions_of(records, sockets)
+end
+
+local function find(self, records)
+  local world = self.world
+  for _, event in ipairs { "step", "idle" } do -- the test's properties know nothing of what follows
+    while world.listeners[event][1] do
+      world:off(event, world.listeners[event][1])
+    end
+  end
+  dismiss_clients(self, records)
+  world:heal()
+  local finding = self.sessions[1] and find_leak_of_clients(self)
+  for _, node in ipairs(self.scripts) do
+    for _, peer in ipairs(world.nodes) do
+      if not finding and peer ~= node and peer.source and count_links(self, node, peer) > 0 then
+        finding = find_bad_reconnect(self, node, peer)
+      end
+    end
+  end
+  return finding
+end
+
+---@param world lunode.sim.world
+---@return lunode.sim.checks.leaks?  only in a leak run
+function M.attach_to_test(world)
+  if world.is_real or not (world.net.endpoints and collections.index_of(world.options.keep or {}, M.ID)) then
+    return nil
+  end
+  local self = { world = world, outgoing = {}, scripts = {}, sessions = {} }
+  local records = world.log:subscribe()
+  world:on("dial", function(_, _, socket) self.outgoing[socket] = true end)
+  world:on("finish", function(place)
+    world.log:unsubscribe(records)
+    local finding = find(self, records)
+    if finding then
+      error(("%s: %s"):format(place, world.verdicts:add { kind = "leak", text = finding }), 0)
+    end
+  end)
+  return self
+end
+
+return M

@@ -1,0 +1,131 @@
+-- The leak run: what it finds after a test, and which correct scripts it leaves alone.
+
+local kit = require "spec.test.kit"
+local tmp = require "lunode.test.tmp"
+
+kit.prepare()
+
+local SPEC = [[sim_it("%s", { %s }, function(world)
+  local reply
+  world:node("peer", "peer.lua")
+  %s
+  world:run(0.5)
+  world:node("client", function()
+    local task = require "lunode.task"
+    task.spawn(function()
+      local stream <close> = assert(task.connect("n1", 7000))
+      stream:write "hello\n"
+      reply = stream:read_line()
+    end)
+  end)
+  world:eventually("a reply", function() return reply end)
+end)
+]]
+
+local HEAD = 'local loop, task, held, count = require "lunode.loop", require "lunode.task", {}, 0\n'
+local REQUIRED = "seeds = 1, streams = false, leaks = true"
+
+local function server(callbacks)
+  return HEAD .. ([[require("lunode.tcp_server").listen("0.0.0.0", 7000, { %s
+    decoder = "line", on_message = function(_, line) return line end })]]):format(callbacks)
+end
+
+local function on_connect(body)
+  return server(("on_connect = function(conn) %s end,"):format(body))
+end
+
+-- A server that keeps a connection to the peer.
+local function follower(on_close, options)
+  return server "" .. ([[
+
+    local function follow()
+      local is_up
+      require("lunode.tcp_client").connect("peer", 7001, { %s
+        on_connect = function(_, err) is_up = not err end, on_close = function(conn) %s end })
+    end
+    loop.timer(0.1, follow)]]):format(options or "read_timeout = 30,", on_close)
+end
+
+local function spec(scripts, options)
+  local tests = {}
+  tmp.write(kit.dir .. "/peer.lua", 'require("lunode.tcp_server").listen("0.0.0.0", 7001, {})')
+  for name, script in pairs(scripts) do
+    local start = script:find "^return" and 'world:cluster("%s.lua", 1)' or 'world:node("n1", "%s.lua")'
+    tmp.write(("%s/%s.lua"):format(kit.dir, name), script)
+    table.insert(tests, SPEC:format(name, options or REQUIRED, start:format(name)))
+  end
+  return table.concat(tests)
+end
+
+-- Each case is a script and the finding.
+local function finds(cases)
+  local scripts = {}
+  for name, case in pairs(cases) do
+    scripts[name] = case[1]
+  end
+  local _, out = kit.run(spec(scripts))
+  for name, case in pairs(cases) do
+    kit.has(case[2], out:match("FAILED [^\n]*: " .. name .. "\n(.-)to see it again") or name .. " has passed:\n" .. out)
+  end
+end
+
+local TIMER = on_connect 'loop.timer(5, function() conn:write "PING\\n" end, 5)'
+
+describe("the leak run", function()
+  it("names what holds the remains of clients", function()
+    finds {
+      timer = { TIMER, "n1 leaks timers with the callback at timer.lua:2: it has 5, then 8, then 11 after each round" },
+      list = { on_connect "held[#held + 1] = { conn = conn }",
+        "closed connections in held[*].conn of the function at list.lua:2" },
+      entry = { on_connect "count = count + 1 held[count] = true", "table entries in held of the function" },
+      hook = { on_connect "held[function() return count end] = true", "functions from hook.lua:2, in held[key]" },
+      waiter = { on_connect "task.spawn(function() task.sleep(math.huge) end)", "tasks waiting at waiter.lua:2" },
+      relay = { on_connect 'require("lunode.tcp_client").connect("peer", 7001, {})', "outgoing connections with peer" },
+      paused = { server [[on_connect = function(conn) loop.timer(0.1, function() conn:pause() end) end,]],
+        "accepted connections with replayed-clients, which has closed its side; the script neither reads" },
+      reset = { server "on_close = function(conn, err) held[conn] = err end,", "closed connections in held[key]" },
+    }
+  end)
+
+  it("covers the listener of a custom node", function()
+    finds { member = { [[return require("lunode.node").define { name = "m", start = function(self)
+      local held = {}
+      self:listen { decoder = "line", on_message = function(conn, line) held[conn] = true return line end }
+    end }]], "closed connections in held[key] of the function at member.lua:3" } }
+  end)
+
+  it("finds bad reconnects", function()
+    finds {
+      flood = { follower "follow()", "n1 floods peer with reconnects" },
+      eager = { follower "loop.timer(is_up and 0 or 1, follow)", "while peer reset each connection" },
+      once = { follower "if is_up then loop.timer(1, follow) end", "n1 stops reconnecting to peer" },
+      deaf = { follower("loop.timer(1, follow)", ""), "n1 keeps a half-open connection to peer" },
+      keeper = { follower("held[conn] = true loop.timer(1, follow)", "keepalive = 10,"), "after each restart of peer" },
+    }
+  end)
+
+  it("accepts timeouts, bounded holders, weak tables, stored data and good reconnects", function()
+    local out = kit.passes(spec {
+      hour = on_connect "loop.timer(3600, function() conn:close() end)",
+      ring = on_connect "count = count % 100 + 1 held[count] = { conn = conn }",
+      weak = on_connect 'setmetatable(held, { __mode = "k" })[conn] = {}',
+      log = server(""):gsub("return line", "table.insert(held, line) %0"),
+      follows = follower "loop.timer(0.1, follow)",
+      lazy = follower "",
+    }, "6 passed")
+    assert.not_matches("not checked", out)
+  end)
+
+  it("only warns by default, with a command that replays it", function()
+    local text = spec({ a = TIMER }, "pedantic = true, seeds = 3")
+    local out = kit.passes(text, "1 passed")
+    kit.has("after the test, n1 leaks timers", out)
+    kit.fails(text, "n1 leaks timers", "0 passed", { out:match "to see it: lunode test (%S+) (%S+) (%S+) (%S+)" })
+    assert.not_matches("leak", kit.passes(spec({ a = TIMER }, "seeds = 3, leaks = false"), "1 passed"))
+  end)
+
+  it("says so if the test does not pass without its faults", function()
+    kit.has("leaks were not checked", kit.passes(
+      'sim_it("a", { leaks = true }, function(world) assert(not world.options.keep) end)', "1 passed"))
+  end)
+end)
