@@ -198,7 +198,7 @@ end
 ]]
   local function check(world)
     world:run(3)
-    local log = world:get("n1"):output() .. world:get("n1"):output "stderr"
+    local log = world:get("n1"):output() .. world:get("n1"):output "log"
     assert.matches("warn: 2nillunode.socket.tcp: %S+true\n", log)
     assert.not_matches("hidden", log)
     assert.equal(3, world:get("n1"):require("lunode.socket.tcp").grace)

@@ -21,8 +21,8 @@ local function runs(world)
       world:restart "n1"
     end
   end
-  world:eventually("the log", function() return node:output("stderr"):find "warn:? 2 alarms\n" end)
-  assert.not_matches("a detail", node:output "stderr")
+  world:eventually("the log", function() return node:output("log"):find "warn:? 2 alarms\n" end)
+  assert.not_matches("a detail", node:output "log")
   assert.is_true(node:is_running())
   node:signal "TERM"
   world:eventually("the exit", function() return not node:is_running() end)
@@ -31,5 +31,9 @@ end
 
 describe("a plain script with a console and a log", function()
   sim_it("runs in the simulator", { seeds = 1 }, runs)
+  sim_it("has nothing on its simulated standard error", { seeds = 1 }, function(world)
+    runs(world)
+    assert.equal("", world:get("n1"):output "stderr")
+  end)
   real_it("runs in a real process", runs)
 end)

@@ -93,12 +93,12 @@ local function start(world, node)
 end
 
 ---Returns the node's output, across restarts.
----@param kind? "print"|"stderr"
+---@param kind? "print"|"stderr"|"log"  a real process logs to its standard error
 ---@return string
 function node_methods:output(kind)
   local parts = {}
   for i, life in ipairs(self.lives) do
-    parts[i] = kind == "stderr" and life.process:stderr() or life.process:stdout()
+    parts[i] = (kind == "stderr" or kind == "log") and life.process:stderr() or life.process:stdout()
   end
   return table.concat(parts)
 end

@@ -24,7 +24,8 @@ function M.remember(node, text, is_error)
 end
 
 local function take_line(node, kind, line)
-  node.world:record { t = node.loop:time(), node = node.name, kind = kind, text = line }
+  local stream = kind == "log" and "stderr" or kind -- as under `lunode run`
+  node.world:record { t = node.loop:time(), node = node.name, kind = stream, text = line }
   if node.world.plans.activity then
     node.world.plans.activity(node, "log", node.loop:time(), line)
   end
@@ -35,7 +36,7 @@ local function take_line(node, kind, line)
   end
 end
 
-local function take(node, kind, text, is_log)
+local function take(node, kind, text)
   local partial = node.partial[kind] .. text
   local start = 1
   while true do
@@ -47,7 +48,7 @@ local function take(node, kind, text, is_log)
     start = stop + 1
   end
   if start > 1 then
-    M.remember(node, partial:sub(1, start - 2), kind == "stderr" and not is_log or partial:find "^error" ~= nil)
+    M.remember(node, partial:sub(1, start - 2), kind == "stderr" or partial:find "^error" ~= nil)
   end
   node.partial[kind] = partial:sub(start)
 end
@@ -64,9 +65,9 @@ end
 
 ---@param node lunode.sim.node
 ---@param level string
----@param text string  a message of its lunode.logger, which goes to its standard error, as under `lunode run`
+---@param text string  a message of its lunode.logger. It is kept apart, because specs compare the other output
 function M.log(node, level, text)
-  take(node, "stderr", ("%s: %s\n"):format(level, text), true)
+  take(node, "log", ("%s: %s\n"):format(level, text))
 end
 
 local function write(node, kind, first, ...)

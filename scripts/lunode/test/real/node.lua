@@ -76,6 +76,7 @@ function M.new(world, name, source, args, options)
   self.loop = world:only("node.loop", { time = function() return world.now end })
   self.member = world:only("node.member", { is_stopping = true }) -- while true, `available` expects no answer
   self.self = world:only("node.self", {})
+  self.lines.log = self.lines.stderr -- a real process logs there
   self.env = {}
   output.add(self, self.env, { tostring = tostring }, function(field) return io[field] end)
   for path, text in pairs(options.files or {}) do
