@@ -252,7 +252,7 @@ static int server_close(lua_State *L) {
         ln_check_excess(L, 2, "server:close", "give the grace period in seconds");
         return server_stop_listening(L);
     }
-    int64_t grace = ln_check_seconds(L, 2);
+    int64_t grace = lua_tonumber(L, 2) > 0 ? ln_check_seconds(L, 2) : 0; /* a deadline has passed */
     int rc = box->server ? ln_tcp_server_close_within(box->server, grace) : LN_OK;
     if (rc != LN_OK)
         return luaL_error(L, "cannot start the grace period: %s", ln_status_text(rc));

@@ -60,9 +60,11 @@ local function contract(world)
     kit.till(world, function() return seen.text == "still" end)
   end)
 
-  it("refuses a negative grace period", function()
-    local server = kit.listen(world, {})
-    assert.error_matches(function() server:close(-1) end, "must not be negative")
+  it("takes a negative grace period for one that is over", function()
+    local server, _, seen = serve()
+    server:close(-1)
+    kit.till(world, function() return seen.code end)
+    assert.equal("ECONNRESET", seen.code)
   end)
 end
 
