@@ -23,7 +23,7 @@ local RUN = LINK .. [[
 -- The protocol and the port of each listener.
 local OF_SCRIPTS = {
   http = { "http", 9000 }, websocket = { "websocket", 9000 }, rpc = { "rpc", 9000 }, tcp_server = { "line", 9000 },
-  idle_task = { "line", 9000 }, writing_task = { "line", 9000 },
+  idle_task = { "line", 9000 }, writing_task = { "line", 9000 }, on_writable = { "line", 9000 },
 }
 
 local KINDS = {
@@ -37,7 +37,7 @@ local KINDS = {
   {
     name = "a custom node",
     words = { "run", "node.lua" },
-    own = { serve = { "rpc", 7000 }, listen = { "line", 7100 } },
+    own = { serve = { "rpc", 7000 }, listen = { "line", 7100 }, streaming = { "line", 7200 } },
   },
   { name = "kv", words = { "kv", "--load", "kv.lua" }, own = { redis = { "kv", 7000 } } },
 }

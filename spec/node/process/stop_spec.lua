@@ -69,8 +69,8 @@ for _, kind in ipairs(KINDS) do
   describe("the stop of " .. kind.name, function()
     local world, node
 
-    before_each(function()
-      local words = { kind.words[1], kind.words[2], "--data=/a", "--listen=0.0.0.0:7000", "--shutdown-grace=20" }
+    local function start(grace)
+      local words = { kind.words[1], kind.words[2], "--data=/a", "--listen=0.0.0.0:7000", "--shutdown-grace", grace }
       words[#words + 1] = kind.name == "kv" and "--protected=no" or nil
       world = sim.new()
       node = cli.start(world, "a", words, {
@@ -78,7 +78,9 @@ for _, kind in ipairs(KINDS) do
         notify = function() return true end, -- a service manager, under which SIGHUP is a reload
       })
       world:run(3)
-    end)
+    end
+
+    before_each(function() start "20" end)
 
     local function connect(port, request)
       local seen = {}
@@ -119,6 +121,12 @@ for _, kind in ipairs(KINDS) do
       assert.near(20, stop(), 0.2)
       world:run(1)
       assert.same({ "end" }, seen)
+    end)
+
+    it("keeps a deadline that is shorter than the default", function()
+      start "1"
+      connect(kind.own[1], kind.own[2])
+      assert.near(1, stop(), 0.2)
     end)
 
     it("does not wait for idle clients", function()

@@ -69,6 +69,7 @@ local MAX_NAMED = 10 -- requests in a line of the log
 ---@field globals lunode.node.global_changes  that its code has made while it loaded
 ---@field cut_off { timer: lunode.timer, requests: table[] }?  logs the requests that outlast the deadline
 ---@field is_shutting_down boolean?
+---@field downloads lunode.conn[]  accepted connections that stay open at the shutdown, because they have more to send
 ---@field is_retired boolean
 ---@field is_closed boolean
 ---@field is_displaced boolean  other code has taken one of its top-level listeners
@@ -113,7 +114,7 @@ function M.new(related)
     name = nil, is_loading = false, opened = {}, compact_at = MIN_PRUNED, tasks = {}, prune_at = MIN_PRUNED,
     taken = {}, files = {}, file_count = 0, is_displaced = false, listeners = {}, predecessors = {},
     handlers = setmetatable({}, WEAK_KEYS), deadline = math.huge, is_rehearsal = false, is_retired = false,
-    is_closed = false, borrowers = 0, on_take_over = {}, versions = related and related.versions or {},
+    downloads = {}, is_closed = false, borrowers = 0, on_take_over = {}, versions = related and related.versions or {},
     routes = setmetatable({}, WEAK_KEYS), served = setmetatable({}, WEAK_KEYS), globals = global_changes.new(),
   }, metatable)
 end
@@ -179,6 +180,16 @@ function methods:add(stop, object, ...)
     object = object, stop = stop, holder = holder ~= object and holder or nil,
   }, WEAK_VALUES) or nil
   return object, ...
+end
+
+---Ends a connection that a listener with callbacks has accepted. At the shutdown, a download first completes.
+---@param conn lunode.conn
+function methods:stop_client(conn)
+  if self.is_shutting_down and not self.is_closed and unsent.has_more(conn) then
+    table.insert(self.downloads, conn)
+  else
+    conn:close()
+  end
 end
 
 ---Stops tracking an object or a task, which then outlives the set.
@@ -438,8 +449,15 @@ local function cut_off_streams(self)
   unsent.cut_off(conns)
 end
 
--- `close_all` would drop the output of the connections that are closing.
-local function finish_output(self)
+local function finish_downloads(self)
+  unsent.await(self.downloads, unsent.has_more, self.deadline)
+  for _, conn in ipairs(self.downloads) do
+    conn:close()
+  end
+end
+
+-- `close_all` would drop their output.
+local function await_closing_connections(self)
   local conns = {}
   for _, resource in ipairs(self.opened) do
     local object = object_of(self, resource)
@@ -448,12 +466,7 @@ local function finish_output(self)
       conns[#conns + 1] = object
     end
   end
-  for _, conn in ipairs(conns) do
-    while unsent.is_sending(conn) and loop.now() < self.deadline do
-      task.sleep(POLL)
-    end
-  end
-  unsent.cut_off(conns)
+  unsent.await(conns, unsent.is_sending, self.deadline)
 end
 
 local function finish(self, has_handlers, last)
@@ -474,6 +487,7 @@ local function finish(self, has_handlers, last)
   end
   if self.is_shutting_down then
     cut_off_streams(self)
+    finish_downloads(self)
   end
   task.with_deadline(math.min(grace, self.deadline), wait_for_tasks, self)
   if last then
@@ -482,7 +496,7 @@ local function finish(self, has_handlers, last)
     task.with_timeout(M.GRACE, wait_for_tasks, self)
   end
   if self.is_shutting_down then
-    finish_output(self)
+    await_closing_connections(self)
   end
   self.is_closed = true
   close_all(self)

@@ -440,8 +440,11 @@ local WRAPPERS = {
         local on_connect = options.on_connect
         options = collections.merge({}, options)
         options.on_close = ownership.bind(set, options.on_close) -- the only one that runs after the set is retired
+        local function stop_client(conn)
+          set:stop_client(conn)
+        end
         function options.on_connect(conn)
-          set:add(close, conn)
+          set:add(stop_client, conn)
           return on_connect and on_connect(conn)
         end
       end

@@ -18,8 +18,14 @@ local function wait_while(self, deadline, test)
   end
 end
 
-local function await_disconnects(self, seconds)
-  wait_while(self, loop.now() + seconds, function(port) return next(port.conns) end)
+local function connections(self)
+  local conns = {}
+  for _, port in ipairs(self:clients()) do
+    for conn in pairs(port.conns) do -- all are waited for, and each closes later, in the loop's order
+      conns[#conns + 1] = conn
+    end
+  end
+  return conns
 end
 
 -- Closes the connections, and waits for their `on_close`. A client that does not read in time is cut off.
@@ -27,15 +33,8 @@ local function disconnect(self)
   for _, port in ipairs(self:clients()) do
     port:close()
   end
-  await_disconnects(self, resources.grace_left(resources.GRACE))
-  local conns = {}
-  for _, port in ipairs(self:clients()) do
-    for conn in pairs(port.conns) do -- each closes later, in the loop's order
-      conns[#conns + 1] = conn
-    end
-  end
-  unsent.cut_off(conns)
-  await_disconnects(self, resources.GRACE)
+  unsent.await(connections(self), unsent.is_sending, loop.now() + resources.grace_left(resources.GRACE))
+  wait_while(self, loop.now() + resources.GRACE, function(port) return next(port.conns) end)
 end
 
 ---In a task. REQUIRES: the member no longer accepts clients.
@@ -53,6 +52,7 @@ function M.run(self)
     while next(self.draining) do
       task.sleep(POLL)
     end
+    unsent.await(connections(self), unsent.has_more, deadline)
     if code.stop then
       code.resources:run_stop(code.stop, self.self)
     end

@@ -14,7 +14,31 @@ function M.body()
   return ("x"):rep(M.SIZE)
 end
 
+local function write_pieces(conn)
+  while conn.data and conn.data > 0 do
+    conn.data = conn.data - 1
+    if not conn:write(piece()) then
+      return
+    end
+  end
+end
+
+---The options of a listener that continues its reply in `on_writable`.
+function M.streaming()
+  return {
+    decoder = "line", high = 20000, low = 10000, on_writable = write_pieces,
+    on_message = function(conn)
+      conn.data = PIECES
+      write_pieces(conn)
+    end,
+  }
+end
+
 local OPEN = {}
+
+function OPEN.on_writable()
+  return require("lunode.tcp_server").listen("127.0.0.1", 9000, M.streaming())
+end
 
 function OPEN.http()
   return require("lunode.http").listen("127.0.0.1:9000", { ["GET /body"] = M.body })
