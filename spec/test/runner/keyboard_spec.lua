@@ -6,6 +6,11 @@ local tmp = require "lunode.test.tmp"
 
 local SPEC = [[it("stops", function()
   assert.same({ "", "" }, { io.read "a", io.popen "cat":read "a" })
+  local stdin = io.stdin
+  io.stdin = io.tmpfile()
+  io.stdin:write "prepared":seek "set"
+  assert.equal("prepared", io.stdin:read())
+  io.stdin = stdin
   io.write "first> "
   local first = io.read()
   io.stderr:write "second> "

@@ -47,10 +47,10 @@ function M.install(path)
   if not terminal then -- it may belong to another user
     return
   end
-  local read_default, read = io.read, methods.read
+  local read_default, read, stdin = io.read, methods.read, io.stdin -- a spec may replace io.stdin
 
   function methods.read(file, ...)
-    if file ~= io.stdin or not tostring(... or "l"):find "^%*?[lL]" then
+    if file ~= stdin or not tostring(... or "l"):find "^%*?[lL]" then
       return read(file, ...)
     end
     io.stdout:flush()
@@ -60,8 +60,8 @@ function M.install(path)
   end
 
   io.read = function(...) ---@diagnostic disable-line: duplicate-set-field
-    if io.input() == io.stdin then
-      return io.stdin:read(...)
+    if io.input() == stdin then
+      return stdin:read(...)
     end
     return read_default(...)
   end
