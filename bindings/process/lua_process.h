@@ -70,8 +70,8 @@ bool ln_process_try(struct ln_process *p, lua_CFunction fn, void *arg);
 enum ln_sim_value {
     LN_SIM_SELF = 1,
     LN_SIM_PINS,
-    LN_SIM_LOOP,          /* lunode.sim.loop */
-    LN_SIM_SYSTEM,        /* lunode.sim.system */
+    LN_SIM_LOOP,          /* lunode.sim.os.loop */
+    LN_SIM_SYSTEM,        /* lunode.sim.os.system */
     LN_SIM_TRACEBACK,     /* the message handler of ln_process_call */
     LN_SIM_TRY_TRACEBACK, /* and that of ln_process_try */
 };

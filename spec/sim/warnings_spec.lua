@@ -144,6 +144,13 @@ describe("a failure", function()
     assert.same({ node = "n", t = 0, text = world.failures[1].text }, world.failures[1])
   end)
 
+  it("that starts with an empty line is not the cause of every error", function()
+    assert.equal("", (causes_of(function(world)
+      world:node("n"):fail "\nunrelated"
+      error "another error"
+    end)))
+  end)
+
   it("of a property is a cause unless the spec has caught it", function()
     local function violate(world)
       world:always("x", function() return false end)

@@ -84,7 +84,8 @@ end
 function methods:quoted_in(text)
   local causes, identity = {}, text:match "^[^\n]*"
   for kind, verdict in pairs(self.latest) do -- in any order
-    local at = text:find(verdict.text:match "^[^\n]*", 1, true)
+    local line = verdict.text:match "[^\n]+"
+    local at = line and text:find(line, 1, true)
     causes[kind] = at and verdict
     if at and verdict.head then
       identity = identity:sub(1, at + #verdict.head - 1)

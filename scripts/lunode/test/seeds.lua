@@ -212,7 +212,7 @@ local function watch_modules(world)
   end
 end
 
--- What a run has covered, as an event for lunode.test.tally.
+-- What a run has covered, as an event for lunode.test.seeds.tally.
 local function summary(result, kind, name, cpu)
   local world, done, counts = result.world, result.world.counts, decide.counts
   local effective, during_faults = fault_check.count(world)

@@ -16,7 +16,7 @@ end
 
 -- ---------------------------------------------------------------- accesses
 
--- lunode.sim.disk looks these up at each access, and reports the accesses that they change.
+-- sim/os/disk.lua looks these up at each access, and reports the accesses that they change.
 ---@param effect string
 ---@param kind lunode.sim.kind
 local function add_state(effect, kind)

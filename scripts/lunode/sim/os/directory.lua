@@ -1,5 +1,5 @@
 -- The files of one directory on a simulated disk. Each change is a record of the directory's journal, and
--- lunode.sim.disk decides which records survive a power cut.
+-- sim/os/disk.lua decides which records survive a power cut.
 --
 -- Processes see the `view`, which stands for the page cache. The journal's `base` is what the disk holds before the
 -- first record. Both are images: files by name, each a list of sectors. A sector is a string, and what is missing from

@@ -1,5 +1,5 @@
 -- The data directory of a simulated store: its engine, its lock, and its versions. A version has all rows as of one
--- batch, and is one record of the directory's journal; lunode.sim.disk decides which records survive a power failure.
+-- batch, and is one record of the directory's journal; sim/os/disk.lua decides which records survive a power failure.
 
 local M = {}
 

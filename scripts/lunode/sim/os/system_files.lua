@@ -1,5 +1,5 @@
 -- The system calls of a simulated process on the files of a log, and the steps of the log's thread. These are methods
--- of lunode.sim.system. The contents are in lunode.sim.os.directory; delays and errors come from lunode.sim.disk.
+-- of sim/os/system.lua. The contents are in sim/os/directory.lua; delays and errors come from sim/os/disk.lua.
 
 local directories = require "lunode.sim.os.directory"
 local sorted = require "lunode.sorted"

@@ -50,16 +50,13 @@ local NOT_LISTENING = warnings.declare {
   text = "%s did not listen after its restart, and the test ended with a fault that may be the cause",
   manual = "On real processes.",
 }
+local LATE_TEXT = "a fault (%s) came %.1f s late, because the test's body was busy; run a load in a task, and wait "
+  .. "for it with world:run_until"
 local LATE_FAULT = warnings.declare {
-  scope = "one seed", severity = "strict",
-  text = "a fault (%s) came %.1f s late, because the test's body was busy; run a load in a task, and wait for it with "
-    .. "world:run_until",
-  manual = "On [real processes](real.md#faults).",
+  scope = "one seed", severity = "strict", text = LATE_TEXT, manual = "On [real processes](real.md#faults).",
 }
 local LATE_BUT_MET = warnings.declare {
-  scope = "one seed", severity = "pedantic",
-  text = "a fault (%s) came %.1f s late, because the test's body was busy; run a load in a task, and wait for it with "
-    .. "world:run_until",
+  scope = "one seed", severity = "pedantic", text = LATE_TEXT,
   manual = "Operations of a history have succeeded after it.",
 }
 

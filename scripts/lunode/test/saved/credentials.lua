@@ -1,4 +1,4 @@
--- Replaces the passwords that lunode.test.used_passwords has recorded with SECRET_1, SECRET_2 and so on, wherever they
+-- Replaces the passwords that used_passwords.lua has recorded with SECRET_1, SECRET_2 and so on, wherever they
 -- occur in the literals of a saved session.
 
 local inspect = require "lunode.repl.inspect"
