@@ -175,11 +175,12 @@ describe("the manual", function()
     local rows = {}
     for _, declaration in ipairs(warnings.declarations) do
       local text = declaration.text:gsub(" %(pedantic%)$", ""):match "^[^;]*":gsub("%%[%d.]*%a", "…"):gsub("……", "…")
-      local row = ("| %s | %s | %s |\n"):format(text, SEEDS[declaration.scope], declaration.manual or "")
+      local note = declaration.manual and ". " .. declaration.manual or ""
+      local row = ("| %s | %s%s |\n"):format(text, SEEDS[declaration.scope], note)
       rows[#rows + 1] = declaration.severity == severity and row:gsub("  ", " ") or nil
     end
     table.sort(rows)
-    return "| warning | seeds | notes |\n|---|---|---|\n" .. table.concat(rows) .. "\n"
+    return "| warning | seeds, and notes |\n|---|---|\n" .. table.concat(rows) .. "\n"
   end
 
   it("lists the declared warnings; --rewrite updates it", function()
@@ -188,7 +189,7 @@ describe("the manual", function()
       require((name:gsub("/", ".")))
     end
     local path, severities = "docs/guide/test-reports.md", { "strict", "pedantic", "advisory" }
-    local expected, count = tmp.read(path):gsub("| warning | seeds | notes |\n.-|\n\n", function()
+    local expected, count = tmp.read(path):gsub("| warning | seeds, and notes |\n.-|\n\n", function()
       return table_of(table.remove(severities, 1))
     end)
     assert.equal(3, count)

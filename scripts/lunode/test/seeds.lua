@@ -27,6 +27,7 @@ local fields = require "lunode.sim.fields"
 local futures = require "lunode.sim.explore.futures"
 local harness = require "lunode.test.harness"
 local leaks = require "lunode.sim.checks.leaks"
+local limits = require "lunode.sim.explore.limits"
 local loop = require "lunode.loop"
 local omissions = require "lunode.sim.checks.omissions"
 local options_of_run = require "lunode.test.options"
@@ -536,7 +537,7 @@ local function run_leaks(self, name, seed)
   end
   channel.emit { kind = "note", text = ("the leak run of seed %d"):format(seed) }
   local cpu, is_required = os.clock(), self.options.leaks
-  local result = attempt(self, seed, { leaks.ID })
+  local result = attempt(self, seed, { leaks.ID, not is_required and limits.BRIEF or nil })
   body.extend() -- a run that was late must not end the test
   local event, leak, command = uncounted(name, cpu), result.causes.leak, explain.replay_command(result, name)
   event.is_leak, event.seed, event.failed = true, seed, is_required and leak ~= nil

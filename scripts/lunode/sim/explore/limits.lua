@@ -18,6 +18,8 @@ function M.end_after(percent)
   return END + percent
 end
 
+M.BRIEF = M.end_after(10) -- for a run that needs only a few calls of each client
+
 ---@param plan lunode.sim.plan
 ---@param percent integer
 ---@return number time

@@ -6,6 +6,7 @@
 
 local explain = require "lunode.test.explain"
 local kinds = require "lunode.sim.kinds.stream"
+local limits = require "lunode.sim.explore.limits"
 local reads = require "lunode.test.explain.stream_reads"
 local simplify = require "lunode.test.seeds.simplify"
 local stream_run = require "lunode.sim.net.stream_run"
@@ -85,8 +86,11 @@ end
 
 -- Returns the finding of the mildest form that has one.
 local function find(trial, position, flags)
-  local usual = trial.attempt(stream_run.keep(position, flags))
   local confirms = kinds[position].confirms
+  if confirms and not trial.attempt({ stream_run.keep(position, flags)[1], limits.BRIEF }).failed then
+    return nil
+  end
+  local usual = trial.attempt(stream_run.keep(position, flags))
   if usual.failed and confirms then -- in a world of its own, because the report needs this one as it is
     if not confirms(trial.attempt(usual.keep).world) then
       return nil
