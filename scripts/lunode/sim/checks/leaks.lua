@@ -316,7 +316,10 @@ local function find(self, records)
   end
   dismiss_clients(self, records)
   world:heal()
-  local finding = self.sessions[1] and find_leak_of_clients(self)
+  local finding ---@type string?
+  if self.sessions[1] then
+    finding = find_leak_of_clients(self)
+  end
   for _, node in ipairs(self.scripts) do
     for _, peer in ipairs(world.nodes) do
       if not finding and peer ~= node and peer.source and count_links(self, node, peer) > 0 then

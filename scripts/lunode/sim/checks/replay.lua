@@ -45,7 +45,8 @@ local function main(round)
   local function ignore() end
 
   local function play(session, ending, start, ends)
-    local writes, conn = ending == "silent" and {} or session.writes, nil
+    local writes = ending == "silent" and {} or session.writes
+    local conn ---@type lunode.conn
     loop.timer(start + (writes[1] and writes[1].at or 0), function()
       conn = tcp_client.connect(session.host, session.port, { on_read = ignore, on_close = ignore })
     end)
@@ -85,7 +86,7 @@ end
 function M.start(world, round)
   local node = world.by_name["replayed-clients"]
   if not node then
-    return world:node("replayed-clients", main, { round })
+    return world:node("replayed-clients", main, { round --[[@as any]] })
   end
   node.args[1] = round
   world:restart(node)
