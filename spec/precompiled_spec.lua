@@ -17,7 +17,7 @@ describe("the bytecode of lunode's modules", function()
   local bin, module, bytecode, script
 
   local function precompile()
-    run { bin, "run", "tools/precompile.lua" }
+    run { bin, "run", "share/dev/precompile.lua" }
   end
 
   -- A copy of the build, with one more module.

@@ -130,7 +130,7 @@ bool ln_geo_within(const struct ln_geo_shape *shape, struct ln_geo_point point, 
 }
 
 /* ---- areas: chosen as Redis 7.0 chooses them, because that decides the order of unsorted results.
- * See tools/debian/copyright. */
+ * See share/dev/debian/copyright. */
 
 /* Squares that are about as large as the radius; near the poles they are narrower. */
 static unsigned steps_for(double radius, double latitude) {

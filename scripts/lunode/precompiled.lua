@@ -1,5 +1,5 @@
 -- The bytecode of lunode's own modules, which saves a process from compiling them. Only the build writes it
--- (tools/precompile.lua), and it is installed beside the sources, so it has the same owner:
+-- (share/dev/precompile.lua), and it is installed beside the sources, so it has the same owner:
 --
 --   share/lua/5.4/lunode/kv/init.lua  ─►  share/lua/5.4/lunode_bytecode/kv.init.luac
 --

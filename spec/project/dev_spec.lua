@@ -5,12 +5,12 @@ local lunode = require "spec.support.lunode"
 local process = require "lunode.test.process"
 local tmp = require "lunode.test.tmp"
 
-local DEPENDENCIES = "tools/dev/dependencies.sh"
+local DEPENDENCIES = "share/dev/dependencies.sh"
 
 -- Returns a new directory with ./dev, its jobs and further files of the project.
 local function copy_of_dev(...)
   local tree = tmp.dir()
-  assert(os.execute(("cp -R --parents dev tools/dev spec/suites.txt %s %s"):format(table.concat({ ... }, " "), tree)))
+  assert(os.execute(("cp -R --parents dev share/dev spec/suites.txt %s %s"):format(table.concat({ ... }, " "), tree)))
   return tree
 end
 
@@ -58,7 +58,7 @@ describe("./dev", function()
   end)
 
   it("names only specs that exist, also in the jobs that no test runs", function()
-    local _, paths = process.run { "grep", "-rhoE", "spec/[a-z0-9_/]+_spec\\.lua", "dev", "tools/dev" }
+    local _, paths = process.run { "grep", "-rhoE", "spec/[a-z0-9_/]+_spec\\.lua", "dev", "share/dev" }
     assert.matches("matrix_spec", paths)
     for path in paths:gmatch "%S+" do
       assert(tmp.read(path), path .. " does not exist")

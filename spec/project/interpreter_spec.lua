@@ -292,7 +292,7 @@ end)
 describe("the training", function()
   local function train(binary)
     local dir = tmp.dir()
-    local out = output { "tools/tuning/train", binary, dir, seconds = 110 }
+    local out = output { "share/dev/tuning/train", binary, dir, seconds = 110 }
     return tmp.read(dir .. "/outcome.h"):match '"(%l+)"', out, dir
   end
 
@@ -339,7 +339,7 @@ describe("a build without Lua's source", function()
     output { "mkdir", dir .. "/source" }
     tmp.write(dir .. "/source/version", "5.4.0-1\n")
     local path = bin .. ":" .. os.getenv "PATH"
-    assert.equal(100, (process.run { "tools/tuning/fetch-lua", dir .. "/source", env = { PATH = path } }))
+    assert.equal(100, (process.run { "share/dev/tuning/fetch-lua", dir .. "/source", env = { PATH = path } }))
     assert.equal("", output { "ls", "-A", dir })
   end)
 end)

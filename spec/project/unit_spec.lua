@@ -161,7 +161,7 @@ describe("the Debian package's maintainer scripts", function()
     end
     local function maintainer(script, ...)
       return { run("unshare", "-m", "sh", "-c", WITH_SYSTEMD, "sh", "env", "PATH=" .. bin, "/bin/sh",
-        "tools/debian/lunode." .. script, ...) }
+        "share/dev/debian/lunode." .. script, ...) }
     end
     assert.same({ 0, "--system daemon-reload\ntry-restart lunode@*.service lunode-backup@*.service\n" },
       maintainer("postinst", "configure", "0.1.0"))
@@ -177,7 +177,7 @@ describe("the Debian package's maintainer scripts", function()
     for _, name in ipairs { "lunode@n1", "lunode-backup@n1", "other" } do
       run("ln", "-s", "/nowhere", ("%s/%s.service"):format(wants, name))
     end
-    assert.same({ 0, "" }, { run("env", "DPKG_ROOT=" .. root, "sh", "tools/debian/lunode.postrm", "purge") })
+    assert.same({ 0, "" }, { run("env", "DPKG_ROOT=" .. root, "sh", "share/dev/debian/lunode.postrm", "purge") })
     assert.same({ 0, "other.service\n" }, { run("ls", wants) })
   end)
 end)

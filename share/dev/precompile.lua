@@ -1,5 +1,5 @@
 -- Updates the bytecode of lunode's modules in the build tree of the binary that runs it: see lunode.precompiled.
---   lunode run tools/precompile.lua
+--   lunode run share/dev/precompile.lua
 
 local fs = require "lunode.fs"
 local precompiled = require "lunode.precompiled"

@@ -25,7 +25,7 @@ compile() {
 fetch_lua() {
 	[ -z "${LUNODE_NO_INSTALL:-}" ] && command -v apt-get >/dev/null || return 0
 	mkdir -p build
-	tools/tuning/fetch-lua build/lua-source >build/lua-source.log 2>&1 </dev/null ||
+	share/dev/tuning/fetch-lua build/lua-source >build/lua-source.log 2>&1 </dev/null ||
 		say "Lua's source package could not be downloaded; see build/lua-source.log"
 }
 

@@ -8,13 +8,13 @@ package() {
 	find build/package -maxdepth 1 -type f -delete
 	find "$to" -mindepth 1 -maxdepth 1 ! -name obj-\* -exec rm -rf {} +
 	tar -c --exclude=./build --exclude=./data --exclude=./.git . | tar -x -C "$to"
-	cp -R tools/debian "$to/debian"
+	cp -R share/dev/debian "$to/debian"
 	fetch_lua
 	[ ! -d build/lua-source ] || cp -R --parents build/lua-source "$to"
 	version=$(sed -n 's/^project(lunode VERSION \([^ ]*\) .*/\1/p' CMakeLists.txt)
 	commits=$(git rev-list --count HEAD 2>/dev/null || echo 0)
 	date=$(git log -1 --format=%cD 2>/dev/null || date -R)
-	maintainer=$(sed -n 's/^Maintainer: //p' tools/debian/control)
+	maintainer=$(sed -n 's/^Maintainer: //p' share/dev/debian/control)
 	printf 'lunode (%s+%s) unstable; urgency=medium\n\n  * Built by ./dev package.\n\n -- %s  %s\n' \
 		"$version" "$commits" "$maintainer" "$date" >"$to/debian/changelog"
 	# shellcheck disable=SC2086 # a list of words
@@ -26,6 +26,6 @@ package() {
 	quietly sh -c 'cd "$1" && dpkg-buildpackage -d -b -uc -us' sh "$to" || fail 'the packages could not be built'
 	report_tuning "$to"/obj-*
 	lintian --fail-on error,warning build/package/*.changes || fail "lintian ended with exit code $?; the packages are in build/package"
-	quietly tools/make-archive build/package/lunode_*.deb build/package || fail 'the archive could not be built'
+	quietly share/dev/make-archive build/package/lunode_*.deb build/package || fail 'the archive could not be built'
 	ls build/package/*.deb build/package/*.tar.gz
 }

@@ -5,7 +5,7 @@ c_files() {
 }
 
 sh_files() {
-	find .ci bench examples spec scripts share tools -path tools/dev -prune -o -type f -print 2>/dev/null | LC_ALL=C sort | while read -r file; do
+	find .ci bench examples spec scripts share -path 'share/dev/*.sh' -o -type f -print 2>/dev/null | LC_ALL=C sort | while read -r file; do
 		case $(head -n 1 "$file" | tr -d '\0') in
 		'#!/bin/sh' | '#!/bin/sh '*) echo "$file" ;;
 		*) case $file in *.sh) echo "$file" ;; esac ;;

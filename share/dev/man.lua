@@ -1,4 +1,4 @@
--- Writes a man page for each verb, of what `lunode help VERB` tells: lunode run tools/man.lua FOLDER VERSION
+-- Writes a man page for each verb, of what `lunode help VERB` tells: lunode run share/dev/man.lua FOLDER VERSION
 
 local cli = require "lunode.cli"
 

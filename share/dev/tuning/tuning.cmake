@@ -1,7 +1,7 @@
 # Builds the binary as one link-time optimized program of the core, the bindings and Lua, guided by the profile of a
 # training run. The libraries and lunode.so keep their ordinary objects, so any linker can use them.
 
-set(LUNODE_LUA_SOURCE ${CMAKE_SOURCE_DIR}/build/lua-source CACHE PATH "Lua's src directory: see tools/tuning/fetch-lua")
+set(LUNODE_LUA_SOURCE ${CMAKE_SOURCE_DIR}/build/lua-source CACHE PATH "Lua's src directory: see share/dev/tuning/fetch-lua")
 option(LUNODE_TRAIN "With LUNODE_TUNE, optimize with the profile of a training run" ON)
 set(TUNING ${CMAKE_BINARY_DIR}/tuning)
 set(PROGRAM_SOURCES bindings/lunode.c bindings/store/table_map.c ${CORE_SOURCES} ${BINDING_SOURCES})
@@ -45,7 +45,7 @@ file(REMOVE ${CMAKE_BINARY_DIR}/notice)
 
 file(GLOB LUA_SOURCES ${LUNODE_LUA_SOURCE}/l*.c)
 list(FILTER LUA_SOURCES EXCLUDE REGEX "/luac?\\.c$")
-list(APPEND LUA_SOURCES tools/tuning/string_table.c tools/tuning/young.c)
+list(APPEND LUA_SOURCES share/dev/tuning/string_table.c share/dev/tuning/young.c)
 set_source_files_properties(${LUA_SOURCES} PROPERTIES COMPILE_DEFINITIONS "LUA_USE_LINUX;LUA_COMPAT_5_3")
 set_property(SOURCE ${LUA_SOURCES} APPEND PROPERTY COMPILE_OPTIONS -iquote${LUNODE_LUA_SOURCE})
 # The linker's --wrap does not apply within one link-time optimized program.
