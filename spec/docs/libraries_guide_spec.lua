@@ -38,11 +38,14 @@ describe("the page on database clients", function()
 
   it("has a pool for SQLite", function()
     tmp.write(dir .. "/main.lua", [[local sqlite = require "sqlite"
-      local function query(sql) return sqlite:call("query", { sql }) end
+      local function query(...) return sqlite:call("query", { ... }) end
       require("lunode.task").spawn(function()
         assert(query "CREATE TABLE users (name)")
         local result = query "INSERT INTO users VALUES ('1'), ('bob')"
         print(result.changes, result.id, query("SELECT * FROM users")[2].name, (query "SELECT json(name) FROM users"))
+        assert(not query "BEGIN")
+        assert(not query("DELETE FROM users", "no statement"))
+        assert(query("INSERT INTO users VALUES ('cy')", "SELECT count(*) n FROM users")[1].n == 3)
         sqlite:close()
       end)]])
     local code, out = lunode.run { "run", "main.lua", cwd = dir }
