@@ -7,7 +7,8 @@ local ABSOLUTE = -128 -- in place of a line's delta: the line is in the second l
 local INTEGER, FLOAT, SHORT_STRING, LONG_STRING = 3, 19, 4, 20 -- tags of constants
 
 ---The opcodes that callers look for.
-M.GETUPVAL, M.GETTABUP, M.GETFIELD, M.SETTABUP, M.SETFIELD, M.TAILCALL, M.CLOSURE = 9, 11, 14, 15, 18, 69, 79
+M.LOADK, M.GETUPVAL, M.GETTABUP, M.GETFIELD, M.SETTABUP, M.SETFIELD = 3, 9, 11, 14, 15, 18
+M.CALL, M.TAILCALL, M.CLOSURE = 68, 69, 79
 
 ---Instructions are numbered from 1. Their operands count constants, upvalues and children from 0.
 ---@class lunode.bytecode.prototype

@@ -149,6 +149,9 @@ describe("the fingerprint of a release", function()
       { "local t = { a = {}, b = N }", "function(key) local u = t local v = u.a return v, u[key] end" },
       { "local t = N < 2 and { a = { b = 1 }, c = 1 } or { a = { b = 1, c = 1 } }", "function() return t end" },
       { "local a = {} local t = { a, N < 2 and a or {} }", "function() return t end" },
+      { "string.doubled = N < 2 and string.lower or string.upper", "function(text) return text:doubled() end" },
+      { "", 'function() return N < 2 and require("lunode.json") or require "lunode.msgpack" end' },
+      { "", 'function() return require("lunode.json").encode(N) end' },
       { "local t = { fee = 0 }", "function() return t end", "t.fee = N < 2 and 0 or nil" },
     } do
       local function with(n)
@@ -207,6 +210,18 @@ describe("the fingerprint of a release", function()
       assert.matches("^%- %x+$", result, value)
       assert.is_false(fingerprints.has_same_apply(result, result))
     end
+  end)
+
+  it("has no first half if `apply` requires a module of the script, or one that reads files", function()
+    for _, call in ipairs { 'require "rules"', 'require "lunode.file"', 'require("lunode.json" .. x)' } do
+      assert.matches("^%-", fingerprint_of(machine("", ("function(x) return %s end"):format(call))), call)
+    end
+  end)
+
+  it("tells whether `apply` can see the lines in its error messages", function()
+    local catching = fingerprint_of(machine("", "function() return pcall(error) end"))
+    assert.same({ true, false }, { fingerprints.sees_lines(catching), fingerprints.sees_lines(original) })
+    assert.is_true(fingerprints.has_same_apply(catching, catching))
   end)
 
   it("compares an `apply` that uses lunode's modules and objects", function()

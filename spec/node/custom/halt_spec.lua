@@ -149,6 +149,33 @@ describe("an error in the `apply` of a release", function()
     end)
   end
 
+  for place, definition in pairs {
+    ["a variable"] = "local seen = {}",
+    ["self.state"] = "self.state.seen = self.state.seen or {} local seen = self.state.seen",
+    ["a field of self.state"] = "self.state.seen = self.state.seen or {}",
+  } do
+    it("leaves nothing in " .. place .. " for the next attempt, and keeps the rest of self.state", function()
+      start "store machine"
+      local function deploy(check)
+        local files, seen = apps.files(run.kind, run:new_app { weight = 1 }), definition:match "local seen"
+        files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("local writes =", definition .. " %0")
+          :gsub("touch = function%(%)", ([[%%0 local seen = %s
+            if seen.it then return true end seen.it = true %s rows:put("b", "touched")]]):format(
+            seen and "seen" or "self.state.seen", check))
+          :gsub("self:serve", "self.state.born = self.state.born or number "
+            .. "function methods.born() return self.state.born end %0")
+        assert.equal(0, (on_all(files, "deploy", apps.SCRIPT)))
+      end
+      deploy 'assert(false, "a bug")'
+      call(members[1], "touch", "")
+      world:run(6)
+      assert.equal(FAILED, states())
+      deploy ""
+      assert_touched ""
+      assert.equal(1, call(members[1], "born"))
+    end)
+  end
+
   for _, role in ipairs { "leader", "follower" } do
     it("on one member gives the entry to no other release: " .. role, function()
       start()
@@ -172,16 +199,23 @@ describe("an error in the `apply` of a release", function()
     assert.equal("ok, ok, ok", states())
   end)
 
-  it("ends the process if it cannot be undone, but a restarted member waits for the correction", function()
-    fail_all("store machine", "rows:begin()")
-    for _ = 1, 2 do -- a follower may meet the entry only after the others have returned
-      world:run(3)
-      assert.matches("down", states())
+  it("ends the process if it cannot be undone, and a deploy to the stopped members corrects it", function()
+    start "store machine"
+    assert.equal(0, (on_all(files_of(1, "rows:begin()"), "deploy", apps.SCRIPT)))
+    world:run(2)
+    run:write()
+    local before = values()
+    set_broken(members, "yes")
+    call(find_roles(), "touch", "")
+    world:run(3)
+    assert.matches("down", states())
+    run:cut_power()
+    assert.equal(0, run:deploy_stopped(run:new_app { weight = 2 }))
+    for _ = 1, 3 do -- a member that had not met the entry ends once too
       run:start_all()
+      world:run(4)
     end
-    await_states(FAILED)
-    assert.equal(0, (on_all(apps.files(run.kind, run:new_app { weight = 2 }), "deploy", apps.SCRIPT)))
-    assert.not_matches("touched", table.concat(values()))
+    assert.same(before, values())
   end)
 end)
 
@@ -236,6 +270,27 @@ describe("stopped members with unsaved entries of a release that no longer start
     local name = run.runtimes[members[1].node].health:problem():match "`lunode deploy %-%-rollback %-%-to (%x+) DATA"
     assert.equal(0, (on_all(nil, "deploy", "--rollback", "--to=" .. name, "--no-hold")))
     assert.equal("ok, ok, ok", states())
+  end)
+
+  it("start it only once if that ends the process", function()
+    for _, member in ipairs(members) do
+      member.env.OBJECTS_TO = nil
+    end
+    world:on_load(function(node, name, module)
+      if name == "lunode.node.custom.code" then
+        local load = module.load
+        function module.load(path, read, running, ...)
+          return running and node.env.os.exit(1) or load(path, read, running, ...)
+        end
+      end
+    end)
+    deploy_stopped { weight = 2 }
+    for _ = 1, 3 do
+      world:run(4)
+      run:start_all()
+    end
+    await_states(WAITING)
+    assert.matches("has ended the process", run.runtimes[members[1].node].health:problem())
   end)
 
   it("do not wait if the new release has the same `apply`", function()

@@ -201,3 +201,30 @@ describe("each function of the reference that takes a callback", function()
     assert.same({ "", true }, { survivors(false, function(_, cluster) assert(cluster:reload()) end) })
   end)
 end)
+
+it("a timer of wall_clock.at that leader_task keeps in self.state outlasts it, as does the next one", function()
+  local world = sim.new { seed = 1 }
+  local cluster = world:cluster(tmp.write(tmp.dir() .. "/node.lua", [[
+    local loop, wall_clock = require "lunode.loop", require "lunode.wall_clock"
+    return require("lunode.node").define { name = "test", start = function(self)
+      self.state.jobs = self.state.jobs or { runs = 0 }
+      local jobs = self.state.jobs
+      local function run()
+        jobs.runs, jobs.timer = jobs.runs + 1, wall_clock.at(loop.time() + 1, run)
+      end
+      self:replicate { state = {}, apply = function() end, leader_task = function()
+        jobs.timer = jobs.timer or wall_clock.at(loop.time() + 1, run)
+      end }
+    end }]]), 1)
+  local function count_runs()
+    local jobs = cluster:get "n1".state.jobs
+    local before = jobs.runs
+    world:run(5)
+    return jobs.runs - before
+  end
+  world:run(3)
+  assert(cluster:reload())
+  assert.near(5, count_runs(), 1)
+  assert(cluster:reload())
+  assert.near(5, count_runs(), 1)
+end)

@@ -34,6 +34,7 @@ local MAX_REENTRIES = 8 -- a module may end a cycle itself, with a global
 ---@field gives_path boolean?  whether `require` has Lua's second result; `{ require "a" }` would change with it
 ---@field pools lunode.workers.plan[]?  that it has started while it loaded, for a deploy to check
 ---@field globals table?  if it has its own (node/code/script)
+---@field own_require function?  with `globals`: their `require`, even if the script has replaced that
 ---@field public package table?  as the script sees it. `open` sets this field and the following ones
 ---@field loader lunode.node.loader?
 ---@field base_path string?  the process's package.path at that time

@@ -33,7 +33,7 @@ end
 function M.run(script, text, connect)
   local outer, own_require = loaders.open(script)
   local globals = collections.merge({}, outer)
-  script.globals, globals.require = globals, own_require
+  script.globals, script.own_require, globals.require = globals, own_require, own_require
   globals[outer_source.CONVERTER] = nil
   connect = connect or share_globals
   connect(globals, outer)

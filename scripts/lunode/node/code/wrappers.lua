@@ -225,10 +225,20 @@ local function timer(set, fn, delay, on_time, ...)
   return object
 end
 
--- Such a timer outlasts a reload, but not a term of leadership.
+-- Such a timer outlasts a reload. It ends with a term of leadership, unless leader_task.lua has spared it.
 local function at_time(set, fn, time, on_time)
-  local object = fn(time, origins.keep(set, on_time))
-  return set.is_term and set:add(release, object) or object
+  if not set.is_term or type(on_time) ~= "function" then
+    return fn(time, origins.keep(set, on_time))
+  end
+  local in_term, spared = origins.keep(set, on_time), origins.keep(set.versions.running, on_time)
+  local object
+  object = fn(time, function()
+    local run = set.clock_timers[object] == "spared" and spared or in_term
+    set.clock_timers[object] = nil
+    return run()
+  end)
+  set.clock_timers[object] = "pending"
+  return set:add(release, object)
 end
 
 local function defer(set, fn, deferred)

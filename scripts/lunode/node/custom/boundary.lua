@@ -25,7 +25,9 @@ local M = {}
 
 local HOLD = 4 -- seconds for which a leader holds proposals, unless the command asks again
 local DRAIN = 0.2 -- seconds for which a rollback waits for the calls that have started
-local RETRY, RETRY_FACTOR = 2, 10 -- seconds between attempts to start an earlier release; and times their duration
+local ASK_AGAIN = 2 -- seconds between two requests for a snapshot
+local AFTER_EXIT = 30 -- seconds before an earlier release is started again that has ended the process
+local STARTING = "starting release" -- the name of a note
 local MIN_POLL, MAX_POLL = 0.001, 0.05 -- seconds
 
 local is_newer, name_of = stores.is_newer, stores.name_of
@@ -44,6 +46,7 @@ local is_newer, name_of = stores.is_newer, stores.name_of
 ---  that generation, which is 0 for the plain files. `is_same`: it has their `apply`
 ---@field package waiting { index: integer, name: string, cause: string, retry_at: number }?  for that release, after
 ---  that entry
+---@field package fatal string?  the earlier release during whose `start` the last process has ended
 ---@field package rebuild_at number  when it may ask for another snapshot
 ---@field package rebuilt integer?  the applied index at which it has asked for a snapshot
 ---@field package refused string?  the last release whose proposal this member has refused
@@ -95,9 +98,8 @@ local function is_halted(self, wanted)
   return self.driver:release_after(generation_of(wanted)) ~= nil
 end
 
----Whether the next command is for the running code. Without a boundary, new code gets the earlier commands too.
----@return boolean
-function methods:has_right_code()
+-- Without a boundary, new code gets the earlier commands too.
+local function has_right_release(self)
   local member, wanted = self.member, needed(self)
   local staged = member.staged
   if is_halted(self, wanted) then
@@ -110,6 +112,12 @@ function methods:has_right_code()
   end
   local newest = assert(stores.newest(member.store, wanted))
   return member:running() == name_of(wanted) or not newest.has_boundary or waiver_of(self, wanted) ~= nil
+end
+
+---Whether the next command is for the running code.
+---@return boolean
+function methods:has_right_code()
+  return has_right_release(self) and not self.halt:is_own()
 end
 
 ---Whether the running code may apply the next command. If not, the member switches in the background.
@@ -330,25 +338,36 @@ end
 
 -- The plain files are not kept, and may have been edited since they ran.
 local function switch_back(self, wanted)
-  local store = self.member.store
-  local release = wanted and stores.find(store, wanted.name)
+  local release = wanted and stores.find(self.member.store, wanted.name)
   if not release then
     return "this member does not keep that code"
+  elseif self.fatal == release.name then
+    return "its `start` has ended the process"
   end
   if not self.waiting then
-    logger.info("deploy: starting %s for the entries after %d; if that ends the process, see --no-hold of `lunode "
-      .. "deploy`", messages.label(release.name), self.driver.applied)
+    logger.info("deploy: starting %s for the entries after %d", messages.label(release.name), self.driver.applied)
   end
   local was_back, rejection = self.is_back, self.member.node.rejection
   self.is_back = true -- already, because that code can get an entry before `switch` returns
+  self.driver:keep_note(STARTING, release.name)
+  self.driver:sync_notes()
   local err = self.member:switch(release, false, true)
+  self.driver:keep_note(STARTING, false)
   self.is_back = was_back or not err
   if err then
     self.member.node.rejection = rejection -- nobody has asked for a reload
     return "it does not start: " .. err:match "[^\n]*"
   end
-  for _, port in ipairs(is_newer(store, self.driver:config().release) and rpc_ports(self) or {}) do
-    port.suspension:begin(HOLD) -- the leader is about to log the new release, which clients expect
+end
+
+---Other code has just taken over. If it is an earlier release, and the leader is about to log the committed one,
+---clients expect that, so their calls wait.
+function methods:on_switch()
+  local store = self.member.store
+  if self.is_back and self.member:running() ~= store.name and is_newer(store, self.driver:config().release) then
+    for _, port in ipairs(rpc_ports(self)) do
+      port.suspension:begin(HOLD)
+    end
   end
 end
 
@@ -358,7 +377,7 @@ local function ask_for_snapshot(self, wanted)
   if not is_newer(driver:committed_config().release, wanted) or not driver:rebuild() then
     return false
   end
-  self.rebuilt, self.rebuild_at = driver.applied, loop.now() + RETRY
+  self.rebuilt, self.rebuild_at = driver.applied, loop.now() + ASK_AGAIN
   return true
 end
 
@@ -379,10 +398,19 @@ local function may_replace(self, wanted)
   return name_of(wanted) == releases.FILES or self.replicated:version() > math.max(self.version, version or 0)
 end
 
--- The member has committed a later release than the one that the next command needs.
+local function wait_for(self, name, cause, began)
+  local retry_at = self.fatal == name and loop.now() + AFTER_EXIT or halts.next_attempt(began)
+  self.waiting = { index = self.driver.applied, name = name, cause = cause, retry_at = retry_at }
+  self.fatal = nil
+end
+
+-- The member has committed a later release than the one that the next command needs. A deploy to stopped members
+-- usually replaces code that does harm, so that is started only if its results could differ.
 local function finish_earlier(self, wanted)
-  local driver, history, name, waiting = self.driver, self.replicated.history, name_of(wanted), self.waiting
-  if fingerprints.has_same_apply(history:find(name), (history:find(self.member.store.name))) then
+  local driver, store, name, waiting = self.driver, self.member.store, name_of(wanted), self.waiting
+  local fingerprint = self.replicated.history:find(store.name)
+  local is_same = fingerprints.has_same_apply(self.replicated.history:find(name), fingerprint)
+  if is_same and store.is_forward and not fingerprints.sees_lines(fingerprint) then
     return waive(self, wanted, true)
   elseif waiting and waiting.index == driver.applied and loop.now() < waiting.retry_at then
     return await_snapshot(self, wanted)
@@ -395,10 +423,10 @@ local function finish_earlier(self, wanted)
   local err = self.is_back and return_to_committed(self) -- from a still earlier release
   if err or not waiting and self.rebuilt ~= driver.applied and ask_for_snapshot(self, wanted) then
     return err or nil
+  elseif is_same then
+    return waive(self, wanted, not fingerprints.sees_lines(fingerprint))
   elseif not may_replace(self, wanted) then
-    local retry_at = loop.now() + RETRY + RETRY_FACTOR * (loop.clock() - began)
-    self.waiting = { index = driver.applied, name = name, cause = cause, retry_at = retry_at }
-    return nil
+    return wait_for(self, name, cause, began)
   end
   if driver:config().release then -- a restored cluster has none
     logger.warn("deploy: the entries after %d belong to %s, but %s applies them, because %s", driver.applied,
@@ -434,6 +462,8 @@ local function unblock(self)
     return nil
   elseif is_newer(wanted, member.store) then
     return member:follow()
+  elseif has_right_release(self) then
+    return not self.halt:is_resting() and self.halt:restart(member, self.is_back) or nil
   elseif self.is_back and member:running() == name_of(wanted) then -- the command has a higher version
     return waive(self, wanted)
   elseif is_newer(member.store, wanted) and not expects_snapshot(self, wanted) then
@@ -497,7 +527,7 @@ end
 function methods:await_recovery(seconds)
   local deadline = loop.now() + seconds
   while not self:follow() and self:problem() and loop.now() < deadline do
-    if self.halt:is_own() and not is_newer(self.member.store, needed(self)) then
+    if self.halt:is_resting() and not is_newer(self.member.store, needed(self)) then
       return
     end
     task.sleep(MAX_POLL)
@@ -530,8 +560,9 @@ function M.open(member)
   local self = setmetatable({
     member = member, replicated = replicated, driver = replicated.driver, is_back = false, is_blocked = false,
     version = 1, is_due = false, offered = 0, waiver = nil, rebuilt = nil, refused = nil, unlogged = nil,
-    waiting = nil, rebuild_at = 0, halt = halts.new(member.node),
+    waiting = nil, rebuild_at = 0, halt = halts.new(member.node), fatal = replicated.driver:note(STARTING),
   }, metatable)
+  self.driver:keep_note(STARTING, false)
   local health = self.driver:get_health()
   health:watch("waiting", function() return describe_wait(self) end)
   health:watch("apply", function() return not describe_wait(self) and self.halt:problem() end)

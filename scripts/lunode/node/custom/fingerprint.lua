@@ -1,9 +1,10 @@
 -- Compares the releases of a state machine by two hashes (docs/internals/deploys.md).
 --
---   fingerprint = machine " " rest     16 hexadecimal digits each, or "-" for a half that cannot be compared
+--   fingerprint = machine ["+"] " " rest     16 hexadecimal digits each, or "-" for a half that cannot be compared
 --
 -- `machine` covers `apply`, `restore` and `attach` with all that they reach, and `version`. `rest` covers all files of
--- the release, without the body of `apply`. Another definition of a half needs another FORMAT.
+-- the release, without the body of `apply`. "+" marks a machine that can read the line numbers in its error messages.
+-- Another definition of a half needs another FORMAT.
 
 -- luacheck: read globals debug.getupvalue
 
@@ -64,7 +65,7 @@ end
 local function describe_machine(self, contents)
   local machine, known = self.machine, {}
   local state = not (machine.restore or machine.attach) and machine.state or nil
-  return reach.describe(self.roots, assert(self.code.loader), state, function(holder)
+  return reach.describe(self.roots, self.code, state, function(holder)
     known[holder] = known[holder] or contents(holder)
     return known[holder]
   end)
@@ -216,8 +217,9 @@ end
 function methods:finish(version)
   add_roots(self)
   table.insert(self.roots, version)
-  local machine = hash_of(pcall(describe_machine, self, function(holder) return without_data(self, holder) end))
-  return machine .. " " .. hash_of(pcall(describe_rest, self.code, self.machine.apply))
+  local ok, machine, sees_lines = pcall(describe_machine, self, function(holder) return without_data(self, holder) end)
+  local rest = hash_of(pcall(describe_rest, self.code, self.machine.apply))
+  return hash_of(ok, machine) .. (sees_lines and "+ " or " ") .. rest
 end
 
 local function is_shared(pattern, one, other)
@@ -231,6 +233,13 @@ end
 ---@return boolean
 function M.has_same_apply(one, other)
   return is_shared("^%x+", one, other)
+end
+
+---Whether the same `apply` may still compute other results on other lines.
+---@param fingerprint string?
+---@return boolean
+function M.sees_lines(fingerprint)
+  return fingerprint ~= nil and fingerprint:find "+" ~= nil
 end
 
 ---Whether a release may apply the proposals of another: it has the same `apply`, or could have made them itself.

@@ -1,5 +1,6 @@
--- Keeps a member in its cluster after an error in the `apply` of a release. The entry is undone, and the machine gets
--- it again at intervals. Once the log has committed a later release, that one gets the entry and all up to its own.
+-- Keeps a member in its cluster after an error in the `apply` of a release. The entry is undone. At intervals,
+-- `start` runs again and its machine gets the entry: the code that has failed may have half of it in its variables.
+-- Once the log has committed a later release, that one gets the entry and all up to its own.
 --
 --   log    … command │ command (fails)  command │ release B │ command …
 --   code   release A │            release B
@@ -16,10 +17,8 @@ local stores = require "lunode.node.release.store"
 local M = {}
 
 local FAILED, SKIPPED = "failed entry", "skipped release" -- the names of notes
-local UNSAVED = " unsaved" -- follows the index in FAILED
 local RETRY = 2 -- seconds
-local RETRY_FACTOR = 10 -- times the duration of an attempt, which restores and saves the whole state
-local RETRY_UNSAVED = 10 -- seconds for a deploy to arrive, if the last attempt has ended the process
+local RETRY_FACTOR = 10 -- times the duration of an attempt, which blocks the member
 local BEFORE_RESTART = "see the log before the last restart"
 
 ---@class lunode.node.custom.halt
@@ -28,7 +27,7 @@ local BEFORE_RESTART = "see the log before the last restart"
 ---@field private driver lunode.raft.driver
 ---@field private index integer?  of the last entry that has failed
 ---@field private message string  of its error
----@field private code lunode.node.custom.code?  that has raised it
+---@field private code lunode.node.custom.code  that has raised it
 ---@field private retry_at number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.custom.halt" }
@@ -39,16 +38,21 @@ function M.log_failure(text)
   logger.traceback(text)
 end
 
+---@param began number  when the attempt began that has just failed, on the clock of loop.clock
+---@return number time  for the next one
+function M.next_attempt(began)
+  return loop.now() + RETRY + RETRY_FACTOR * (loop.clock() - began)
+end
+
 ---@param node lunode.node.custom.member  that has started, with a machine
 ---@return lunode.node.custom.halt
 function M.new(node)
   local driver = assert(node.replicated).driver
-  local number, suffix = (driver:note(FAILED) or ""):match "^(%d+)(.*)"
-  local index, is_unsaved = math.tointeger(number), suffix == UNSAVED
+  local index = math.tointeger(driver:note(FAILED))
   driver:ask_before(index)
   return setmetatable({
     node = node, driver = driver, skipped = math.tointeger(driver:note(SKIPPED)) or -1, index = index,
-    message = BEFORE_RESTART, code = node.code, retry_at = loop.now() + (is_unsaved and RETRY_UNSAVED or RETRY),
+    message = BEFORE_RESTART, code = node.code, retry_at = loop.now() + RETRY,
   }, metatable)
 end
 
@@ -62,17 +66,17 @@ function methods:begin(message, frames, undo)
   self.driver:keep_note(FAILED, tostring(index))
   local ok, err = pcall(undo)
   if not ok then
-    self.driver:keep_note(FAILED, index .. UNSAVED)
     self.driver:sync_notes()
     logger.warn("the state before the failed entry was not saved, so the next start applies entries again: %s", err)
     return false
   end
   local line = message:match "^[^\n]*"
-  if index ~= self.index or line ~= self.message or self.code ~= self.node.code then
+  local is_same_release = stores.name_of(self.code.release) == stores.name_of(self.node.code.release)
+  if not (index == self.index and line == self.message and is_same_release) then
     M.log_failure(("%s\napply has failed at entry %d.%s"):format(message, index, frames))
   end
   self.index, self.message, self.code = index, line, self.node.code
-  self.retry_at = loop.now() + RETRY + RETRY_FACTOR * (loop.clock() - began)
+  self.retry_at = math.max(self.retry_at, M.next_attempt(began))
   return true
 end
 
@@ -82,15 +86,26 @@ function methods:is_active()
   return self.index == self.driver.applied + 1 and self.driver:note(FAILED) ~= nil
 end
 
----Whether the running code has failed at the next entry.
+---Whether the running code has failed at the next entry, and so must not get it again.
 ---@return boolean
 function methods:is_own()
-  return self:is_active() and self.code == self.node.code
+  return self.index == self.driver.applied + 1 and self.code == self.node.code
 end
 
 ---@return boolean
 function methods:is_resting()
   return self:is_own() and loop.now() < self.retry_at
+end
+
+---In a task with the member's lock. Starts the running release again, for another attempt.
+---@param member lunode.node.release_member
+---@param is_earlier boolean  than the committed one
+---@return string? err
+function methods:restart(member, is_earlier)
+  local began = loop.clock()
+  local err = member:switch(self.node.code.release, false, is_earlier)
+  self.retry_at = M.next_attempt(began)
+  return err and ("the release cannot be started again: %s; restart this member"):format(err:match "[^\n]*")
 end
 
 ---The machine is about to get the entry again. If it succeeds, a restart must not give the entry to other code.
@@ -124,7 +139,7 @@ function methods:skip(failed, successor)
   end
   logger.warn("deploy: the `apply` of %s has failed at entry %d, so %s applies that entry",
     messages.label(stores.name_of(failed)), self.index, messages.label(successor.name))
-  self.skipped = generation
+  self.skipped, self.retry_at = generation, 0
   driver:keep_note(SKIPPED, tostring(generation))
   self:retry()
   code:set_skipped(generation)

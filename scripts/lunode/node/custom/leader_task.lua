@@ -8,9 +8,11 @@ local scheduler = require "lunode.task.scheduler"
 local M = {}
 
 local AGAIN = 1 -- seconds between two starts of a task that raises an error
+local MAX_SEARCHED = 10000 -- values in `self.state`
 
 ---@class lunode.node.custom.leader_task
 ---@field private driver lunode.raft.driver
+---@field private script_self lunode.node.self
 ---@field private fn function?  of the code that runs
 ---@field private argument any
 ---@field private code lunode.node.resources?
@@ -21,9 +23,30 @@ local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.custom.leader_task" }
 
 ---@param driver lunode.raft.driver
+---@param script_self lunode.node.self
 ---@return lunode.node.custom.leader_task
-function M.new(driver)
-  return setmetatable({ driver = driver, fn = nil, code = nil, set = nil, task = nil, retry_at = 0 }, metatable)
+function M.new(driver, script_self)
+  return setmetatable({
+    driver = driver, script_self = script_self, fn = nil, code = nil, set = nil, task = nil, retry_at = 0,
+  }, metatable)
+end
+
+-- A script that keeps a timer of `wall_clock.at` in `self.state` does so to set no second one, so that timer stays.
+local function spare_kept_timers(set, state)
+  local queue, is_seen, left = { state }, { [state] = true }, MAX_SEARCHED
+  for _, holder in ipairs(queue) do
+    for _, value in next, holder do -- the order matters only beyond the limit
+      left = left - 1
+      if left < 0 then
+        return
+      elseif set.clock_timers[value] then
+        set.clock_timers[value] = "spared"
+        set:forget(value)
+      elseif type(value) == "table" and not is_seen[value] then
+        is_seen[value], queue[#queue + 1] = true, value
+      end
+    end
+  end
 end
 
 ---Ends the task. `tick` starts it again if this member leads.
@@ -32,6 +55,9 @@ function methods:cancel()
   self.set, self.task = nil, nil
   if set and one then
     scheduler.cancel_finally(one, "the leader's task has ended with the leadership or the script")
+    if next(set.clock_timers) and type(self.script_self.state) == "table" then
+      spare_kept_timers(set, self.script_self.state)
+    end
     set:close(0)
   end
 end
@@ -53,7 +79,7 @@ function methods:tick()
   elseif self.fn and not self.task and self.driver:is_established() and loop.now() >= self.retry_at then
     self.set = resources.new(self.code)
     self.set.release_name = assert(self.code).release_name
-    self.set.is_term = true
+    self.set.is_term, self.set.clock_timers = true, setmetatable({}, { __mode = "k" })
     self.task = self.set:spawn(self.fn, self.argument)
   end
 end

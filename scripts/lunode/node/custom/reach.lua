@@ -6,6 +6,7 @@
 
 local bytecode = require "lunode.bytecode"
 local collections = require "lunode.collections"
+local modules = require "lunode.node.code.modules"
 local own_files = require "lunode.own_files"
 local sorted = require "lunode.sorted"
 
@@ -21,10 +22,12 @@ local LOADERS = collections.set_of {
 
 -- Objects that hold nothing of a release.
 local OPAQUE = collections.set_of {
-  "lunode.metrics.metric", "lunode.msgpack.null", "lunode.node.peers", "lunode.node.store", "lunode.raft.driver",
-  "lunode.resp.null", "lunode.store_handle", "lunode.task.channel", "lunode.task.event", "lunode.task.semaphore",
-  "lunode.timer",
+  "lunode.metrics.metric", "lunode.msgpack.null", "lunode.node.peers", "lunode.raft.driver", "lunode.resp.null",
+  "lunode.store_handle", "lunode.task.channel", "lunode.task.event", "lunode.task.semaphore", "lunode.timer",
 }
+
+-- With these, a function can read an error message, which has line numbers.
+local CATCHERS = { " pcall", " xpcall", " coroutine.resume", " debug.traceback" }
 
 ---Returns the fields of a table, or the upvalues of a function by their numbers.
 ---@alias lunode.node.custom.contents fun(holder: table|function): table
@@ -32,6 +35,8 @@ local OPAQUE = collections.set_of {
 ---@class lunode.node.custom.walk
 ---@field contents lunode.node.custom.contents
 ---@field names table<function, string>  of the libraries' functions
+---@field require function?  the script's own
+---@field sees_lines boolean
 ---@field state table?
 ---@field parts string[]
 ---@field numbers table<any, integer>  of the tables and functions, so that it shows which of them are the same
@@ -39,9 +44,21 @@ local OPAQUE = collections.set_of {
 
 -- ---------------------------------------------------------------- what a function uses
 
+-- The string constant with which the value in a register is called next, as in `require "name"`.
+local function only_argument(prototype, number, register)
+  local opcode, a, _, _, constant = bytecode.instruction(prototype, number + 1)
+  if opcode ~= bytecode.LOADK or a ~= register + 1 then
+    return nil
+  end
+  local following, callee = bytecode.instruction(prototype, number + 2)
+  local is_call = following == bytecode.CALL or following == bytecode.TAILCALL
+  return is_call and callee == register and prototype.strings[constant] or nil
+end
+
 local function extend_path(prototype, number, register, path)
   local opcode, a, b, c = bytecode.instruction(prototype, number + 1)
   if opcode ~= bytecode.GETFIELD or a ~= register or b ~= register then
+    path.argument = only_argument(prototype, number, register)
     return path
   end
   path[#path + 1] = prototype.strings[c]
@@ -116,7 +133,10 @@ end
 local visit
 
 local function visit_path(walk, value, path, at)
-  if not path[at] or type(value) ~= "table" or opaque_name(walk, value) then
+  local module = not path[at] and rawequal(value, walk.require) and path.argument
+  if module and modules.is_lunode(module) and not LOADERS[module] then
+    return add(walk, "require") -- the name is in the bytecode
+  elseif not path[at] or type(value) ~= "table" or opaque_name(walk, value) then
     return visit(walk, value)
   elseif metafield(value, "__name") == "lunode.settings" then
     value = metafield(value, "__inspect")()
@@ -137,7 +157,11 @@ end
 
 local function visit_function(walk, fn)
   if not is_script(fn) then
-    return add(walk, assert(walk.names[fn], "it reaches a function whose effect is unknown"))
+    local names = assert(walk.names[fn], "it reaches a function whose effect is unknown")
+    for _, catcher in ipairs(CATCHERS) do
+      walk.sees_lines = walk.sees_lines or names:find(catcher, 1, true) ~= nil
+    end
+    return add(walk, names)
   end
   local prototype = bytecode.read(fn)
   local paths, upvalues = paths_of(prototype), walk.contents(fn)
@@ -146,10 +170,7 @@ local function visit_function(walk, fn)
     visit_path(walk, upvalues[path[1]], path, 2)
   end
   for _, name in ipairs(paths.strings) do -- `text:trim()` needs no upvalue
-    local method = rawget(string, name)
-    if type(method) == "function" and is_script(method) then
-      visit(walk, method)
-    end
+    visit(walk, rawget(string, name))
   end
 end
 
@@ -220,14 +241,16 @@ local function name_functions(loader)
 end
 
 ---@param roots any[]
----@param loader lunode.node.loader  of the script, for the modules of lunode that it has required
+---@param script lunode.node.custom.code  for its `require`, and the modules of lunode that it has required
 ---@param state table?  is data, so its contents do not count
 ---@param contents lunode.node.custom.contents
 ---@return string description
-function M.describe(roots, loader, state, contents)
+---@return boolean sees_lines  the functions can read error messages, whose line numbers the description lacks
+function M.describe(roots, script, state, contents)
   ---@type lunode.node.custom.walk
   local walk = {
-    contents = contents, names = name_functions(loader), state = state, parts = {}, numbers = {}, is_visited = {},
+    contents = contents, names = name_functions(script.loader), require = script.own_require,
+    state = state, parts = {}, numbers = {}, is_visited = {}, sees_lines = false,
   }
   for _, root in ipairs(roots) do
     visit(walk, root)
@@ -239,7 +262,14 @@ function M.describe(roots, loader, state, contents)
       visit(walk, operators[name])
     end
   end
-  return table.concat(walk.parts)
+  return table.concat(walk.parts), walk.sees_lines
+end
+
+---The upvalues of a function that it uses, each with the constant keys that follow.
+---@param fn function
+---@return any[][] paths  none for a function of lunode or in C
+function M.paths(fn)
+  return is_script(fn) and paths_of(bytecode.read(fn)) or {}
 end
 
 return M
