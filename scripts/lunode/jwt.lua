@@ -315,7 +315,7 @@ end
 
 ---@param parts lunode.jwt.parts
 ---@param options lunode.jwt.verify_options
----@return string? fault, string? claim  its name
+---@return string? fault
 local function fault_of_claims(parts, options)
   parts.claims = parts.claims or object_of(parts.payload)
   local claims, now, leeway = parts.claims, options.now or loop.time(), options.leeway or 0
@@ -324,24 +324,22 @@ local function fault_of_claims(parts, options)
   elseif not has_numeric_times(claims) then
     return "the token's exp or nbf is not a number"
   elseif claims.exp and now - leeway >= claims.exp then
-    return "the token has expired (exp)", "exp"
+    return "the token has expired (exp)"
   elseif claims.nbf and now + leeway < claims.nbf then
-    return "the token is not valid yet (nbf)", "nbf"
+    return "the token is not valid yet (nbf)"
   elseif options.issuer and claims.iss ~= options.issuer then
-    return "the token is not from the expected issuer (iss)", "iss"
+    return "the token is not from the expected issuer (iss)"
   elseif options.audience and not has_audience(claims.aud, options.audience) then
-    return "the token is not for the expected audience (aud)", "aud"
+    return "the token is not for the expected audience (aud)"
   elseif not options.audience and claims.aud ~= nil then
-    return "the token names an audience (aud), but the option audience is not set", "aud"
+    return "the token names an audience (aud), but the option audience is not set"
   end
 end
 
--- Why no key could make a token valid. A program may take "expired" as proof of a valid signature, and renew the token,
--- so a claim gets other words here.
+-- Why no key could verify a token's signature.
 ---@param parts lunode.jwt.parts
----@param options lunode.jwt.verify_options
 ---@return string? fault
-local function fault_without_key(parts, options)
+local function fault_of_algorithm(parts)
   local algorithm = parts.header.alg
   if not MIN_SIGNATURE_BYTES[algorithm] then
     local name = type(algorithm) == "string" and algorithm:match "^[EHPR]S%d%d%d$" or "(alg)" -- no free text
@@ -349,25 +347,23 @@ local function fault_without_key(parts, options)
   elseif #parts.signature < MIN_SIGNATURE_BYTES[algorithm] then
     return "the token's signature is invalid"
   end
-  local fault, claim = fault_of_claims(parts, options)
-  return claim and ("the token's key is unknown, and was not fetched because its claim %s rules it out"):format(claim)
-    or fault
 end
 
--- A hopeless token causes no fetch. If the set has its key, it is still refused for the same cause as in a table. An
--- unusable key is not the script's mistake here, and any client can name one, so it gives EAUTH.
+-- Only a token that a new key could make valid is a reason to fetch. A program may take "expired" as proof of a valid
+-- signature, and renew the token. So the signature still comes first, with keys that are as fresh as for any token.
 ---@param set table  a lunode.jwt.key_set
 ---@param parts lunode.jwt.parts
 ---@param options lunode.jwt.verify_options
----@return string? fault, lunode.code? code
+---@return string? fault, lunode.code? code  never "EINVAL": any client can name a key that is unusable
 local function fault_of_fetched(set, parts, options)
   local key_sets, kid = require "lunode.jwt.key_set", parts.header.kid
-  local hopeless = fault_without_key(parts, options)
-  if hopeless then
-    local fault = fault_of_keys(key_sets.known_keys(set), parts, kid) or fault_of_claims(parts, options)
-    return fault ~= NO_KEY and fault or hopeless, "EAUTH"
+  local unverifiable = fault_of_algorithm(parts)
+  if unverifiable then
+    local fault = fault_of_keys(key_sets.known_keys(set), parts, kid)
+    return fault ~= NO_KEY and fault or unverifiable, "EAUTH"
   end
-  local list, err, code = key_sets.keys_for(set, kid)
+  local is_hopeless = fault_of_claims(parts, options) ~= nil
+  local list, err, code = key_sets.keys_for(set, kid, is_hopeless)
   if not list then
     return err, code
   end

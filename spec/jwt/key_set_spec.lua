@@ -121,28 +121,41 @@ describe("a key set from a URL", function()
     return ("%s.%s.%s"):format(crypto.base64url(parts[1]), crypto.base64url(parts[2]), crypto.base64url(parts[3]))
   end
 
-  test("refuses a token that no key could make valid without a fetch", function()
+  test("refuses a token whose signature no key could verify without a fetch", function()
     for token, cause in pairs {
-      [jwt.sign({ exp = 1 }, jwk("a", true))] = "claim exp rules",
-      [jwt.sign({ nbf = 1 << 40 }, jwk("a", true))] = "claim nbf rules",
-      [jwt.sign({ aud = "x" }, jwk("a", true))] = "claim aud rules",
       [forge({ alg = "HS512" }, { a = 1 }, 64)] = "algorithm HS512 is not",
       [forge({ alg = "<b>" }, { a = 1 }, 64)] = "algorithm (alg) is not",
       [forge({ typ = "JWT" }, { a = 1 }, 64)] = "algorithm (alg) is not",
-      [forge({ alg = "RS256" }, { a = 1 }, 255)] = "signature", [forge({ alg = "ES256" }, { 1 }, 64)] = "claims",
+      [forge({ alg = "RS256" }, { a = 1 }, 255)] = "signature",
     } do
       local _, err, code = jwt.verify(token, set)
       assert.matches(cause, err, 1, true)
       assert.equal("EAUTH", code)
     end
-    assert.is_true(set:wait())
-    task.sleep(600)
-    assert.matches("expired", (select(2, jwt.verify(jwt.sign({ exp = 1 }, jwk("a", true)), set))))
-    for _, kid in ipairs { "a", "other" } do -- only a valid signature earns that word
-      assert.not_matches("expired", (select(2, jwt.verify(jwt.sign({ exp = 1 }, jwk("b", true), { kid = kid }), set))))
-    end
     task.sleep(5)
+    assert.equal(0, provider.fetches)
+  end)
+
+  test("fetches for a token with a wrong claim only if that is due, and checks its signature first", function()
+    local function refusal(claims, signer, kid)
+      local began = loop.now()
+      local _, err, code = jwt.verify(jwt.sign(claims, jwk(signer, true), { kid = kid }), set)
+      return ("%s %.0f %s"):format(code, loop.now() - began, err)
+    end
+    assert.matches("^EAUTH 1 .*expired", refusal({ exp = 1 }, "a"))
+    assert.matches("^EAUTH 0 .*signature", refusal({ exp = 1 }, "b", "a"))
+    for _, claims in ipairs { { exp = 1 }, { nbf = 1 << 40 }, { aud = "x" } } do
+      assert.matches("^EAUTH 0 .*no key", refusal(claims, "b"))
+    end
+    task.sleep(600)
     assert.equal(1, provider.fetches)
+    provider.body = { keys = { jwk "b" } }
+    assert.matches("^EAUTH 1 .*no key", refusal({ exp = 1 }, "a"))
+    assert.matches("^EAUTH 0 .*expired", refusal({ exp = 1 }, "b"))
+    provider.status = 503
+    task.sleep(600)
+    assert.matches("^EAUTH 1 .*no key", refusal({ exp = 1 }, "a"))
+    assert.matches("^EAUTH 0 .*no key", refusal({ exp = 1 }, "a"))
   end)
 
   test("gives the reasons that the same keys in a table give, but always as EAUTH", function()

@@ -193,11 +193,12 @@ end
 ---The keys for a token, after any fetch that it needs. REQUIRES: the caller is a task.
 ---@param self table  a lunode.jwt.key_set
 ---@param kid any  from the token's header
+---@param is_hopeless boolean  no key can make the token valid, so it gets only a refresh that is due anyway
 ---@return any[]? keys
 ---@return string? err, lunode.code? code
-function M.keys_for(self, kid)
+function M.keys_for(self, kid, is_hopeless)
   local provider = self.provider
-  if has_key(provider, kid) then
+  if is_hopeless or has_key(provider, kid) then
     refresh(self)
     return provider.keys
   end
