@@ -135,11 +135,13 @@ local function as_utf8(value)
   elseif type(value) ~= "table" then
     return value
   end
-  local copy, metatable = {}, getmetatable(value) -- it may mark a JSON object
+  local copy, has_changed = {}, false
   for key, field in next, value do -- into another table: the order does not show
-    copy[as_utf8(key)] = as_utf8(field)
+    local name, text = as_utf8(key), as_utf8(field)
+    copy[name] = text
+    has_changed = has_changed or not (rawequal(name, key) and rawequal(text, field))
   end
-  return setmetatable(copy, type(metatable) == "table" and metatable or nil)
+  return has_changed and copy or value
 end
 
 ---Returns the page's routes, and its sampler, which must be closed with them.

@@ -25,6 +25,7 @@ it("a Redis URL has a default port, may ask for TLS, and is not quoted in an err
     misuse("a URL must be", function() client.connect(url) end)
     assert.not_matches("sesame", (select(2, pcall(client.connect, url))))
   end
+  client.connect("unix:///no/such/redis.sock"):close() -- no URL, but "unix:" and a path
   misuse("must be a table", function() client.connect("redis://db", 5) end)
 end)
 

@@ -12,7 +12,7 @@ local DEFAULT_PORT = 6379
 ---@param text any
 ---@return boolean
 function M.is_url(text)
-  return type(text) == "string" and text:find "^%a+://" ~= nil
+  return type(text) == "string" and text:find "^%a+://" ~= nil and not text:find "^unix:" -- there, a path follows
 end
 
 -- Without a colon, the credentials are a password.
