@@ -65,7 +65,7 @@ end
 local function append(epoch, line)
   local command, key, value = parse(line)
   last = last + 1
-  db:put("last", last)
+  db:put("last", tostring(last))
   db:put("log/" .. last, line)
   db:put("epoch/" .. last, epoch)
   if command == "SET" then

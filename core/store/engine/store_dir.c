@@ -267,7 +267,8 @@ int ln_store_dir_check_for_node(const char *path, struct ln_detail *detail) {
         return LN_OK;
     return ln_detail_set(detail, LN_EFOREIGN,
                          "directory %s belongs to a plain script, which created it with "
-                         "store.open; give another directory",
+                         "store.open; give another directory, or delete its file KIND if the "
+                         "script has prepared it for this node",
                          path);
 }
 
