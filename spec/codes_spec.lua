@@ -6,7 +6,7 @@ local tmp = require "lunode.test.tmp"
 
 -- Redis's commands, options and replies that look like codes.
 local WORDS = "ECHO ENCODING ENTRIESADDED ENTRIESREAD EQUAL ERR ERROR ERRORS EVAL EVALSHA EVERY EXAT EXEC "
-  .. "EXISTS EXPORT"
+  .. "EXISTS EXPORT EXTENDED"
 
 -- They explain the errors of Lua itself or of a test, which are strings without a code.
 local READ_LUA_ERRORS = {

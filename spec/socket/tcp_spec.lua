@@ -109,6 +109,9 @@ describe_both("a lunode.socket TCP object", function(world)
     local done = task.event()
     local server <close> = assert(task.listen("127.0.0.1", 0, {}, function() done:wait() end))
     local weak = setmetatable({}, { __mode = "v" })
+    local tcp = require "lunode.socket.tcp"
+    tcp.collects = true
+    local _ <close> = setmetatable({}, { __close = function() tcp.collects = false end })
     task.spawn(function()
       local client = socket.tcp()
       weak[1] = client
@@ -246,7 +249,7 @@ describe("a real process", function()
   end
 
   it("closes dropped connections before they pile up, and warns once", function()
-    local most, err = run [[task.spawn(function()
+    local most, err = run [[socket.install { collect = true } task.spawn(function()
       for _ = 1, 300 do
         local client = socket.tcp()
         assert(client:connect("127.0.0.1", arg[1]))
@@ -258,9 +261,9 @@ describe("a real process", function()
     assert.matches("^[^\n]*the garbage collector has closed a connection[^\n]*\n$", err)
   end)
 
-  it("keeps the connection of an object that its top level has created", function()
+  it("keeps a dropped connection without that option, because it may hold a lock", function()
     assert.same({ 2, "" }, { run [[
-      task.run(socket.tcp().connect, socket.tcp(), "127.0.0.1", arg[1])
+      task.run(function() assert(socket.tcp():connect("127.0.0.1", arg[1])) end)
       task.spawn(function()
         collectgarbage()
         task.sleep(0.01)
