@@ -22,6 +22,7 @@ local tcp_server = require "lunode.tcp_server"
 
 local MAX_LINE = 4096 -- bytes
 local FIRST_RETRY, LAST_RETRY = 0.05, 1 -- seconds
+local MAX_WAIT = 10 -- seconds without an ACK; otherwise clients that have left would use up the descriptors
 local KEEPALIVE = { idle = 1, interval = 1, count = 3 } -- a host that loses power closes no connection
 
 local dir, address, primary = ...
@@ -118,7 +119,7 @@ function handlers.ACK(conn, word)
   if number > confirmed then
     local reached = progress
     confirmed, progress = number, task.event()
-    reached:resolve()
+    reached:resolve(true)
   end
 end
 
@@ -148,7 +149,9 @@ local function answer(conn, lines)
     end
   end
   for other, backup in pairs(backups) do send_log(other, backup) end
-  while confirmed < needed do progress:wait() end
+  while confirmed < needed do
+    if not progress:wait(MAX_WAIT) then return conn:close() end -- the outcome is unknown
+  end
   return replies
 end
 

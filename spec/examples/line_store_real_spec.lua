@@ -98,15 +98,9 @@ describe("line_store.lua", function()
     local backup = start({}, primary)
     assert.equal("OK", ask(primary, "SET fruit old"))
     kill(backup)
-    local reader <close> = assert(task.connect("127.0.0.1", primary.port))
-    reader:write "GET fruit\n"
-    local read = task.spawn(reader.read_line, reader)
-    for _ = 1, 3 do -- each takes longer than the read would
-      assert.equal("primary 1", ask(primary, "INFO"))
-    end
-    assert.not_equal("done", read:status())
+    assert.is_nil(ask(primary, "GET fruit"))
     start(backup, primary)
-    assert.equal("VALUE old", read:join())
+    assert.equal("VALUE old", test.till(function() return ask(primary, "GET fruit") end))
   end)
 
   it("refuses a backup whose log has the same length, but other writes", function()

@@ -158,7 +158,8 @@ local function ask_console(node, timeout, method, ...)
   if err and err.code == "ENOMETHOD" and node.forward then
     return nil, node.address .. " is not a cluster member, or runs lunode 0.9.0 or earlier; give --node HOST:PORT"
   elseif err and err.code == "ENOMETHOD" then
-    return nil, node.address .. " is not a custom node of this release; give --node HOST:PORT"
+    return nil, node.address .. " is not a custom node of this release; a plain script has no cluster, and for other "
+      .. "nodes, give --node HOST:PORT"
   end
   return reply, err and err.message:gsub("^" .. err.code .. " ", ""), err and err.code
 end
