@@ -27,6 +27,7 @@ describe("a command of kv that raises an error", function()
   it("gets a warning, which fails a strict test", function()
     kit.has("raised an error on n1: ", kit.passes(spec "return #nil", "1 passed"))
     kit.fails(spec "return #nil", "attempt to get length", "0 passed, 1 failed", { "--strict" })
+    kit.fails(spec 'error "planted"', "planted", "0 passed, 1 failed", { "--strict" })
   end)
 
   it("gets none for an error reply, or if the spec expects errors", function()

@@ -94,6 +94,12 @@ describe("the leak run", function()
     end }]], "closed connections in held[key] of the function at member.lua:3" } }
   end)
 
+  it("covers a server of the spec if there is no script, and ends the test's invariants", function()
+    local start = ('world:node("n1", function() %s end) world:always("early", function() return world.now < 1 end)')
+    local text = SPEC:gsub('world:node%("peer", "peer.lua"%)', ""):format("a", REQUIRED, start:format(TIMER))
+    kit.fails(text, "n1 leaks timers", "0 passed, 1 failed")
+  end)
+
   it("finds bad reconnects", function()
     finds {
       flood = { follower "follow()", "n1 floods peer with reconnects" },
