@@ -20,7 +20,8 @@ describe("standard error", function()
       local dropped = tonumber(out:match "^(%d+)\nexit 1\n")
       assert.is_true(dropped > COUNT // 2)
       assert.equal(COUNT, select(2, out:gsub("%d x+", "")) + out:match(notice))
-      assert.matches(COUNT .. " x+[^\n]*\nlunode: flood.lua:3: fatal", out)
+      local start = format == "json" and '{"level":"error","message":"' or "lunode: "
+      assert.matches(COUNT .. " x+[^\n]*\n" .. start .. "flood.lua:3: fatal", out)
     end)
   end
 
