@@ -88,14 +88,17 @@ describe("a property that needs the simulator", function()
 
   it("skips a test that fails because it relies on what the property records", function()
     kit.fails(SPEC:format("sim_it", [[local seen
-      world:always("records", function() seen = cluster:get "n1" or seen end)
+      world:always("records " .. tostring(world.is_real), function() seen = cluster:get "n1" or seen end)
       world:run(0.1)
       assert(seen, "no member")]]), "the spec relies on", "0 passed, 0 failed, 1 skipped", { "--real" })
   end)
 
   it("excuses no other failure", function()
-    kit.fails(SPEC:format("sim_it", 'assert(not world.is_real, "only here")'), "only here", "0 passed, 1 failed",
-      { "--real" })
+    kit.fails(SPEC:format("sim_it", [[local seen
+      world:always("records", function() seen = cluster:get "n1" or seen end)
+      world:run(0.1)
+      assert(not world.is_real, "only here")
+      assert(seen)]]), "only here", "0 passed, 1 failed", { "--real" })
     kit.fails(SPEC:format("sim_it", 'world:always("next", function() return false end) world:run(1)'), "is violated",
       "0 passed, 1 failed", { "--real" })
     kit.fails(SPEC:format("sim_it", [[local h = require("lunode.sim.history").new { world = world }

@@ -11,7 +11,7 @@ local M = {}
 ---@field activity lunode.sim.on_activity|false  for the faults that wait for a node to do something
 ---@field marks lunode.sim.marks?  in a search and in a future
 ---@field has_fired table<string, boolean>  by the requested kind of fault
----@field omitted table<string, any>  the properties that the run leaves out, such as `always "name"`
+---@field omitted table<string, true>  the properties that the run leaves out, by the place of their function
 ---@field private last_id integer  in the schedule
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.plans" }
@@ -46,9 +46,9 @@ function methods:follow_activity(listener)
   self.activity = listener
 end
 
----@param properties table<string, any>
-function methods:omit(properties)
-  self.omitted = properties
+---@param place string  of a property's function
+function methods:omit(place)
+  self.omitted[place] = true
 end
 
 function methods:record_marks()

@@ -1,6 +1,7 @@
 -- The methods with which a spec states what must hold in a world, and reacts to its events. They use no randomness and
 -- schedule nothing by themselves, so adding a property does not change a seed's run.
 
+local blame = require "lunode.blame"
 local breaches = require "lunode.sim.checks.breach"
 local decoded = require "lunode.sim.report.decoded"
 local events = require "lunode.sim.events"
@@ -48,13 +49,14 @@ local function reason(why)
   return why == nil and "" or ": " .. M.show(why)
 end
 
--- Runs `fn` after each event and after time without events, or at the end of the test if no event follows.
-local function add_check(world, what, name, fn)
-  local steps = world.steps
-  if world.plans.omitted[("%s %q"):format(what, name)] then
+-- Runs `fn` after each event and after time without events, or at the end of the test if no event follows. `given`
+-- is the spec's function that it calls.
+local function add_check(world, what, name, given, fn)
+  local steps, place = world.steps, blame.definition(given)
+  if world.plans.omitted[place] then
     return
   elseif world.is_real then
-    fn = (world --[[@as lunode.test.real.world]]):guard_property(what, name, fn)
+    fn = (world --[[@as lunode.test.real.world]]):guard_property(what, name, place, fn)
   end
   world:on("step", fn)
   world:on("idle", fn)
@@ -72,7 +74,7 @@ function methods:always(name, fn)
   check("always", name, fn)
   local watch, invariant = breaches.watch(self), invariants.new(self, name, fn)
   self:emit("expectation", "always")
-  add_check(self, "always", name, function()
+  add_check(self, "always", name, fn, function()
     local holds, why = invariant:call()
     if not holds then
       local head = ("always %q is violated"):format(name)
@@ -138,7 +140,9 @@ function methods:sometimes(name, condition)
   local goals = self.checks.goals ---@type lunode.sim.checks.goals
   goals:note(name, not is_function and condition)
   if is_function then
-    add_check(self, "sometimes", name, function() return goals.reached[name] or goals:note(name, condition()) end)
+    add_check(self, "sometimes", name, condition, function()
+      return goals.reached[name] or goals:note(name, condition())
+    end)
   end
 end
 

@@ -82,7 +82,7 @@ local LEAK = warnings.declare {
   manual = "A finding of the [leak run](stream-runs.md#the-leak-run).",
 }
 local NO_LEAK_RUN = warnings.declare {
-  scope = "one seed", severity = "advisory", names_run = true,
+  scope = "one seed", severity = "strict", names_run = true,
   text = "leaks were not checked, because the leak run has failed for another reason: %s; see %s",
   manual = "Only with `leaks = true`.",
 }
@@ -549,6 +549,7 @@ local function run_leaks(self, name, seed)
     event.warnings[1] = warnings.make(NO_LEAK_RUN, "leaks", result.text:match "^[^\n]*", command)
   end
   conclude(self, name, event.failed and result or {}, event)
+  strictness.check(self, event.warnings, function() return false end)
 end
 
 local function search_seed(self, name, seed)
@@ -583,15 +584,22 @@ local function allows_other_runs(self)
   return not is_replay and (os.getenv "LUNODE_REWRITE" or "") == ""
 end
 
--- A test that lists its seeds runs exactly these.
+-- A test that lists its seeds runs exactly these. --seeds adds no kind of run that the test lacks by default.
 local function count_plain_runs(self, seeds)
   if not allows_other_runs(self) or type(self.options.seeds) == "table" then
     return 0
+  elseif options_of_run.seeds then
+    seeds = math.min(seeds, self.options.seeds or DEFAULT_SEEDS)
   end
   if seeds >= SECOND_PLAIN_FROM then
     return 2
   end
   return seeds >= PLAIN_FROM and 1 or 0
+end
+
+-- A second process repeats the file's `teardown`, so the leak run alone must not cause one.
+local function is_leak_run_in_first_process(self)
+  return self.options.leaks or self.options.streams
 end
 
 local function run_all(self, name)
@@ -613,11 +621,10 @@ local function run_all(self, name)
   if self.options.streams and allows_other_runs(self) then -- in this process, so that the busted command has them too
     run_streams(self, name, seed_at(0))
   end
-  if self.options.leaks and allows_other_runs(self) then
+  if is_leak_run_in_first_process(self) and allows_other_runs(self) then
     run_leaks(self, name, seed_at(0))
   end
-  local has_more = self.features.explore
-    or self.features.sockets and not (self.options.streams and self.options.leaks ~= nil)
+  local has_more = self.features.explore or self.features.sockets and not self.options.streams
   if has_more and count_plain_runs(self, count) > 0 then
     channel.emit { kind = "plain", name = name, features = self.features }
   end
@@ -637,7 +644,7 @@ local function run_plain_runs(self, name)
   if not self.options.streams then
     run_streams(self, name, seed_at(0))
   end
-  if not self.options.leaks then
+  if not is_leak_run_in_first_process(self) then
     run_leaks(self, name, seed_at(0))
   end
 end

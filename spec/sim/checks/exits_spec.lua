@@ -25,9 +25,12 @@ describe("a command of kv that raises an error", function()
   end
 
   it("gets a warning, which fails a strict test", function()
-    kit.has("raised an error on n1: ", kit.passes(spec "return #nil", "1 passed"))
+    kit.has("has crashed (node n1): ", kit.passes(spec "return #nil", "1 passed"))
     kit.fails(spec "return #nil", "attempt to get length", "0 passed, 1 failed", { "--strict" })
-    kit.fails(spec 'error "planted"', "planted", "0 passed, 1 failed", { "--strict" })
+  end)
+
+  it("gets one that fails no test if the error is its own", function()
+    kit.has("planted", kit.passes(spec 'error "planted"', "1 passed", { "--pedantic" }))
   end)
 
   it("gets none for an error reply, or if the spec expects errors", function()

@@ -131,7 +131,14 @@ describe("the leak run", function()
   end)
 
   it("says so if the test does not pass without its faults", function()
-    kit.has("leaks were not checked", kit.passes(
-      'sim_it("a", { leaks = true }, function(world) assert(not world.options.keep) end)', "1 passed"))
+    local text = 'sim_it("a", { leaks = true }, function(world) assert(not world.options.keep) end)'
+    kit.has("leaks were not checked", kit.passes(text, "1 passed"))
+    kit.fails(text, "leaks were not checked", "0 passed", { "--strict" })
+  end)
+
+  it("starts no second process, which would repeat the file's teardown", function()
+    local teardown = 'teardown(function() assert(io.open("ends", "a")):write("x"):close() end)'
+    kit.has("n1 leaks timers", kit.passes(teardown .. spec({ a = TIMER }, "seeds = 3, streams = true"), "1 passed"))
+    assert.equal("x", tmp.read(kit.dir .. "/ends"))
   end)
 end)

@@ -189,6 +189,12 @@ describe("stream runs find", function()
     local resumes = '%0 require("lunode.loop").timer(1, function() conn:resume() end)'
     is_silent(spec(script:gsub("conn:pause%(%)", resumes), parts), 4)
     is_silent(spec(script:gsub("conn:pause%(%)", 'error "full"'), parts), 4)
+    parts.faults = [[world:node("waiter", function()
+      require("lunode.tcp_client").connect("n1", 7000, {}):write "wait\nmore\n"
+    end)]]
+    is_silent(spec(listen [[decoder = "line", on_message = function(conn, line)
+      if line == "wait" then conn:pause() elseif not conn:write(line .. "\n") then conn:close() end
+    end]], parts), 4)
   end)
 
   it("a timeout within a message that the script does not expect", function()

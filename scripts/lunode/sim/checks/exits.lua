@@ -9,9 +9,13 @@ local M = {}
 local SHUTDOWN = warnings.declare {
   scope = "one seed", severity = "strict", text = "%s raised an error during a shutdown or reload: %s",
 }
-local COMMAND = warnings.declare {
-  scope = "one seed", severity = "strict", text = "the command %s raised an error on %s: %s",
-  manual = "Of kv. Not with `errors = \"record\"`.",
+local COMMAND_CRASHED = warnings.declare {
+  scope = "one seed", severity = "strict", text = "the command %s has crashed (node %s): %s",
+  manual = "Lua itself has raised the error in a command of kv. Not with `errors = \"record\"`.",
+}
+local COMMAND_RAISED = warnings.declare {
+  scope = "one seed", severity = "advisory", text = "the command %s raised an error (node %s): %s",
+  manual = "A spec may provoke that.",
 }
 local APPLY_RAISED = warnings.declare {
   scope = "one seed", severity = "advisory", text = "node %s exited because apply raised an error: %s",
@@ -30,10 +34,9 @@ end
 
 local function note_command_error(node, command, text)
   local world = node.world
-  local is_expected = (node.options.errors or world.errors) == "record"
-  local may_be_of_disk = node.disk and node.disk.failed and not errors.is_mistake(text)
-  if not (is_expected or may_be_of_disk) then
-    world.warnings:add(COMMAND, "command " .. command, command, node.name, text:match "^[^\n]*")
+  if (node.options.errors or world.errors) ~= "record" then
+    local declaration = errors.is_mistake(text) and COMMAND_CRASHED or COMMAND_RAISED
+    world.warnings:add(declaration, declaration.severity .. command, command, node.name, text:match "^[^\n]*")
   end
 end
 

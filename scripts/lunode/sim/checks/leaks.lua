@@ -18,7 +18,7 @@ local OUTAGE, MAX_DIALS = 10, 1000 -- seconds, and the attempts that a node may 
 local PATIENCE = 1000 -- seconds for a reconnect; longer than the system's keepalive probes
 local MAX_EVENTS, MAX_BUSY_EVENTS = 30000, 300000 -- of a wait, and of a round or an outage
 local HANDSHAKE = 0.001 -- seconds
-local CROWD = 2400 -- connections, which fill a bounded holder
+local CROWD, BUDGET = 2000, 1 -- connections that fill a bounded holder, and CPU seconds for them
 local ENDINGS = { "close", "reset", "cut" }
 
 -- In the order of a report: the first ones often hold the others. Requests may add table entries on purpose.
@@ -30,6 +30,7 @@ local IS_ACTIVE = collections.set_of { "accepted connections", "timers", "tasks"
 ---@field outgoing table<lunode.sim.socket, true>
 ---@field scripts lunode.sim.node[]  the nodes that are judged
 ---@field sessions lunode.sim.session[]
+---@field budget number  for the crowd; the verdict of a test with `leaks = true` must not depend on the machine
 
 -- ---------------------------------------------------------------- time
 
@@ -100,21 +101,26 @@ local function describe(suspect, counts, what)
     holding(counts[1], suspect).total, holding(counts[2], suspect).total, holding(counts[3], suspect).total, what)
 end
 
+-- Plays ever larger rounds, and returns the suspects that keep growing with them.
 local function without_bounded(self, suspects, counts, round)
-  local others = {}
   for _, suspect in ipairs(suspects) do
     if IS_ACTIVE[suspect.kind] then
       return suspects
     end
   end
-  round.play(round.crowd)
-  local crowded = census(self, PAUSE)
-  for _, suspect in ipairs(suspects) do
-    if growth(counts[3], crowded, suspect) >= growth(counts[2], counts[3], suspect) * round.crowd / 2 then
-      table.insert(others, suspect)
+  local before, copies, deadline = counts[3], 1, os.clock() + self.budget
+  while suspects[1] and copies < round.crowd / 2 and os.clock() < deadline do
+    copies = copies * 2
+    round.play(copies)
+    local after, others = census(self, PAUSE), {}
+    for _, suspect in ipairs(suspects) do
+      if growth(before, after, suspect) >= growth(counts[2], counts[3], suspect) * copies / 2 then
+        table.insert(others, suspect)
+      end
     end
+    before, suspects = after, others
   end
-  return others
+  return suspects
 end
 
 ---@class lunode.sim.checks.leaks.round
@@ -331,12 +337,14 @@ local function find(self, records)
 end
 
 ---@param world lunode.sim.world
+---@param test { options: lunode.test.sim_options }
 ---@return lunode.sim.checks.leaks?  only in a leak run
-function M.attach_to_test(world)
+function M.attach_to_test(world, test)
   if world.is_real or not (world.net.endpoints and collections.index_of(world.options.keep or {}, M.ID)) then
     return nil
   end
-  local self = { world = world, outgoing = {}, scripts = {}, sessions = {} }
+  local budget = test.options.leaks and math.huge or BUDGET
+  local self = { world = world, outgoing = {}, scripts = {}, sessions = {}, budget = budget }
   local records = world.log:subscribe()
   world:on("dial", function(_, _, socket) self.outgoing[socket] = true end)
   world:on("finish", function(place)

@@ -185,7 +185,8 @@ local function has_paused_input(node)
   for _, handle in ipairs(node.state == "up" and node.loop:handles() or {}) do
     if getmetatable(handle).__name == "lunode.conn" then
       local bytes, is_reading = handle:unread()
-      if not is_reading and bytes + handle:stats().kept > 0 then
+      local stats = handle:stats()
+      if not is_reading and bytes + stats.kept > 0 and stats.bytes_written > 0 then -- so a write has returned false
         return true
       end
     end

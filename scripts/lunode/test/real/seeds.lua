@@ -15,6 +15,8 @@ local warnings = require "lunode.sim.warnings"
 
 local M = {}
 
+local PLACE = "^[^\n]-:%d+: "
+
 local SKIPPED = warnings.declare {
   scope = "one seed", severity = "advisory", text = "%s was skipped on real processes: %s",
   manual = "A property needs the simulator.",
@@ -36,11 +38,17 @@ local function is_failure_of_servers(world)
   return decide.counts.violated > 0
 end
 
--- The spec may rely on what a skipped property would have recorded. Then it passes the simulator only with it.
-local function needs_skipped(self, seed, skipped)
+-- The spec may rely on what a skipped property would have recorded. Then it passes the simulator with it, and fails
+-- without it at the same line.
+local function needs_skipped(self, failure)
   local simulated = { options = self.options, fn = self.fn, is_used = true }
-  local without = seeds.attempt(simulated, seed, nil, nil, function(world) world.plans:omit(skipped) end)
-  return without.failed and not seeds.attempt(simulated, seed).failed
+  local without = seeds.attempt(simulated, failure.seed, nil, nil, function(world)
+    for _, skipped in pairs(failure.world.skipped) do -- in any order
+      world.plans:omit(skipped.place)
+    end
+  end)
+  local is_alike = without.failed and assert(without.text):match(PLACE) == failure.text:match(PLACE)
+  return is_alike and not seeds.attempt(simulated, failure.seed).failed
 end
 
 local function run_seed(self, name, seed)
@@ -72,7 +80,7 @@ local function run_seed(self, name, seed)
     report, brief = require("lunode.test.real.report").failure(result, name)
   end
   local subject = sorted.keys(world.skipped or {})[1]
-  if result.failed and subject and not is_failure_of_servers(world) and needs_skipped(self, seed, world.skipped) then
+  if result.failed and subject and not is_failure_of_servers(world) and needs_skipped(self, result) then
     harness.skip(("%s; the spec relies on %s, and has failed without it: %s"):format(world.skipped[subject].refusal,
       subject, assert(result.text):match "^[^\n]*"))
   end

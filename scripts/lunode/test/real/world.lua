@@ -63,7 +63,7 @@ local LATE_BUT_MET = warnings.declare {
 ---@class lunode.test.real.world: lunode.sim.world
 ---@field nodes lunode.test.real.node[]
 ---@field refusal string?  the first thing that the test has asked for and that needs the simulator
----@field skipped table<string, { refusal: string, goal: string? }>?  in a sim_it: the properties that need the
+---@field skipped table<string, { refusal: string, place: string, goal: string? }>?  in a sim_it: what needs the
 ---  simulator, by their description
 ---@field seed_count integer?  of the test
 ---@field private has_due_nodes boolean
@@ -295,7 +295,7 @@ function methods:swarm(options)
 end
 
 -- In a sim_it, a property that needs the simulator is left out from then on, and the rest of the test runs.
-local function skip_if_refused(self, what, name, check)
+local function skip_if_refused(self, what, name, place, check)
   local subject = ("%s %q"):format(what, name)
   return function()
     if self.skipped[subject] then
@@ -304,7 +304,7 @@ local function skip_if_refused(self, what, name, check)
     local earlier = self.refusal
     local ok, result = pcall(check)
     if self.refusal ~= earlier then
-      self.skipped[subject] = { refusal = self.refusal, goal = what == "sometimes" and name or nil }
+      self.skipped[subject] = { refusal = self.refusal, place = place, goal = what == "sometimes" and name or nil }
       self.refusal = earlier
       self:emit "skip"
       return true
@@ -317,10 +317,11 @@ end
 
 ---@param what "always"|"sometimes"
 ---@param name string
+---@param place string  of its function
 ---@param check fun(): boolean?
 ---@return fun(): boolean?
-function methods:guard_property(what, name, check)
-  return self.skipped and skip_if_refused(self, what, name, check) or check
+function methods:guard_property(what, name, place, check)
+  return self.skipped and skip_if_refused(self, what, name, place, check) or check
 end
 
 function methods:when(match, fn)
