@@ -1,6 +1,7 @@
 -- The entries that a stopped member's log has after its stored state. The member does not know which of them are
 -- committed, but any of them may have been acknowledged, so a backup takes them all. Changes nothing.
 
+local configs = require "lunode.raft.core.config"
 local core = require "lunode.raft.core"
 local log = require "lunode.log"
 
@@ -13,8 +14,29 @@ local HEAD_BYTES = core.HEAD:packsize()
 ---@field time integer  of that entry
 ---@field version integer  of that entry
 ---@field entries lunode.log_finding[]  the later ones
+---@field release lunode.raft.release?  that the log names for all of their commands, if there is one
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.datadir.member_log" }
+
+local function release_in(config)
+  return (configs.decode(config) or {}).release or false
+end
+
+local function release_of_commands(meta, found, applied, last)
+  local current, owner = release_in(meta.config), nil
+  for index = meta.index + 1, last do
+    local entry = found[index]
+    if entry.type == core.CONFIG then
+      current = release_in(entry.payload)
+    elseif entry.type == core.COMMAND and index > applied then
+      if not current or owner and owner.name ~= current.name then
+        return nil
+      end
+      owner = current
+    end
+  end
+  return owner or current or nil
+end
 
 ---@param dir string  of the member
 ---@param meta lunode.raft.snapshot_meta  its row "snapshot"
@@ -26,7 +48,8 @@ function M.read(dir, meta, applied, limit)
   local found = {}
   local report, err = log.check(dir .. "/log", function(record)
     if record.kind == "entry" and record.index > meta.index then -- a later record replaces a truncated one
-      record.payload = record.index > applied and record.payload or record.payload:sub(1, HEAD_BYTES)
+      local is_needed = record.index > applied or record.type == core.CONFIG
+      record.payload = is_needed and record.payload or record.payload:sub(1, HEAD_BYTES)
       found[record.index] = record
     end
   end)
@@ -45,6 +68,7 @@ function M.read(dir, meta, applied, limit)
       self.time, self.version = math.max(self.time, clock), math.max(self.version, format)
     end
   end
+  self.release = release_of_commands(meta, found, applied, self:commit_index())
   return self
 end
 

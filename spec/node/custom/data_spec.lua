@@ -70,6 +70,61 @@ describe("the data of a custom node", function()
     end
   end)
 
+  describe("with a release", function()
+    local MACHINE = [[
+      local state = { sum = 0 }
+      local raft = self:replicate { forward = true, state = state,
+        apply = function(_, n) state.sum = state.sum + n * %d return state.sum end }
+      self:serve("api", { add = function(_, n) return raft:propose(n) end }) ]]
+    local api
+
+    local function write(name, factor)
+      local script = SCRIPT:format(MACHINE:format(factor))
+      tmp.write(dir .. "/" .. name, (script:gsub("start =", 'settings = { api = { type = "port", default = 1 } }, %0')))
+    end
+
+    local function run(data)
+      local bus = "127.0.0.1:" .. ports.free()
+      api = "127.0.0.1:" .. ports.free()
+      local member = lunode.start { "run", "plain.lua", "--listen", "127.0.0.1:0", "--api", api:match "%d+$", "--data",
+        data, "--id", "n1", "--cluster-listen", bus, "--cluster-init", "n1=" .. bus, cwd = dir }
+      lunode.port_of(member)
+      return member
+    end
+
+    for _, order in ipairs { "before the backup", "after the restore" } do
+      it("gives a killed member's entries to their own release after a deploy " .. order, function()
+        for name, factor in pairs { ["plain.lua"] = 0, ["old.lua"] = 1, ["new.lua"] = 100 } do
+          write(name, factor)
+        end
+        local member = run "data"
+        call(api, "add", 0)
+        says(0, "changed", "deploy", "old.lua", "data")
+        says(0, "", "backup", "data", "online")
+        assert.equal(5, call(api, "add", 5))
+        member:kill "KILL"
+        member:wait(60)
+        if order == "before the backup" then
+          says(0, "is stopped", "deploy", "new.lua", "data")
+        end
+        says(0, "", "backup", "data", "copy")
+        says(0, "", "restore", "copy", "restored")
+        if order == "after the restore" then
+          says(0, "is stopped", "deploy", "new.lua", "restored")
+        end
+        member = run "restored"
+        assert.equal(105, call(api, "add", 1))
+        stop(member)
+        -- A member that joins at once must not take the first entries for those of its plain files.
+        says(0, "", "restore", "online", "again")
+        member = run "again"
+        stop(member)
+        local rows <close> = assert(store.open(dir .. "/again/raft", { create = false }))
+        assert.matches("lunode%.release%.1", rows:get "snapshot")
+      end)
+    end
+  end)
+
   it("leaves no temporary copy when the dump of a running node's log is interrupted", function()
     local _, address = start ""
     call(address, "put", "k", ("v"):rep(1 << 18)) -- more than a pipe holds

@@ -50,7 +50,7 @@ function M.snapshot(source, own)
     state = source.state and source.state.store
   end
   local log = assert(member_log.read(source.dir, meta, state and state:applied() or meta.index))
-  local place = { index = log.index, time = log.time, version = log.version, entries = {} }
+  local place = { index = log.index, time = log.time, version = log.version, release = log.release, entries = {} }
   for n, entry in ipairs(log.entries) do
     place.entries[n] = entry.type == core.COMMAND and entry.payload or ""
   end

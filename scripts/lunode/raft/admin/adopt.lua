@@ -25,6 +25,7 @@ local BATCH = buggify.value("raft adoption batch", 4 << 20, 100) -- bytes that g
 ---@field version? integer          of that entry (default 1)
 ---@field time? integer             of that entry (default: now)
 ---@field entries? fun(): string?   the payloads of the commands that follow it; "" for an entry without one
+---@field release? lunode.raft.release  that the first configuration names
 ---@field cluster string
 ---@field id string
 ---@field address string
@@ -114,6 +115,7 @@ local function found(options)
     cluster = options.cluster, id = options.id, address = options.address, index = options.index,
     time = options.time or math.floor(loop.time() * 1000), data = not options.pieces and DATA or nil,
     name = options.pieces and options.index > 0 and "restored" or nil, chunks = chunks, version = options.version,
+    release = options.release,
   })
   rows:advance(options.index + 1)
   return rows:commit(true)

@@ -105,14 +105,17 @@ end
 ---cluster's number is drawn: a state that is brought back must not meet members of the cluster that it had before.
 ---@param rows lunode.store_handle
 ---@param o table  `cluster`, `id`, `address` and `time`; `index`: the last entry in the state; `data`: its directory,
----  or else `name` and `chunks` of its snapshot; `version`: that of the state machine, if it has one
+---  or else `name` and `chunks` of its snapshot; `version`: that of the state machine, if it has one; `release`: the
+---  one that the configuration names
 function M.found_alone(rows, o)
   local function number()
     return ("%016x"):format(loop.random(math.mininteger, math.maxinteger))
   end
   local disk = number()
   local function config(known)
-    return assert(configs.new { { id = o.id, address = o.address, voter = true, disk = known } }):encode()
+    local made = assert(configs.new { { id = o.id, address = o.address, voter = true, disk = known } })
+    made.release = known and o.release -- `founders` has only the members
+    return made:encode()
   end
   rows:put("identity", msgpack.encode {
     version = storage.VERSION, cluster = o.cluster, group = number(), id = o.id, disk = disk, founders = config(nil),
