@@ -33,7 +33,7 @@ local function change_row(dir, row, value)
   store:close()
   rows[row] = value
   assert(stores.remove(path))
-  store = assert(stores.open(path))
+  store = assert(stores.open(path, { for_node = true }))
   for key, new in pairs(rows) do
     store:put(key, new)
   end

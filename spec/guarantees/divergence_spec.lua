@@ -19,7 +19,7 @@ local function change_row(cluster, member)
   store:close()
   all[is_kv and keys.row "odd" or "dodd"] = (is_kv and keys.string_value or msgpack.encode) "wrong"
   assert(stores.remove(path))
-  store = assert(stores.open(path))
+  store = assert(stores.open(path, { for_node = true }))
   for row, value in pairs(all) do
     store:put(row, value)
   end

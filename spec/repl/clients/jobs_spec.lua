@@ -154,7 +154,8 @@ describe("the prompt", function()
   it("gets a page over HTTPS", function()
     local port, dir = ports.free(), directory_with_certificate()
     start({ "/usr/sbin/nginx", "-e", "stderr", "-p", dir, "-c", tmp.write(dir .. "/conf", NGINX:format(port)) }, port)
-    perform("https", port, { CERTIFICATE .. "[^\n]*\n200 OK\n.*\nserver: nginx[^\n]*\n\nhello\n" }, dir)
+    local response = "200 OK\n.*\nserver: nginx[^\n]*\n\nhello\n"
+    perform("https", port, { CERTIFICATE .. "[^\n]*\nTLSv1[^\n]*\n" .. response }, dir)
   end)
 
   it("listens, and answers curl", function()
