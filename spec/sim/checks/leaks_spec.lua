@@ -106,6 +106,11 @@ describe("the leak run", function()
       eager = { follower "loop.timer(is_up and 0 or 1, follow)", "while peer reset each connection" },
       once = { follower "if is_up then loop.timer(1, follow) end", "n1 stops reconnecting to peer" },
       deaf = { follower("loop.timer(1, follow)", ""), "n1 keeps a half-open connection to peer" },
+      twice = { follower("loop.timer(1, follow) if is_up then loop.timer(2, follow) end", "keepalive = 10,"),
+        "n1 keeps duplicate connections to peer: it had 1 before an outage, and has 4" },
+      doubles = { follower "loop.timer(1, follow) loop.timer(1, follow)", "n1 floods peer with reconnects" },
+      early = { follower "count = count + (is_up and 1 or 0) if count > 0 then loop.timer(1, follow) end",
+        "n1 never connects to peer if that is down when it starts" },
       keeper = { follower("held[conn] = true loop.timer(1, follow)", "keepalive = 10,"), "after each restart of peer" },
     }
   end)
@@ -118,7 +123,9 @@ describe("the leak run", function()
       log = server(""):gsub("return line", "table.insert(held, line) %0"),
       follows = follower "loop.timer(0.1, follow)",
       lazy = follower "",
-    }, "6 passed")
+      fails_over = follower("count = count + 1 loop.timer(1, follow)", "keepalive = 10,")
+        :gsub('"peer", 7001', 'count < 2 and "peer" or "n1", count < 2 and 7001 or 7000'),
+    }, "7 passed")
     assert.not_matches("not checked", out)
   end)
 

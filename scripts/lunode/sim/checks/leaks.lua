@@ -14,7 +14,8 @@ local M = {}
 M.ID = 700090 -- for the world's option `keep`; it follows those of the stream runs
 
 local PAUSE, EXPIRY = 0.5, 7500 -- seconds after a round: at first, and for timeouts of up to two hours
-local OUTAGE, MAX_DIALS = 10, 1000 -- seconds, and the attempts that a node may make in them for each connection
+local SHORT_OUTAGES = { 0.7, 3.3, 7.9, 12.1 } -- seconds
+local OUTAGE, MAX_DIALS = 30, 3000 -- seconds, and the attempts that a node may make in them for each connection
 local PATIENCE = 1000 -- seconds for a reconnect; longer than the system's keepalive probes
 local MAX_EVENTS, MAX_BUSY_EVENTS = 30000, 300000 -- of a wait, and of a round or an outage
 local HANDSHAKE = 0.001 -- seconds
@@ -190,12 +191,13 @@ end
 
 -- ---------------------------------------------------------------- a peer that fails
 
--- The working connections that a script has opened to a peer.
+-- The working connections that a script has opened to a peer, or to any.
 local function count_links(self, node, peer)
   local count = 0
   for _, socket in ipairs(self.world.net:host(node):list_sockets()) do
     local endpoint = self.outgoing[socket] and socket.calm and self.world.net.endpoints:find(socket)
-    if endpoint and not endpoint.is_link and socket.peer.host.node == peer and not socket.peer.dead then
+    local is_wanted = endpoint and not endpoint.is_link and (not peer or socket.peer.host.node == peer)
+    if is_wanted and not socket.peer.dead then
       count = count + 1
     end
   end
@@ -242,53 +244,119 @@ local function reset_once_accepted(socket)
   end
 end
 
-local function find_bad_reconnect(self, node, peer)
-  local world, limit = self.world, MAX_DIALS * count_links(self, node, peer)
-  local function is_linked()
-    return node.state ~= "up" or count_links(self, node, peer) > 0
-  end
-  local function send_requests()
-    play(self, { "close" })
-  end
-  -- Returns whether the node has failed to connect in all that time.
-  local function stays_away()
-    local has_linked, seconds = run(world, PATIENCE, MAX_EVENTS, is_linked)
-    return not has_linked and seconds > PATIENCE - 1
-  end
+---A script that stays connected to a peer. Each step below begins with both up, and returns its finding.
+---@class lunode.sim.checks.leaks.pair
+---@field check lunode.sim.checks.leaks
+---@field world lunode.sim.world
+---@field node lunode.sim.node
+---@field peer lunode.sim.node
+---@field links integer  before the first step
+---@field other_links integer  the same, to other peers
 
+local function is_linked(pair)
+  return pair.node.state ~= "up" or count_links(pair.check, pair.node, pair.peer) > 0
+end
+
+-- Returns whether the node connects, and whether it has had all its time for that.
+local function await_link(pair)
+  local has_linked, seconds = run(pair.world, PATIENCE, MAX_EVENTS, function() return is_linked(pair) end)
+  return has_linked, seconds > PATIENCE - 1
+end
+
+local function has_given_up(pair)
+  local has_linked, has_waited = await_link(pair)
+  local has_failed_over = count_links(pair.check, pair.node) > pair.other_links
+  if has_linked or has_failed_over or not has_waited then
+    return false
+  end
+  return count_dials(pair.world, pair.node, pair.peer, function() play(pair.check, { "close" }) end) == 0
+end
+
+local function interrupt_peer(pair, seconds)
+  pair.world:kill(pair.peer)
+  run(pair.world, seconds, MAX_EVENTS)
+  pair.world:restart(pair.peer)
+  await_link(pair)
+end
+
+local function try_outage(pair)
+  local world, node, peer = pair.world, pair.node, pair.peer
   world:kill(peer)
-  local finding, retries = find_flood(world, node, peer, limit, "was down")
+  local finding, retries = find_flood(world, node, peer, MAX_DIALS * pair.links, "was down")
   world:restart(peer)
-  if finding then
-    return finding
-  elseif retries > 0 and stays_away() and count_dials(world, node, peer, send_requests) == 0 then
+  if not finding and retries > 0 and has_given_up(pair) then
     return ("%s stops reconnecting to %s: it has made %d attempts during an outage of %d s, and none in the %d s after "
       .. "it, nor for a request"):format(node.name, peer.name, retries, OUTAGE, PATIENCE)
-  elseif not run(world, PATIENCE, MAX_EVENTS, is_linked) then -- it connects on demand, as a pool does
-    return nil
   end
+  return finding
+end
 
-  local restarts = { what = "restart of " .. peer.name, kinds = KINDS, least = 1 }
-  function restarts.play()
-    world:kill(peer)
-    run(world, OUTAGE, MAX_EVENTS)
-    world:restart(peer)
-    run(world, PATIENCE, MAX_EVENTS, is_linked)
+-- Two mechanisms of a script may both reconnect, depending on when the peer returns.
+local function try_short_outages(pair)
+  for _, seconds in ipairs(SHORT_OUTAGES) do
+    interrupt_peer(pair, seconds)
+    run(pair.world, OUTAGE, MAX_EVENTS)
+    if count_links(pair.check, pair.node, pair.peer) > pair.links then
+      run(pair.world, PATIENCE, MAX_EVENTS)
+    end
+    local count = count_links(pair.check, pair.node, pair.peer)
+    if count > pair.links then
+      return ("%s keeps duplicate connections to %s: it had %d before an outage, and has %d long after it; start only "
+        .. "one attempt for each failure"):format(pair.node.name, pair.peer.name, pair.links, count)
+    end
   end
-  finding = find_growth(self, restarts, census(self, PAUSE))
-  if finding or not is_linked() then
-    return finding
-  end
+end
 
-  world:crash(peer)
-  world:restart(peer)
-  if stays_away() then
+local function try_restarts(pair)
+  local round = {
+    what = "restart of " .. pair.peer.name, kinds = KINDS, least = 1,
+    play = function() interrupt_peer(pair, OUTAGE) end,
+  }
+  return (find_growth(pair.check, round, census(pair.check, PAUSE)))
+end
+
+local function try_power_cut(pair)
+  pair.world:crash(pair.peer)
+  pair.world:restart(pair.peer)
+  local has_linked, has_waited = await_link(pair)
+  if has_waited and not has_linked then
     return ("%s keeps a half-open connection to %s: it connects again after a kill, but not within %d s after a power "
-      .. "cut; set keepalive or read_timeout"):format(node.name, peer.name, PATIENCE)
+      .. "cut; set keepalive or read_timeout"):format(pair.node.name, pair.peer.name, PATIENCE)
   end
+end
 
-  world:restart(peer)
-  return (find_flood(world, node, peer, limit, "reset each connection", reset_once_accepted))
+local function try_resets(pair)
+  pair.world:restart(pair.peer)
+  local limit = MAX_DIALS * pair.links
+  return (find_flood(pair.world, pair.node, pair.peer, limit, "reset each connection", reset_once_accepted))
+end
+
+local function try_late_peer(pair)
+  pair.world:kill(pair.peer)
+  pair.world:restart(pair.node)
+  run(pair.world, OUTAGE, MAX_EVENTS)
+  pair.world:restart(pair.peer)
+  if has_given_up(pair) then
+    return ("%s never connects to %s if that is down when it starts"):format(pair.node.name, pair.peer.name)
+  end
+end
+
+local STEPS = { try_outage, try_short_outages, try_restarts, try_power_cut, try_resets, try_late_peer }
+
+local function find_bad_reconnect(self, node, peer)
+  local links = count_links(self, node, peer)
+  local pair = {
+    check = self, world = self.world, node = node, peer = peer, links = links,
+    other_links = count_links(self, node) - links,
+  }
+  run(self.world, OUTAGE, MAX_EVENTS) -- a pool may still be filling
+  pair.links = math.max(pair.links, count_links(self, node, peer))
+  for _, step in ipairs(STEPS) do
+    local finding = step(pair)
+    if finding or not await_link(pair) or node.state ~= "up" then -- it may connect only on demand, or exit
+      return finding
+    end
+  end
 end
 
 -- ---------------------------------------------------------------- the run

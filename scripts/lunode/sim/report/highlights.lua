@@ -232,6 +232,9 @@ function M.end_of_successes(world, verdict)
       failure = { record = record, subject = "the first failure" }
     end
   end
+  if not success and world.log.count > world.log.limit then -- its record may have been overwritten
+    return nil, nil
+  end
   return success, failure
 end
 
