@@ -186,6 +186,10 @@ describe("stream runs find", function()
     end]]
     local parts = { options = REQUIRED, check = ALL }
     fails(spec(script, parts), "full")
+    local keeps_input = listen [[on_read = function(conn, data)
+      if data:find "30" and not (conn:write "a\n" and conn:write "b\n") then conn:pause() end
+    end]]
+    fails(spec(keeps_input, { options = REQUIRED, check = "assert(#replies ~= 1)" }), "full")
     local resumes = '%0 require("lunode.loop").timer(1, function() conn:resume() end)'
     is_silent(spec(script:gsub("conn:pause%(%)", resumes), parts), 4)
     is_silent(spec(script:gsub("conn:pause%(%)", 'error "full"'), parts), 4)

@@ -181,12 +181,12 @@ table.insert(kinds, {
 
 local RESUMES_WITHIN = 130 -- seconds
 
-local function has_paused_input(node)
+local function has_paused_connection(node)
   for _, handle in ipairs(node.state == "up" and node.loop:handles() or {}) do
     if getmetatable(handle).__name == "lunode.conn" then
-      local bytes, is_reading = handle:unread()
+      local _, is_reading = handle:unread()
       local stats = handle:stats()
-      if not is_reading and bytes + stats.kept > 0 and stats.bytes_written > 0 then -- so a write has returned false
+      if not is_reading and stats.state == "open" and stats.bytes_written > 0 then -- so a write has returned false
         return true
       end
     end
@@ -202,13 +202,13 @@ table.insert(kinds, {
   confirms = function(world)
     local paused = {}
     for _, node in ipairs(world.nodes) do
-      paused[#paused + 1] = has_paused_input(node) and node or nil
+      paused[#paused + 1] = has_paused_connection(node) and node or nil
     end
     if not (paused[1] and pcall(world.run, world, RESUMES_WITHIN)) then
       return false
     end
     for _, node in ipairs(paused) do
-      if has_paused_input(node) then
+      if has_paused_connection(node) then
         return true
       end
     end
