@@ -16,14 +16,6 @@ function M.is_sending(conn)
   return stats.queued > 0 or stats.state == "closing"
 end
 
----Whether the script has more to write at `on_writable`, or requests wait for room for their replies. Closing the
----connection would then end it in the middle of a download.
----@param conn lunode.conn
----@return boolean
-function M.has_more(conn)
-  return conn:is_full()
-end
-
 ---Closes connections at once. Those with queued output are reset, because an orderly end could look like the end of a
 ---reply.
 ---@param conns lunode.conn[]
@@ -45,21 +37,32 @@ function M.cut_off(conns)
   end
 end
 
----In a task: waits while `test` holds for any of the connections, and cuts off those for which it does at the deadline.
----@param conns lunode.conn[]
----@param test fun(conn: lunode.conn): boolean
+---In a task: waits until the deadline for the connections to send their output, and cuts off the rest.
+---@param conns lunode.conn[]  are closing
 ---@param deadline number
-function M.await(conns, test, deadline)
+function M.await(conns, deadline)
   local late = {}
   for _, conn in ipairs(conns) do
-    while test(conn) and loop.now() < deadline do
+    while M.is_sending(conn) and loop.now() < deadline do
       task.sleep(POLL)
     end
-    if test(conn) then
-      late[#late + 1] = conn
-    end
+    late[#late + 1] = M.is_sending(conn) and conn or nil
   end
   M.cut_off(late)
+end
+
+---In a task: closes the connections once they are not full. Until then, the script may write more at `on_writable`.
+---@param conns lunode.conn[]
+---@param deadline number  closes the rest, which may be endless feeds
+function M.close_downloads(conns, deadline)
+  for _, conn in ipairs(conns) do
+    while conn:is_full() and loop.now() < deadline do
+      task.sleep(POLL)
+    end
+  end
+  for _, conn in ipairs(conns) do
+    conn:close()
+  end
 end
 
 return M

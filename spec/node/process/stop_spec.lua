@@ -7,6 +7,12 @@ local HEAD = [[
 local http, loop, task = require "lunode.http", require "lunode.loop", require "lunode.task"
 local function body() return ("x"):rep(16 << 20) end
 local OPTIONS = { decoder = "line", cap = 32 << 20, on_message = body }
+local fed = {}
+local function feed(conn)
+  fed[1] = conn
+  while conn:write(("x"):rep(50000)) do end
+end
+local FEED = { on_connect = feed, on_writable = feed, on_read = function() end }
 local function listen()
   assert(require("lunode.tcp_server").listen("0.0.0.0", 81, OPTIONS))
   assert(require("lunode.rpc").serve("0.0.0.0:82", { body = body }, { max_message = 32 << 20 }))
@@ -21,6 +27,7 @@ local function listen()
       stream:write "done"
     end
   end))
+  assert(require("lunode.tcp_server").listen("0.0.0.0", 86, FEED))
 end
 ]]
 
@@ -65,16 +72,53 @@ local function slow_client(port, request, seen)
   loop.timer(1, function() conn:resume() end, 1)
 end
 
+-- Sends a request, and reads `rate` bytes a second.
+local function steady_client(port, request, rate, note)
+  local task = require "lunode.task"
+  task.spawn(function()
+    local stream = assert(task.connect("a", port))
+    stream:write(request)
+    repeat
+      local data, _, code = stream:read()
+      note(data, code)
+      task.sleep(#(data or "") / rate)
+    until not data
+  end)
+end
+
+local world, node
+
+local function download(port, request, rate)
+  local got = { size = 0 }
+  world:node("client" .. port, steady_client, { port, request, rate, function(data, code)
+    if data then
+      got.size = got.size + #data
+      got.tail = ((got.tail or "") .. data:sub(-3)):sub(-3)
+    else
+      got.is_reset = code == "ECONNRESET"
+    end
+  end })
+  world:run(0.5)
+  return got
+end
+
+local function stop()
+  local began = world.now
+  node:signal "TERM"
+  assert(world:run_until(function() return node.exit_code end, 200))
+  assert.equal(0, node.exit_code)
+  return world.now - began
+end
+
 for _, kind in ipairs(KINDS) do
   describe("the stop of " .. kind.name, function()
-    local world, node
-
-    local function start(grace)
-      local words = { kind.words[1], kind.words[2], "--data=/a", "--listen=0.0.0.0:7000", "--shutdown-grace", grace }
+    local function start(grace, script)
+      local words = { kind.words[1], kind.words[2], "--data=/a", "--listen=0.0.0.0:7000" }
+      words[#words + 1] = grace and "--shutdown-grace=" .. grace
       words[#words + 1] = kind.name == "kv" and "--protected=no" or nil
       world = sim.new()
       node = cli.start(world, "a", words, {
-        files = { ["./app.lua"] = HEAD .. kind.script },
+        files = { ["./app.lua"] = HEAD .. (script or kind.script) },
         notify = function() return true end, -- a service manager, under which SIGHUP is a reload
       })
       world:run(3)
@@ -87,14 +131,6 @@ for _, kind in ipairs(KINDS) do
       world:node("client" .. port, slow_client, { port, request, function(text) seen[#seen + 1] = text end })
       world:run(0.5)
       return seen
-    end
-
-    local function stop()
-      local began = world.now
-      node:signal "TERM"
-      assert(world:run_until(function() return node.exit_code end, 200))
-      assert.equal(0, node.exit_code)
-      return world.now - began
     end
 
     it("does not wait for a stray timer", function()
@@ -123,11 +159,59 @@ for _, kind in ipairs(KINDS) do
       assert.same({ "end" }, seen)
     end)
 
-    it("keeps a deadline that is shorter than the default", function()
+    it("gives handlers a deadline that is shorter than the default", function()
       start "1"
-      connect(kind.own[1], kind.own[2])
+      connect(83, "10\n")
       assert.near(1, stop(), 0.2)
     end)
+
+    it("lets a handler of task.listen that is at work read the rest of its request", function()
+      local replies = {}
+      world:node("client", function(note)
+        local task = require "lunode.task"
+        task.spawn(function()
+          local stream = assert(task.connect("a", 83))
+          stream:write "1\n"
+          note(stream:read())
+          task.sleep(0.5)
+          stream:write "0\n"
+          note(stream:read())
+        end)
+      end, { function(data) replies[#replies + 1] = data end })
+      world:run(0.5)
+      assert.near(2, stop(), 0.2)
+      assert.same({ "done", "done" }, replies)
+    end)
+
+    it("ends an endless feed in good order before the deadline", function()
+      start "3"
+      local got = download(86, "", 4e6)
+      assert.is_true(stop() < 3)
+      world:run(3)
+      assert.is_false(got.is_reset)
+    end)
+
+    if kind.name ~= "kv" then
+      it("does not shorten the time for the last output", function()
+        start "1"
+        local got = download(80, "body\n", 8e6)
+        stop()
+        world:run(3)
+        assert.same({ size = (16 << 20) + 1, tail = "xx\n", is_reset = false }, got)
+      end)
+    end
+
+    for _, grace in ipairs(kind.name == "a custom node" and { false, "20" } or {}) do
+      it(("ends a feed with the goodbye of `stop`, %s the option"):format(grace and "with" or "without"), function()
+        start(grace or nil, [[return require("lunode.node").define { name = "app", settings = { port = 80 },
+          start = function(self) self:listen("port", FEED) end, stop = function() fed[1]:write "BYE" end }]])
+        local got = download(80, "", 4e6)
+        assert.is_true(stop() < 1)
+        world:run(3)
+        assert.equal("BYE", got.tail)
+        assert.is_false(got.is_reset)
+      end)
+    end
 
     it("does not wait for idle clients", function()
       local clients = { connect(kind.own[1], ""), connect(81, ""), connect(82, ""), connect(83, "") }
@@ -157,8 +241,35 @@ for _, kind in ipairs(KINDS) do
         connect(83, "10\n")
         assert.near(20, stop(), 0.5)
         assert.matches("cuts off 1 connection with %d+ bytes of unsent output", node:output "stderr")
+        assert.not_matches("cuts off.*cuts off", node:output "stderr")
         assert(world:run_until(function() return seen[#seen] == "ECONNRESET" end, 200))
       end)
     end
   end)
 end
+
+describe("the stop of a leader", function()
+  it("does not give the grace period to a member that hangs", function()
+    world = sim.new()
+    local members = {}
+    for i, id in ipairs { "a", "b", "c" } do
+      members[i] = cli.start(world, id, {
+        "kv", "--data=/data", "--listen=0.0.0.0:7000", "--protected=no", "--shutdown-grace=20", "--id=" .. id,
+        "--cluster-listen=0.0.0.0:7001", "--cluster-secret=" .. ("s"):rep(32),
+        "--cluster-init=a=a:7001,b=b:7001,c=c:7001",
+      }, { files = {} })
+    end
+    world:run(5)
+    table.sort(members, function(one, other)
+      return one:output("stderr"):find "role=leader" and not other:output("stderr"):find "role=leader"
+    end)
+    node = members[1]
+    members[2]:pause()
+    world:node("client", function(host)
+      local conn = require("lunode.tcp_client").connect(host, 7000, { on_read = function() end })
+      conn:write(("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1000000\r\n%s\r\n"):format(("x"):rep(1000000)))
+    end, { node.address })
+    world:run(0.5)
+    assert.is_true(stop() < 4)
+  end)
+end)

@@ -186,7 +186,7 @@ end
 ---Ends a connection that a listener with callbacks has accepted. At the shutdown, a download first completes.
 ---@param conn lunode.conn
 function methods:stop_client(conn)
-  if self.is_shutting_down and not self.is_closed and unsent.has_more(conn) then
+  if self.is_shutting_down and not self.is_closed and conn:is_full() then
     table.insert(self.downloads, conn)
   else
     conn:close()
@@ -450,13 +450,6 @@ local function cut_off_streams(self)
   unsent.cut_off(conns)
 end
 
-local function finish_downloads(self)
-  unsent.await(self.downloads, unsent.has_more, self.deadline)
-  for _, conn in ipairs(self.downloads) do
-    conn:close()
-  end
-end
-
 -- `close_all` would drop their output.
 local function await_closing_connections(self)
   local conns = {}
@@ -467,14 +460,15 @@ local function await_closing_connections(self)
       conns[#conns + 1] = object
     end
   end
-  unsent.await(conns, unsent.is_sending, self.deadline)
+  unsent.await(conns, self.deadline)
 end
 
 local function finish(self, has_handlers, last)
   local grace = loop.now() + M.GRACE
+  local reads_end = grace -- until then, a handler that was at work may wait for the rest of its request
   while self.borrowers > 0 or has_handlers() and (loop.now() < self.deadline or has_waiting_client(self)) do
     task.sleep((self.borrowers > 0 or loop.now() < self.deadline) and POLL or SLOW_POLL)
-    if self.is_shutting_down then
+    if self.is_shutting_down and loop.now() >= reads_end then
       stop_idle_streams(self)
     end
     if loop.now() >= grace and loop.now() < self.deadline then
@@ -488,7 +482,7 @@ local function finish(self, has_handlers, last)
   end
   if self.is_shutting_down then
     cut_off_streams(self)
-    finish_downloads(self)
+    unsent.close_downloads(self.downloads, self.deadline - M.GRACE) -- their queues need time too
   end
   task.with_deadline(math.min(grace, self.deadline), wait_for_tasks, self)
   if last then

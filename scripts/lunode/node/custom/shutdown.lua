@@ -29,11 +29,11 @@ local function connections(self)
 end
 
 -- Closes the connections, and waits for their `on_close`. A client that does not read in time is cut off.
-local function disconnect(self)
+local function disconnect(self, deadline)
   for _, port in ipairs(self:clients()) do
     port:close()
   end
-  unsent.await(connections(self), unsent.is_sending, loop.now() + resources.grace_left(resources.GRACE))
+  unsent.await(connections(self), math.max(deadline, loop.now() + resources.GRACE))
   wait_while(self, loop.now() + resources.GRACE, function(port) return next(port.conns) end)
 end
 
@@ -52,11 +52,12 @@ function M.run(self)
     while next(self.draining) do
       task.sleep(POLL)
     end
-    unsent.await(connections(self), unsent.has_more, deadline)
-    if code.stop then
+    if code.stop then -- it has the last word: it may end a feed, or close what `on_writable` reads
       code.resources:run_stop(code.stop, self.self)
+    else
+      unsent.close_downloads(connections(self), deadline - resources.GRACE)
     end
-    disconnect(self)
+    disconnect(self, deadline)
   end):join()
   repeat -- at least once, for the cancelled tasks and for `on_close` of the script's own connections
     task.sleep(POLL)
