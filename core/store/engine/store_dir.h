@@ -22,10 +22,10 @@ int ln_store_dir_upgrade(const char *dir, const char *engine, struct ln_detail *
 
 /* Records in the file KIND that the rows of a directory are a script's own. REQUIRES: the caller
  * has the store open. LN_OK; -ENOSPC, … */
-int ln_store_dir_give_to_script(const char *dir, struct ln_detail *detail);
+int ln_store_dir_give_to_script(const char *path, struct ln_detail *detail);
 
 /* LN_EFOREIGN if the directory has that record, and otherwise LN_OK. */
-int ln_store_dir_check_for_node(const char *dir, struct ln_detail *detail);
+int ln_store_dir_check_for_node(const char *path, struct ln_detail *detail);
 
 /* What an engine is called while it is made to take the place of the other one, "db". */
 #define LN_STORE_NEW_ENGINE "db.new"

@@ -67,8 +67,10 @@ return function(dir, rows, is_member)
   if parts.is_part(dir) or parts.is_part(path) then
     if is_member or path:find "raft$" then
       return "machine"
+    elseif rows and is_named_store(dir, rows) then
+      return "script"
     end
-    return rows and is_named_store(dir, rows) and "script" or "custom"
+    return "custom"
   end
   local kind = rows and from_rows(rows, is_member)
   if not kind then -- the store of a node that was killed early is still empty
@@ -83,6 +85,8 @@ return function(dir, rows, is_member)
     return kind
   elseif is_member then
     return "machine"
+  elseif rows and is_scripts(dir, rows) then
+    return "script"
   end
-  return rows and is_scripts(dir, rows) and "script" or "kv"
+  return "kv"
 end

@@ -31,7 +31,7 @@ local M = {}
 ---@field is_step? boolean  it is about a step of a directed test, which no other warning about all seeds fails
 ---@field is_goal? boolean  of `sometimes`: it names its scope itself, and is shown after a failure too
 ---@field names_run? boolean  it names its run itself
----@field needs_seeds? boolean  a test with fewer seeds than it declares may get it by chance
+---@field needs_seeds? boolean  a test with fewer seeds than it declares may get it at random
 ---@field needs_simulator? boolean  it fails no `sim_it` under --real
 ---@field is_expectable? boolean  it fails no plain `it`, which may expect it and has no option `allow`
 ---@field is_undecided? boolean  it fails no run that accepts undecided histories

@@ -183,7 +183,7 @@ for _, kind in ipairs(KINDS) do
       assert.same({ "done", "done" }, replies)
     end)
 
-    it("ends an endless feed in good order before the deadline", function()
+    it("ends an endless feed cleanly before the deadline", function()
       start "3"
       local got = download(86, "", 4e6)
       assert.is_true(stop() < 3)

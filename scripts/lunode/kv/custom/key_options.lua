@@ -7,7 +7,10 @@ local getkeys = require "lunode.kv.getkeys"
 local M = {}
 
 local function access_of(value, default)
-  return type(value) == "string" and value or default or "RW"
+  if type(value) == "string" then
+    return value
+  end
+  return default or "RW"
 end
 
 -- {word, from, access}

@@ -194,7 +194,7 @@ local function has_paused_connection(node)
   return false
 end
 
--- A script without `on_writable` may assert its short writes, or drop a slow client. It must not stop reading for good.
+-- A script without `on_writable` may assert its short writes, or drop a slow client. It must resume reading.
 table.insert(kinds, {
   name = "full", needs = "lacks_on_writable",
   usual = { text = "write returns false: a script pauses the connection, and no on_writable resumes it",
