@@ -150,29 +150,31 @@ describe("an error in the `apply` of a release", function()
   end
 
   for place, definition in pairs {
-    ["a variable"] = "local seen = {}",
-    ["self.state"] = "self.state.seen = self.state.seen or {} local seen = self.state.seen",
-    ["a field of self.state"] = "self.state.seen = self.state.seen or {}",
+    ["a variable"] = "local kept = {} local function cache() return kept end",
+    ["self.state"] = "self.state.seen = self.state.seen or {} local function cache() return self.state.seen end",
+    ["a variable of self.state"] = "local kept = self.state.seen or {} self.state.seen = kept "
+      .. "local function cache() return kept end",
+    ["_G"] = "_G.SEEN = _G.SEEN or {} local function cache() return _G.SEEN end",
   } do
-    it("leaves nothing in " .. place .. " for the next attempt, and keeps the rest of self.state", function()
+    it("leaves nothing in " .. place .. " for the next attempt, and a deploy heals all members", function()
       start "store machine"
       local function deploy(check)
-        local files, seen = apps.files(run.kind, run:new_app { weight = 1 }), definition:match "local seen"
+        local files = apps.files(run.kind, run:new_app { weight = 1 })
         files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("local writes =", definition .. " %0")
-          :gsub("touch = function%(%)", ([[%%0 local seen = %s
-            if seen.it then return true end seen.it = true %s rows:put("b", "touched")]]):format(
-            seen and "seen" or "self.state.seen", check))
-          :gsub("self:serve", "self.state.born = self.state.born or number "
-            .. "function methods.born() return self.state.born end %0")
+          :gsub("touch = function%(%)", ([[%%0 if cache().it then return true end
+            cache().it = true %s rows:put("b", "touched")]]):format(check))
         assert.equal(0, (on_all(files, "deploy", apps.SCRIPT)))
       end
       deploy 'assert(false, "a bug")'
       call(members[1], "touch", "")
-      world:run(6)
-      assert.equal(FAILED, states())
+      for _ = 1, 6 do
+        world:run(3)
+        assert.is_true(place ~= "a variable" or states() == FAILED)
+        run:start_all()
+      end
+      await_states(FAILED)
       deploy ""
       assert_touched ""
-      assert.equal(1, call(members[1], "born"))
     end)
   end
 

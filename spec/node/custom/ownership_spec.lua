@@ -228,3 +228,20 @@ it("a timer of wall_clock.at that leader_task keeps in self.state outlasts it, a
   assert(cluster:reload())
   assert.near(5, count_runs(), 1)
 end)
+
+it("a pending timer of wall_clock.at that ends with leader_task is logged", function()
+  local world = sim.new { seed = 1 }
+  local cluster = world:cluster(tmp.write(tmp.dir() .. "/node.lua", [[
+    local loop, wall_clock = require "lunode.loop", require "lunode.wall_clock"
+    return require("lunode.node").define { name = "test", start = function(self)
+      require("lunode.logger").warn = function(...) self.state.log = (self.state.log or "") .. string.format(...) end
+      self:replicate { state = {}, apply = function() end, leader_task = function()
+        wall_clock.at(loop.time() + 100, function() end)
+        wall_clock.at(loop.time() + 100, function() end):close()
+      end }
+    end }]]), 1)
+  world:run(3)
+  assert(cluster:reload())
+  assert.matches("node.lua:5: a pending timer of wall_clock.at ends", cluster:get "n1".state.log)
+  assert.not_matches("node.lua:6", cluster:get "n1".state.log)
+end)

@@ -2,6 +2,7 @@
 -- node/code/resources. That is the set of the calling handler. What a service's effects open is not tracked.
 -- luacheck: read globals _G
 
+local blame = require "lunode.blame"
 local client_memory = require "lunode.node.client_memory"
 local collections = require "lunode.collections"
 local collectors = require "lunode.node.code.collectors"
@@ -231,13 +232,14 @@ local function at_time(set, fn, time, on_time)
     return fn(time, origins.keep(set, on_time))
   end
   local in_term, spared = origins.keep(set, on_time), origins.keep(set.versions.running, on_time)
+  local record = { position = blame.definition(on_time) }
   local object
   object = fn(time, function()
-    local run = set.clock_timers[object] == "spared" and spared or in_term
+    local run = record.is_spared and spared or in_term
     set.clock_timers[object] = nil
     return run()
   end)
-  set.clock_timers[object] = "pending"
+  set.clock_timers[object] = record
   return set:add(release, object)
 end
 

@@ -1,6 +1,8 @@
 -- Keeps a member in its cluster after an error in the `apply` of a release. The entry is undone. At intervals,
 -- `start` runs again and its machine gets the entry: the code that has failed may have half of it in its variables.
 -- Once the log has committed a later release, that one gets the entry and all up to its own.
+-- If a new `start` could still find something of the attempt, the process ends, and the member is halted after its
+-- restart.
 --
 --   log    … command │ command (fails)  command │ release B │ command …
 --   code   release A │            release B
@@ -8,6 +10,7 @@
 -- Replacing the release of an entry is safe only if no member has applied it. So the leader decides, and only if no
 -- other voter is healthy. A follower whose leader has passed the entry by itself gets that leader's snapshot.
 
+local leftovers = require "lunode.node.custom.leftovers"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local messages = require "lunode.node.release.messages"
@@ -19,6 +22,8 @@ local M = {}
 local FAILED, SKIPPED = "failed entry", "skipped release" -- the names of notes
 local RETRY = 2 -- seconds
 local RETRY_FACTOR = 10 -- times the duration of an attempt, which blocks the member
+local AGAIN = " again" -- follows the index in FAILED if the entry has ended the process twice
+local RETRY_AFTER_EXITS = 30 -- seconds for which the member then stays up, so that a deploy can reach it
 local BEFORE_RESTART = "see the log before the last restart"
 
 ---@class lunode.node.custom.halt
@@ -48,11 +53,12 @@ end
 ---@return lunode.node.custom.halt
 function M.new(node)
   local driver = assert(node.replicated).driver
-  local index = math.tointeger(driver:note(FAILED))
+  local number, suffix = (driver:note(FAILED) or ""):match "^(%d+)(.*)"
+  local index, pause = math.tointeger(number), suffix == AGAIN and RETRY_AFTER_EXITS or RETRY
   driver:ask_before(index)
   return setmetatable({
     node = node, driver = driver, skipped = math.tointeger(driver:note(SKIPPED)) or -1, index = index,
-    message = BEFORE_RESTART, code = node.code, retry_at = loop.now() + RETRY,
+    message = BEFORE_RESTART, code = node.code, retry_at = loop.now() + pause,
   }, metatable)
 end
 
@@ -66,8 +72,11 @@ function methods:begin(message, frames, undo)
   self.driver:keep_note(FAILED, tostring(index))
   local ok, err = pcall(undo)
   if not ok then
-    self.driver:sync_notes()
     logger.warn("the state before the failed entry was not saved, so the next start applies entries again: %s", err)
+  end
+  if not ok or leftovers.are_possible(assert(self.node.replicated).given.apply, self.node.self.state) then
+    self.driver:keep_note(FAILED, index .. (index == self.index and AGAIN or ""))
+    self.driver:sync_notes()
     return false
   end
   local line = message:match "^[^\n]*"

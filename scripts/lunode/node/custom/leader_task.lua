@@ -1,14 +1,15 @@
 -- Runs the `leader_task` of `self:replicate` while this member leads and has applied all earlier entries. The task has
 -- its own set of resources, so the timers and tasks that it starts end with it.
 
+local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local resources = require "lunode.node.code.resources"
 local scheduler = require "lunode.task.scheduler"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
 local AGAIN = 1 -- seconds between two starts of a task that raises an error
-local MAX_SEARCHED = 10000 -- values in `self.state`
 
 ---@class lunode.node.custom.leader_task
 ---@field private driver lunode.raft.driver
@@ -33,19 +34,33 @@ end
 
 -- A script that keeps a timer of `wall_clock.at` in `self.state` does so to set no second one, so that timer stays.
 local function spare_kept_timers(set, state)
-  local queue, is_seen, left = { state }, { [state] = true }, MAX_SEARCHED
-  for _, holder in ipairs(queue) do
-    for _, value in next, holder do -- the order matters only beyond the limit
-      left = left - 1
-      if left < 0 then
-        return
-      elseif set.clock_timers[value] then
-        set.clock_timers[value] = "spared"
-        set:forget(value)
-      elseif type(value) == "table" and not is_seen[value] then
-        is_seen[value], queue[#queue + 1] = true, value
-      end
+  local queue, is_seen = { state }, { [state] = true }
+  local function visit(value)
+    if set.clock_timers[value] then
+      set.clock_timers[value].is_spared = true
+      set:forget(value)
+    elseif type(value) == "table" and not is_seen[value] then
+      is_seen[value], queue[#queue + 1] = true, value
     end
+  end
+  for _, holder in ipairs(queue) do
+    for key, value in next, holder do -- in any order
+      visit(key)
+      visit(value)
+    end
+  end
+end
+
+local function warn_of_closed_timers(set)
+  local positions = {}
+  for timer, record in next, set.clock_timers do -- sorted below
+    if timer.timer and not record.is_spared then
+      positions[record.position] = true
+    end
+  end
+  for _, position in ipairs(sorted.keys(positions)) do
+    logger.warn("%s: a pending timer of wall_clock.at ends with leader_task; set it again at each start of that task, "
+      .. "or keep the timer in self.state", position)
   end
 end
 
@@ -58,6 +73,7 @@ function methods:cancel()
     if next(set.clock_timers) and type(self.script_self.state) == "table" then
       spare_kept_timers(set, self.script_self.state)
     end
+    warn_of_closed_timers(set)
     set:close(0)
   end
 end

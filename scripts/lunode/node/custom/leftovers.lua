@@ -1,14 +1,11 @@
--- Finds what a failed `apply` may have left in `self.state`, such as a cache that has half of the entry. A restart
--- would clear all of `self.state`. The next `start` loses only the fields that `apply` reaches, because the others may
--- hold what cannot be opened twice.
+-- Finds out whether a failed `apply` may have left half of its entry where a new `start` would find it: in `self.state`
+-- or in `_G`. Only the end of the process clears those, together with the connections and timers that belong to them.
 
--- luacheck: read globals debug.getmetatable debug.getupvalue
+-- luacheck: read globals _G debug.getmetatable debug.getupvalue
 
 local reach = require "lunode.node.custom.reach"
 
 local M = {}
-
-local MAX_VALUES = 100000 -- that are searched
 
 local function metafield(value, name)
   local metatable = debug.getmetatable(value)
@@ -32,53 +29,59 @@ local function add(search, value)
   end
 end
 
-local function follow(search, value, path)
-  for at = 2, #path do
-    if type(value) ~= "table" or is_object(value) then
-      break
-    elseif rawequal(value, search.state) then
-      search.fields[path[at]] = true
-    end
-    search.is_used[value] = true
-    value = rawget(value, path[at])
+local function is_data(value)
+  return value ~= nil and type(value) ~= "function" and not is_object(value)
+end
+
+local function outlives_reload(search, holder, key, value)
+  local is_global = rawequal(holder, _G) and value ~= package.loaded[key]
+  return (is_global or rawequal(holder, search.state)) and is_data(value)
+end
+
+local function follow(search, value, path, at)
+  local key = path[at]
+  if key == nil or type(value) ~= "table" or is_object(value) then
+    return add(search, value)
   end
-  add(search, value)
+  local field, parent = rawget(value, key), metafield(value, "__index")
+  search.is_used[value] = true
+  search.has_found = search.has_found or outlives_reload(search, value, key, field)
+  if field == nil and type(parent) == "table" then
+    return follow(search, parent, path, at)
+  end
+  return follow(search, field, path, at + 1)
 end
 
 local function search_from(search, value)
   if type(value) == "function" then
     for _, path in ipairs(reach.paths(value)) do
-      follow(search, select(2, debug.getupvalue(value, path[1])), path)
+      follow(search, select(2, debug.getupvalue(value, path[1])), path, 2)
     end
     return
   end
-  for _, field in next, value do -- the order matters only beyond the limit
-    search.left = search.left - 1
-    if search.left < 0 then
-      return
-    end
+  for _, field in next, value do -- in any order
     add(search, field)
   end
   add(search, debug.getmetatable(value))
 end
 
----Removes those fields. lunode's own objects stay.
 ---@param apply function
 ---@param state table  `self.state`
----@return table removed  by name
-function M.remove(apply, state)
-  local search = { state = state, fields = {}, is_used = {}, is_whole = {}, queue = {}, left = MAX_VALUES }
+---@return boolean
+function M.are_possible(apply, state)
+  local search = { state = state, is_used = {}, is_whole = {}, queue = {}, has_found = false }
   add(search, apply)
   for _, value in ipairs(search.queue) do
     search_from(search, value)
   end
-  local removed = {}
-  for name, value in next, state do -- only removes
-    if (search.is_whole[state] or search.fields[name] or search.is_used[value]) and not is_object(value) then
-      removed[name], state[name] = value, nil
+  for _, holder in ipairs { state, _G } do
+    for key, value in next, holder do -- in any order
+      if (search.is_whole[holder] or search.is_used[value]) and outlives_reload(search, holder, key, value) then
+        return true
+      end
     end
   end
-  return removed
+  return search.has_found
 end
 
 return M
