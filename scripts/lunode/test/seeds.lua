@@ -597,11 +597,6 @@ local function count_plain_runs(self, seeds)
   return seeds >= PLAIN_FROM and 1 or 0
 end
 
--- A second process repeats the file's `teardown`, so the leak run alone must not cause one.
-local function is_leak_run_in_first_process(self)
-  return self.options.leaks or self.options.streams
-end
-
 local function run_all(self, name)
   local run, seed_at, count = options_of_run, seeds_of(self)
   for index = 0, count - 1 do
@@ -621,9 +616,10 @@ local function run_all(self, name)
   if self.options.streams and allows_other_runs(self) then -- in this process, so that the busted command has them too
     run_streams(self, name, seed_at(0))
   end
-  if is_leak_run_in_first_process(self) and allows_other_runs(self) then
+  if self.options.leaks and allows_other_runs(self) then
     run_leaks(self, name, seed_at(0))
   end
+  -- A second process repeats the file's `teardown`, so the leak run alone does not cause one.
   local has_more = self.features.explore or self.features.sockets and not self.options.streams
   if has_more and count_plain_runs(self, count) > 0 then
     channel.emit { kind = "plain", name = name, features = self.features }
@@ -644,7 +640,7 @@ local function run_plain_runs(self, name)
   if not self.options.streams then
     run_streams(self, name, seed_at(0))
   end
-  if not is_leak_run_in_first_process(self) then
+  if not self.options.leaks then
     run_leaks(self, name, seed_at(0))
   end
 end

@@ -145,7 +145,7 @@ describe("the leak run", function()
 
   it("starts no second process, which would repeat the file's teardown", function()
     local teardown = 'teardown(function() assert(io.open("ends", "a")):write("x"):close() end)'
-    kit.has("n1 leaks timers", kit.passes(teardown .. spec({ a = TIMER }, "seeds = 3, streams = true"), "1 passed"))
+    assert.not_matches("leak", kit.passes(teardown .. spec({ a = TIMER }, "seeds = 3, streams = true"), "1 passed"))
     assert.equal("x", tmp.read(kit.dir .. "/ends"))
   end)
 end)
