@@ -48,7 +48,10 @@ end
 ---@return lunode.openresty.lease?  if it has a connection
 local function open_lease(self)
   local lease = self.lease
-  return lease and not lease.is_closed and lease.socket and lease.socket.link and lease or nil
+  if lease and not lease.is_closed and lease.socket and lease.socket.link then
+    return lease
+  end
+  return nil
 end
 
 ---Calls `fn(socket, …)` with the operation's timeout, and ends the lease if the connection is lost.

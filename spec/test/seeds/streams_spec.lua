@@ -180,7 +180,7 @@ describe("stream runs find", function()
     is_silent(spec(script, { options = REQUIRED, check = "world:run(5) " .. ALL }), 4)
   end)
 
-  it("a script that pauses for good, but not one that resumes later or asserts its writes", function()
+  it("a script that never resumes, but not one that resumes later or asserts its writes", function()
     local script = listen [[decoder = "line", on_message = function(conn, line)
       if not conn:write(line .. "\n") then conn:pause() end
     end]]

@@ -554,7 +554,10 @@ local function commit(self, generation)
     end
   end
   local has_machine = self.members[1].boundary_obstacle ~= nil
-  return code or (self.name or has_machine) and confirm(self) or nil
+  if not code and (self.name or has_machine) then
+    code = confirm(self)
+  end
+  return code or nil
 end
 
 local function has_release(self)

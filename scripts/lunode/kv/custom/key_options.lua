@@ -27,8 +27,10 @@ function M.default_access(options)
   local flags = collections.set_of(options.flags)
   if flags.write or options.effect == "write" then
     return nil
+  elseif flags.readonly or options.effect == "readonly" then
+    return "RO access"
   end
-  return (flags.readonly or options.effect == "readonly") and "RO access" or nil
+  return nil
 end
 
 ---@param options table

@@ -38,7 +38,8 @@ local function bind_callbacks(set, ...)
   local args = table.pack(...)
   for i = 1, args.n do
     local given = args[i]
-    for name, value in next, type(given) == "table" and not getmetatable(given) and given or {} do -- into a copy
+    local is_plain = type(given) == "table" and not getmetatable(given)
+    for name, value in next, is_plain and given or {} do -- into a copy
       if type(name) == "string" and (name == "callback" or name:find "^on_") then
         args[i] = args[i] == given and collections.merge({}, given) or args[i]
         args[i][name] = ownership.bind(set, value)

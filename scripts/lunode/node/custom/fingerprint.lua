@@ -64,7 +64,8 @@ end
 
 local function describe_machine(self, contents)
   local machine, known = self.machine, {}
-  local state = not (machine.restore or machine.attach) and machine.state or nil
+  local is_table_machine = not (machine.restore or machine.attach)
+  local state = is_table_machine and machine.state or nil
   return reach.describe(self.roots, self.code, state, function(holder)
     known[holder] = known[holder] or contents(holder)
     return known[holder]

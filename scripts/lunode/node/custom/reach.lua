@@ -52,7 +52,10 @@ local function only_argument(prototype, number, register)
   end
   local following, callee = bytecode.instruction(prototype, number + 2)
   local is_call = following == bytecode.CALL or following == bytecode.TAILCALL
-  return is_call and callee == register and prototype.strings[constant] or nil
+  if is_call and callee == register then
+    return prototype.strings[constant]
+  end
+  return nil
 end
 
 local function extend_path(prototype, number, register, path)
@@ -234,7 +237,11 @@ local function name_functions(loader)
     end
     for _, name in ipairs(sorted.keys(functions)) do
       local fn = functions[name]
-      names[fn] = not LOADERS[name] and (names[fn] or "") .. " " .. name or nil
+      if LOADERS[name] then
+        names[fn] = nil
+      else
+        names[fn] = (names[fn] or "") .. " " .. name
+      end
     end
   end
   return names
