@@ -105,7 +105,7 @@ return lunode "node".define { name = "test", start = function(self)
     wall_clock.at(loop.time() + 20, function() state.has_rung = true end)
   end
   local is_term = %s
-  raft = self:replicate { state = {}, apply = function() end, leader_task = function()
+  raft = self:replicate { state = {}, apply = function() end, cancel_timers = true, leader_task = function()
     if is_term and not state.has_opened then open_all() task.sleep(1000) end
   end }
   state.raft = raft
@@ -202,46 +202,92 @@ describe("each function of the reference that takes a callback", function()
   end)
 end)
 
-it("a timer of wall_clock.at that leader_task keeps in self.state outlasts it, as does the next one", function()
-  local world = sim.new { seed = 1 }
-  local cluster = world:cluster(tmp.write(tmp.dir() .. "/node.lua", [[
+describe("a timer of wall_clock.at in leader_task", function()
+  local JOBS = [[
     local loop, wall_clock = require "lunode.loop", require "lunode.wall_clock"
     return require("lunode.node").define { name = "test", start = function(self)
-      self.state.jobs = self.state.jobs or { runs = 0 }
-      local jobs = self.state.jobs
-      local function run()
-        jobs.runs, jobs.timer = jobs.runs + 1, wall_clock.at(loop.time() + 1, run)
+      local state = self.state
+      state.runs, state.log = state.runs or 0, state.log or ""
+      require("lunode.logger").warn = function(...) state.log = state.log .. string.format(...) end
+      local function every_second()
+        wall_clock.at(math.floor(loop.time()) + 1, function()
+          require("lunode.task").spawn(function() state.runs = state.runs + 1 end)
+          every_second()
+        end)
       end
-      self:replicate { state = {}, apply = function() end, leader_task = function()
-        jobs.timer = jobs.timer or wall_clock.at(loop.time() + 1, run)
+      state.raft = self:replicate { state = {}, apply = function() end, cancel_timers = %s, leader_task = function()
+        %s
       end }
-    end }]]), 1)
-  local function count_runs()
-    local jobs = cluster:get "n1".state.jobs
-    local before = jobs.runs
-    world:run(5)
-    return jobs.runs - before
-  end
-  world:run(3)
-  assert(cluster:reload())
-  assert.near(5, count_runs(), 1)
-  assert(cluster:reload())
-  assert.near(5, count_runs(), 1)
-end)
+    end }]]
+  local world, cluster
 
-it("a pending timer of wall_clock.at that ends with leader_task is logged", function()
-  local world = sim.new { seed = 1 }
-  local cluster = world:cluster(tmp.write(tmp.dir() .. "/node.lua", [[
-    local loop, wall_clock = require "lunode.loop", require "lunode.wall_clock"
-    return require("lunode.node").define { name = "test", start = function(self)
-      require("lunode.logger").warn = function(...) self.state.log = (self.state.log or "") .. string.format(...) end
-      self:replicate { state = {}, apply = function() end, leader_task = function()
-        wall_clock.at(loop.time() + 100, function() end)
-        wall_clock.at(loop.time() + 100, function() end):close()
-      end }
-    end }]]), 1)
-  world:run(3)
-  assert(cluster:reload())
-  assert.matches("node.lua:5: a pending timer of wall_clock.at ends", cluster:get "n1".state.log)
-  assert.not_matches("node.lua:6", cluster:get "n1".state.log)
+  local function write(option, body)
+    return tmp.write(tmp.dir() .. "/node.lua", JOBS:format(option, body))
+  end
+
+  local function start(option, body)
+    world = sim.new { seed = 1 }
+    cluster = world:cluster(write(option, body), 2)
+    world:run(4)
+  end
+
+  local function leader()
+    return cluster:get "n1".state.raft:leader()
+  end
+
+  local function transfer()
+    local id = leader()
+    local raft = cluster:get(id).state.raft
+    world:get(id).loop:call(raft.transfer, raft, id == "n1" and "n2" or "n1", function() end)
+    world:run(1)
+    assert.not_equal(id, leader())
+  end
+
+  local function total_runs()
+    return cluster:get "n1".state.runs + cluster:get "n2".state.runs
+  end
+
+  local function runs_in(seconds)
+    local before = total_runs()
+    world:run(seconds)
+    return total_runs() - before
+  end
+
+  it("stays by default, so a job that a flag guards continues after reloads", function()
+    start(nil, "if not state.is_set then state.is_set = true every_second() end")
+    for _ = 1, 2 do
+      assert(cluster:reload())
+      assert.equal(5, runs_in(5))
+    end
+  end)
+
+  it("fires by default on a member that has lost the leadership", function()
+    start(nil, "if not state.is_set then state.is_set = true "
+      .. "wall_clock.at(loop.time() + 20, function() state.runs = 1 end) end")
+    local state = cluster:get(leader()).state
+    transfer()
+    world:run(20)
+    assert.equal(1, state.runs)
+  end)
+
+  it("ends with the task if `cancel_timers` is true, so a job that each run sets is not repeated", function()
+    start(true, "every_second()")
+    assert(cluster:reload())
+    world:run(1)
+    assert.equal(5, runs_in(5))
+    transfer()
+    assert.equal(5, runs_in(5))
+  end)
+
+  it("is logged once with its line, unless the machine has the option, which a reload can add", function()
+    start(nil, "every_second() every_second()")
+    local state = cluster:get(leader()).state
+    assert.equal(1, select(2, state.log:gsub("node.lua:7: [^\n]-cancel_timers = true", "")))
+    for _, option in ipairs { false, true } do
+      state.log = ""
+      assert(cluster:reload(write(option, "every_second()")))
+      world:run(1)
+      assert.not_matches("cancel_timers", state.log)
+    end
+  end)
 end)

@@ -45,7 +45,7 @@ end
 function M.keep(owner, fn)
   if not (owner and owner.release_name and type(fn) == "function") then
     return fn
-  elseif owner.is_term then
+  elseif owner.term_of then
     return owner:bind(fn)
   end
   local release, versions = M.current() or owner.release_name, owner.versions

@@ -72,7 +72,7 @@ end
 function M.find(set)
   local caller, running = M.caller(), set.versions.running or set
   local known = set.is_loading and set or calling[scheduler.current() or false] or M.owners[caller]
-  if known or caller and not (set.is_whole or set.is_term) then
+  if known or caller and not (set.is_whole or set.term_of) then
     return known
   end
   local conn = caller and caller.conn -- old code keeps its RPC connections for a while

@@ -59,8 +59,8 @@ local MAX_NAMED = 10 -- requests in a line of the log
 ---@field deadline number  when the handlers of a draining set are cancelled
 ---@field is_whole boolean?  it also has what other tasks open with its `require`, and only the tasks that it spawns
 ---  while loading are cancelled without a grace period; for custom nodes, whose requests run in tasks of their own
----@field is_term boolean?  of a `leader_task`: it owns every callback that is passed under it, and every timer
----@field clock_timers table<table, { position: string, is_spared: boolean? }>?  of a term: those of `wall_clock.at`
+---@field term_of lunode.node.resources?  the code whose `leader_task` has this set, which owns the task's callbacks too
+---@field cancel_timers boolean?  the option of that code's machine; false also after the warning that it is missing
 ---@field listeners table<string, lunode.node.listener>  by address; not those on port 0
 ---@field predecessors lunode.node.resources[]  sets whose listening sockets it takes over, newest first
 ---@field ending { seconds: number?, last: fun()? }?  how it will be closed, once a successor has taken over

@@ -8,6 +8,7 @@ local collections = require "lunode.collections"
 local collectors = require "lunode.node.code.collectors"
 local file_io = require "lunode.file_io"
 local listeners = require "lunode.node.code.listeners"
+local logger = require "lunode.logger"
 local node_tls = require "lunode.node.tls"
 local origins = require "lunode.node.code.origins"
 local ownership = require "lunode.node.code.ownership"
@@ -78,7 +79,7 @@ end
 
 local function listen_on_port(set, prefix, fn, host, port, first, second)
   local is_unix = tostring(host):find "^unix:"
-  if set.is_term then -- a version's listeners need no binding: see `find` in ownership.lua
+  if set.term_of then -- a version's listeners need no binding: see `find` in ownership.lua
     first = bind_callbacks(set, first)
   end
   return listen(set, is_unix and host or ("%s%s:%s"):format(prefix, host, port), close, first, function(is_spare)
@@ -227,21 +228,19 @@ local function timer(set, fn, delay, on_time, ...)
   return object
 end
 
--- Such a timer outlasts a reload. It ends with a term of leadership, unless leader_task.lua has spared it.
+-- Such a timer outlasts its code. Only the script knows whether the next run of `leader_task`, perhaps on another
+-- member, sets it again.
 local function at_time(set, fn, time, on_time)
-  if not set.is_term or type(on_time) ~= "function" then
-    return fn(time, origins.keep(set, on_time))
+  local code = set.term_of
+  if code and code.cancel_timers then
+    return callback(set, fn, time, ownership.bind(set, on_time))
+  elseif code and code.cancel_timers == nil and type(on_time) == "function" then
+    code.cancel_timers = false
+    logger.warn("%s: this timer of wall_clock.at outlasts leader_task, so a job that each start of that task sets runs "
+      .. "more than once; give self:replicate `cancel_timers = true`, or false to keep the timer",
+      blame.definition(on_time))
   end
-  local in_term, spared = origins.keep(set, on_time), origins.keep(set.versions.running, on_time)
-  local record = { position = blame.definition(on_time) }
-  local object
-  object = fn(time, function()
-    local run = record.is_spared and spared or in_term
-    set.clock_timers[object] = nil
-    return run()
-  end)
-  set.clock_timers[object] = record
-  return set:add(release, object)
+  return fn(time, origins.keep(code or set, on_time))
 end
 
 local function defer(set, fn, deferred)
