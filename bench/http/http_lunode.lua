@@ -17,4 +17,4 @@ assert(http.listen(arg[1], {
       end
     end)
   end,
-}, { max_connections = 20000 }))
+}, { max_connections = 20000, idle_timeout = 3600 }))

@@ -4,9 +4,9 @@ local tmp = require "lunode.test.tmp"
 
 local M = {}
 
----The figures of each server in one life: its cost, and for some rows its longest pause. "own" and "twin" run the same
----binary.
----@alias bench.turns.life table<"own"|"twin"|"peer"|"other", number[]>
+---The figures of each server in one life: its cost, and for some rows its longest pause. The keys are the names of the
+---peers, "other" for the other build, and "own" and "twin", which run the same binary.
+---@alias bench.turns.life table<string, number[]>
 
 ---@class bench.turns.result
 ---@field origin string  the sentence that names the measured version
@@ -23,16 +23,19 @@ local RATIO_TITLES = { peer = "to the peer", other = "to the other build", twin 
 -- The manual describes one version, so it has no ratios to another build.
 local PUBLISHED_RATIOS = { "peer", "twin" }
 
----@param lives bench.turns.life[]  at least two
+---@param lives bench.turns.life[]
 ---@param figure integer
 ---@param divisor string?  the server that lunode is compared with
 ---@return number mean  geometric
----@return number factor  by which the true mean may be larger or smaller
+---@return number? factor  by which the true mean may be larger or smaller; unknown after one life
 local function estimate(lives, figure, divisor)
   local logs, mean, squares = {}, 0, 0
   for i, life in ipairs(lives) do
     logs[i] = math.log(life.own[figure] / (divisor and life[divisor][figure] or 1))
     mean = mean + logs[i] / #lives
+  end
+  if #lives == 1 then
+    return math.exp(mean)
   end
   for _, log in ipairs(logs) do
     squares = squares + (log - mean) ^ 2
@@ -46,6 +49,9 @@ local function ratio(lives, figure, divisor)
     return ""
   end
   local mean, factor = estimate(lives, figure, divisor)
+  if not factor then
+    return ("%.2f"):format(mean)
+  end
   return ("%.2f (%.2f to %.2f)"):format(mean, mean / factor, mean * factor)
 end
 
@@ -63,24 +69,35 @@ function M.header(divisors)
   return line(cells) .. ("|---"):rep(#cells) .. "|\n"
 end
 
+-- Each further peer has a line of its own, which does not repeat the other cells.
+local function lines_of_figure(row, lives, divisors, figure, title, value)
+  local text = ""
+  for i = 1, math.max(#row.peers, 1) do
+    local peer = row.peers[i] or ""
+    local cells = i == 1 and { "`" .. row.name .. "`", title, value, peer } or { "", "", "", peer }
+    for _, divisor in ipairs(divisors) do
+      if divisor == "peer" then
+        table.insert(cells, ratio(lives, figure, peer))
+      else
+        table.insert(cells, i == 1 and ratio(lives, figure, divisor) or "")
+      end
+    end
+    text = text .. line(cells)
+  end
+  return text
+end
+
 ---@param row bench.turns.row
 ---@param result bench.turns.result
 ---@param divisors string[]  as for `header`
 ---@return string  the row's lines in the table
 function M.lines(row, result, divisors)
   local lives = result.lives
-  local function line_of(figure, title, cost)
-    local cells = { "`" .. row.name .. "`", title, cost, row.peer or "" }
-    for _, divisor in ipairs(divisors) do
-      table.insert(cells, ratio(lives, figure, divisor))
-    end
-    return line(cells)
-  end
   local cost = estimate(lives, 1)
-  local text = line_of(1, row.title, row.measures_memory and ("%.1f KiB"):format(cost / 1024)
-    or ("%.1f µs"):format(cost * 1e6))
+  local value = row.measures_memory and ("%.1f KiB"):format(cost / 1024) or ("%.1f µs"):format(cost * 1e6)
+  local text = lines_of_figure(row, lives, divisors, 1, row.title, value)
   if row.pause then
-    text = text .. line_of(2, row.pause, ("%.0f ms"):format(estimate(lives, 2) * 1000))
+    text = text .. lines_of_figure(row, lives, divisors, 2, row.pause, ("%.1f ms"):format(estimate(lives, 2) * 1000))
   end
   return text
 end
@@ -103,8 +120,10 @@ function M.publish(rows, results)
   for _, row in ipairs(rows) do
     local result = results[row.name]
     full = full .. M.lines(row, result, PUBLISHED_RATIOS)
-    if row.peer and not row.measures_memory then
-      short = short .. line { row.title, row.peer, ("%.2f"):format((estimate(result.lives, 1, "peer"))) }
+    if not row.measures_memory then
+      for i, peer in ipairs(row.peers) do
+        short = short .. line { i == 1 and row.title or "", peer, ("%.2f"):format((estimate(result.lives, 1, peer))) }
+      end
     end
     if not origins:find(result.origin, 1, true) then
       origins = origins .. "\n" .. result.origin

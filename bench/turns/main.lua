@@ -15,8 +15,8 @@ local tmp = require "lunode.test.tmp"
 local USAGE = [[
 usage: bench/run turns [OPTION…] [ROW…]
 
-Prints a table with lunode's cost, and its ratios to the peer, to another build and to itself. Each ratio has a 95 %%
-confidence interval.
+Prints a table with lunode's cost, and its ratios to the peers, to another build and to itself. After two or more lives,
+each ratio has a 95 %% confidence interval.
 
   --beside LUNODE  the other build
   --binary LUNODE  measure this lunode instead of the release build
@@ -73,13 +73,17 @@ end
 -- A life has new processes, because hash seeds and addresses differ by process. Its cost is that of all turns: their
 -- median would omit collections and flushes.
 ---@param row bench.turns.row
----@param programs table<string, string|false>  by role; false is the peer
+---@param programs table<string, string>  by role
 ---@return bench.turns.life
 local function live_as_servers(row, programs)
-  local list, roles, before, after, life = {}, {}, {}, {}, {}
+  local list, roles, before, after, logged, life = {}, {}, {}, {}, {}, {}
   for role, program in pairs(programs) do
-    list[#list + 1] = servers.new(program or nil)
+    list[#list + 1] = servers.new(program)
     roles[list[#list]] = role
+  end
+  for _, peer in ipairs(row.peers) do
+    list[#list + 1] = servers.new(nil, peer)
+    roles[list[#list]] = peer
   end
   for _, server in ipairs(shuffled(list)) do
     row.start(server)
@@ -90,6 +94,7 @@ local function live_as_servers(row, programs)
   list = shuffled(list)
   for _, server in ipairs(list) do
     before[server] = usage_of(row, server)
+    logged[server] = #server.process:stderr()
   end
   local operations = take_turns(row, list, row.turns)
   for _, server in ipairs(list) do
@@ -100,6 +105,9 @@ local function live_as_servers(row, programs)
   end
   for server, role in pairs(roles) do
     life[role] = { (after[server] - before[server]) / operations[server] }
+    if row.pause then
+      life[role][2] = server:longest_iteration(logged[server])
+    end
   end
   return life
 end
@@ -130,9 +138,6 @@ end
 ---@return bench.turns.result
 local function measure(row, given)
   local programs = { own = given["--binary"], twin = given["--binary"], other = given["--beside"] or nil }
-  if row.peer then
-    programs.peer = false
-  end
   local live = row.script and live_as_scripts or live_as_servers
   local lives = {}
   for i = 1, given["--lives"] or row.lives do
@@ -202,7 +207,7 @@ local function read_arguments()
   end
   if given["--lives"] then
     given["--lives"] = math.tointeger(given["--lives"]) or 0
-    assert(given["--lives"] >= 2, "--lives takes a number from 2")
+    assert(given["--lives"] >= 1, "--lives takes a positive number")
   end
   return chosen[1] and chosen or rows, given
 end

@@ -1,5 +1,6 @@
 -- The workloads of bench/turns. docs/internals/benchmarks.md describes them.
 
+local callbacks = require "bench.turns.callbacks"
 local clusters = require "bench.turns.clusters"
 local fs = require "lunode.fs"
 local process = require "lunode.test.process"
@@ -10,7 +11,7 @@ local wait = require "lunode.test.wait"
 ---@class bench.turns.row
 ---@field name string
 ---@field title string
----@field peer string?
+---@field peers string[]  their names
 ---@field lives integer  by default
 ---@field start fun(server: bench.turns.server)?  and preload it
 ---@field turn (fun(server: bench.turns.server): integer)?  does 20 to 100 ms of work, and returns its operations
@@ -18,46 +19,19 @@ local wait = require "lunode.test.wait"
 ---@field flushes boolean?  the cost includes the flush at the end of the process, and no turn is a warm-up
 ---@field measures_memory boolean?  in place of CPU time
 ---@field script string?  in place of a server: a program that does all the work, and prints its cost
----@field pause string?  the title of a second figure that the script prints: its longest loop iteration
-
-local CONNECTIONS = 50
-
-local function repeated(rounds, request, is_whole)
-  return function(server)
-    for _ = 1, rounds do
-      server:exchange(CONNECTIONS, request, is_whole)
-    end
-    return rounds * CONNECTIONS
-  end
-end
-
--- ---------------------------------------------------------------- echo
-
-local MESSAGE = ("x"):rep(64)
-
-local function start_echo(server)
-  if server.program then
-    server:start { server.program, "run", "examples/echo_server.lua", server.address }
-  else
-    server:start { servers.TOOLS .. "echo_epoll", server.address }
-  end
-end
-
-local function is_echo(reply)
-  return reply == MESSAGE
-end
+---@field pause string?  the title of a second figure: the longest loop iteration
 
 -- ---------------------------------------------------------------- HTTP
 
-local IDLE_CONNECTIONS = 4000 -- to each of four servers, within a limit of 16,384 open files
+local CONNECTIONS = 50
 local HELLO = "GET /hello HTTP/1.1\r\nHost: localhost\r\n\r\n"
 local ORDER = assert(tmp.read "bench/http/http_order.json")
 local POST = "POST /order HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: "
   .. #ORDER .. "\r\n\r\n" .. ORDER
 
-local function start_http(server)
+local function start_http(server, env)
   if server.program then
-    return server:start { server.program, "run", "bench/http/http_lunode.lua", server.address }
+    return server:start { server.program, "run", "bench/http/http_lunode.lua", server.address, env = env }
   end
   local values = { ROOT = fs.absolute ".", ADDRESS = server.address }
   tmp.write(server.dir .. "/nginx.conf", (assert(tmp.read "bench/http/http_nginx.conf"):gsub("@(%u+)@", values)))
@@ -73,12 +47,42 @@ local function is_receipt(reply)
   return length ~= nil and #body == tonumber(length) and body:find('"total":"512.53 EUR"', 1, true) ~= nil
 end
 
--- Each connection makes one request. They open in steps, because the listener's backlog is short.
-local function open_idle(server)
-  for opened = 0, IDLE_CONNECTIONS - CONNECTIONS, CONNECTIONS do
-    server:exchange(CONNECTIONS, HELLO, is_hello, opened)
+local greet = servers.repeated(20, CONNECTIONS, HELLO, is_hello)
+local order = servers.repeated(5, CONNECTIONS, POST, is_receipt)
+
+-- Each server has its own client, because one process may not open so many files.
+local function open_idle(server, count)
+  local client = process.start { process.executable(), "run", "bench/http/http_idle.lua", server.port, count }
+  server.idle = client
+  wait.till_final(function()
+    assert(client:is_alive(), client:stderr())
+    return client:stdout() == "idle\n"
+  end, 120, "the idle connections to open")
+  return count
+end
+
+local function http_with_idle(count, env)
+  return function(server)
+    start_http(server, env)
+    open_idle(server, count)
   end
-  return IDLE_CONNECTIONS
+end
+
+local function beside_idle(turn)
+  return function(server)
+    local operations = turn(server)
+    assert(server.idle:is_alive(), server.idle:stderr())
+    return operations
+  end
+end
+
+local order_in_sequence = servers.repeated(250, 1, POST, is_receipt)
+
+-- An iteration has one request, so a long one is the collector's. Each new connection changes the tables that hold all
+-- connections, which the collector then traverses again.
+local function order_on_new_connection(server)
+  server:disconnect()
+  return order_in_sequence(server)
 end
 
 -- ---------------------------------------------------------------- services
@@ -142,7 +146,7 @@ local COPIES = tmp.dir() -- outlasts the lives
 local loaded = {} -- directories, by program
 
 local function start_million(server)
-  local records, program = 1000000, server.program or "peer"
+  local records, program = 1000000, server.program or server.peer
   if loaded[program] then
     servers.run { "cp", "-a", loaded[program] .. "/.", server.dir }
   else
@@ -205,33 +209,43 @@ end
 
 ---@type bench.turns.row[]
 return {
-  { name = "echo", title = "TCP echo through Lua callbacks", peer = "bare epoll in C", lives = 10, turns = 20,
-    start = start_echo, turn = repeated(40, MESSAGE, is_echo) },
-  { name = "hello", title = "an HTTP route that returns six bytes", peer = "nginx with LuaJIT", lives = 10, turns = 20,
-    start = start_http, turn = repeated(20, HELLO, is_hello) },
-  { name = "json", title = "an HTTP handler that processes 2 KB of JSON", peer = "nginx with LuaJIT", lives = 10,
-    turns = 20, start = start_http, turn = repeated(5, POST, is_receipt) },
-  { name = "idle", title = "the memory of an idle HTTP connection", peer = "nginx with LuaJIT", lives = 3, turns = 1,
-    start = start_http, turn = open_idle, measures_memory = true },
-  { name = "read", title = "a read of a service", peer = "Tarantool", lives = 5, turns = 20,
-    start = start_counters, turn = calls("get", 5000) },
-  { name = "write", title = "a synced write of a service", peer = "Tarantool", lives = 5, turns = 30,
-    start = start_counters, turn = calls("add", 3000), flushes = true },
-  { name = "payment", title = "a payment with an idempotency key", peer = "Tarantool", lives = 5, turns = 30,
-    start = start_counters, turn = calls("pay", 1000), flushes = true },
-  { name = "insert", title = "an insert into a table with two indexes", peer = "Tarantool", lives = 5, turns = 100,
-    start = tables_with(0), turn = function(server) return insert(server, 1000) end, flushes = true },
-  { name = "lookup", title = "a lookup by index among 100,000 records", peer = "Tarantool", lives = 5, turns = 20,
-    start = tables_with(100000), turn = function(server) return look_up(server, 3000) end },
-  { name = "million", title = "a lookup by index among a million records", peer = "Tarantool", lives = 3, turns = 50,
-    start = start_million, turn = function(server) return look_up(server, 2000) end },
-  { name = "kv", title = "15 common kv commands, on a restarted node", peer = REDIS_NAME, lives = 4, turns = 150,
-    start = start_kv, turn = run_command, flushes = true },
-  { name = "call", title = "a call between custom nodes", peer = "Erlang", lives = 6, turns = 20,
-    start = clusters.start_pair, turn = clusters.call },
-  { name = "replicated", title = "a replicated SET on three members", peer = "etcd", lives = 5, turns = 80,
-    start = clusters.start_three, turn = clusters.set, flushes = true },
-  { name = "sim", title = "an event in the simulator", lives = 8, script = "bench/turns/sim.lua" },
-  { name = "heap", title = "a row added to a Lua heap that grows to 1 GiB", lives = 4, script = "bench/turns/pause.lua",
-    pause = "the longest loop iteration meanwhile" },
+  { name = "echo", title = "TCP echo through Lua callbacks", peers = { "bare epoll in C" },
+    lives = 10, turns = 20, start = callbacks.start_echo, turn = callbacks.echo },
+  { name = "proxy", title = "a TCP proxy, with messages of 64 KiB", peers = { "HAProxy", "luv" },
+    lives = 8, turns = 20, start = callbacks.start_proxy, turn = callbacks.forward },
+  { name = "hello", title = "an HTTP route that returns six bytes", peers = { "nginx with LuaJIT" },
+    lives = 10, turns = 20, start = start_http, turn = greet },
+  { name = "json", title = "an HTTP handler that processes 2 KB of JSON", peers = { "nginx with LuaJIT" },
+    lives = 10, turns = 20, start = start_http, turn = order },
+  { name = "json300", title = "that handler beside 300 idle connections", peers = { "nginx with LuaJIT" },
+    lives = 10, turns = 20, start = http_with_idle(300), turn = beside_idle(order) },
+  { name = "json10k", title = "that handler beside 10,000 idle connections, one request at a time", peers = {},
+    lives = 5, turns = 40, start = http_with_idle(10000, servers.TIMED),
+    turn = beside_idle(order_on_new_connection), pause = "the longest loop iteration meanwhile" },
+  { name = "idle", title = "the memory of an idle HTTP connection", peers = { "nginx with LuaJIT" },
+    lives = 3, turns = 1, start = start_http,
+    turn = function(server) return open_idle(server, 4000) end, measures_memory = true },
+  { name = "read", title = "a read of a service", peers = { "Tarantool" },
+    lives = 5, turns = 20, start = start_counters, turn = calls("get", 5000) },
+  { name = "write", title = "a synced write of a service", peers = { "Tarantool" },
+    lives = 5, turns = 30, start = start_counters, turn = calls("add", 3000), flushes = true },
+  { name = "payment", title = "a payment with an idempotency key", peers = { "Tarantool" },
+    lives = 5, turns = 30, start = start_counters, turn = calls("pay", 1000), flushes = true },
+  { name = "insert", title = "an insert into a table with two indexes", peers = { "Tarantool" },
+    lives = 5, turns = 100, start = tables_with(0), turn = function(server) return insert(server, 1000) end,
+    flushes = true },
+  { name = "lookup", title = "a lookup by index among 100,000 records", peers = { "Tarantool" },
+    lives = 5, turns = 20, start = tables_with(100000), turn = function(server) return look_up(server, 3000) end },
+  { name = "million", title = "a lookup by index among a million records", peers = { "Tarantool" },
+    lives = 3, turns = 50, start = start_million, turn = function(server) return look_up(server, 2000) end },
+  { name = "kv", title = "15 common kv commands, on a restarted node", peers = { REDIS_NAME },
+    lives = 4, turns = 150, start = start_kv, turn = run_command, flushes = true },
+  { name = "call", title = "a call between custom nodes", peers = { "Erlang" },
+    lives = 6, turns = 20, start = clusters.start_pair, turn = clusters.call },
+  { name = "replicated", title = "a replicated SET on three members", peers = { "etcd" },
+    lives = 5, turns = 80, start = clusters.start_three, turn = clusters.set, flushes = true },
+  { name = "sim", title = "an event in the simulator", peers = {},
+    lives = 8, script = "bench/turns/sim.lua" },
+  { name = "heap", title = "a row added to a Lua heap that grows to 1 GiB", peers = {},
+    lives = 4, script = "bench/turns/pause.lua", pause = "the longest loop iteration meanwhile" },
 }

@@ -11,13 +11,15 @@ local wait = require "lunode.test.wait"
 local M = {}
 
 M.TOOLS = "build/release/bench/"
+M.TIMED = { LD_PRELOAD = M.TOOLS .. "libiterations.so" } -- an environment that logs long loop iterations
 
 local TIMEOUT = 600 -- seconds, for a bulk load or a flush
 local REPLY_TIMEOUT = 30 -- seconds
 local TICKS = 100 -- in a second, in /proc/PID/stat
 
 ---@class bench.turns.server
----@field program string?  a binary of lunode; nil for the peer
+---@field program string?  a binary of lunode; nil for a peer
+---@field peer string?  the name of a peer
 ---@field dir string
 ---@field port integer  for clients
 ---@field address string
@@ -25,6 +27,7 @@ local TICKS = 100 -- in a second, in /proc/PID/stat
 ---@field records integer  that it has stored
 ---@field process lunode.test.process?  the one that started last
 ---@field processes lunode.test.process[]
+---@field idle lunode.test.process?  the client that holds its idle connections
 ---@field rounds integer  of `exchange` that it has had
 ---@field private connections lunode.conn[]
 ---@field private on_read fun(conn: lunode.conn, data: string)?
@@ -32,18 +35,15 @@ local methods = {}
 local metatable = { __index = methods, __name = "bench.turns.server" }
 
 ---@param program string?
+---@param peer string?
 ---@return bench.turns.server  not yet started; `lunode.test.cleanup` closes it
-function M.new(program)
+function M.new(program, peer)
   local port = ports.free()
   local self = setmetatable({
-    program = program, dir = tmp.dir(), port = port, address = "127.0.0.1:" .. port, turns = 0, records = 0, rounds = 0,
-    processes = {}, connections = {},
+    program = program, peer = peer, dir = tmp.dir(), port = port, address = "127.0.0.1:" .. port, turns = 0,
+    records = 0, rounds = 0, processes = {}, connections = {},
   }, metatable)
-  cleanup.add(function()
-    for _, conn in ipairs(self.connections) do
-      conn:close()
-    end
-  end)
+  cleanup.add(function() self:disconnect() end)
   return self
 end
 
@@ -94,6 +94,17 @@ function methods:memory()
   return tonumber(status:match "RssAnon:%s*(%d+)") * 1024
 end
 
+---Needs a process that has started with `M.TIMED` as its environment.
+---@param from integer  the length of its standard error at the start of the measurement
+---@return number seconds  of CPU time in its longest loop iteration since then; at least a millisecond
+function methods:longest_iteration(from)
+  local longest = 1000
+  for microseconds in self.process:stderr():gmatch("iteration (%d+)", from + 1) do
+    longest = math.max(longest, tonumber(microseconds))
+  end
+  return longest / 1e6
+end
+
 local function cpu_of_ended_children()
   local user, system = assert(tmp.read "/proc/self/stat"):match("%) " .. ("%S+ "):rep(13) .. "(%d+) (%d+)")
   return (user + system) / TICKS
@@ -123,20 +134,29 @@ function methods:stop()
   self:wait()
 end
 
+---Closes the connections of `exchange`, whose next call opens new ones.
+function methods:disconnect()
+  for _, conn in ipairs(self.connections) do
+    conn:close()
+  end
+  self.connections = {}
+end
+
+---@alias bench.turns.request string|fun(round: integer): string
+---@alias bench.turns.check fun(reply: string, request: string): boolean
+
 ---Sends a request on each of `count` persistent connections, and waits for all replies.
 ---@param count integer
----@param request string|fun(round: integer): string
----@param is_whole fun(reply: string): boolean  false while the reply is incomplete or wrong
----@param skipped integer?  the first so many connections stay idle
-function methods:exchange(count, request, is_whole, skipped)
-  skipped = skipped or 0
-  local replies, missing, done = {}, count, task.event()
+---@param request bench.turns.request
+---@param is_whole bench.turns.check  false while the reply is incomplete or wrong
+function methods:exchange(count, request, is_whole)
+  local requests, replies, missing, done = {}, {}, count, task.event()
   function self.on_read(conn, data)
     if not replies[conn] then
       return -- HTTP/2 sends control frames after a reply
     end
     replies[conn] = replies[conn] .. data
-    if is_whole(replies[conn]) then
+    if is_whole(replies[conn], requests[conn]) then
       replies[conn] = nil
       missing = missing - 1
       if missing == 0 then
@@ -145,15 +165,33 @@ function methods:exchange(count, request, is_whole, skipped)
     end
   end
   self.rounds = self.rounds + 1
-  for i = skipped + 1, skipped + count do
-    self.connections[i] = self.connections[i] or tcp_client.connect("127.0.0.1", self.port, {
+  for i = 1, count do
+    local conn = self.connections[i] or tcp_client.connect("127.0.0.1", self.port, {
       on_read = function(conn, data) self.on_read(conn, data) end,
     })
-    replies[self.connections[i]] = ""
-    self.connections[i]:write(type(request) == "function" and request(self.rounds) or request --[[@as string]])
+    self.connections[i] = conn
+    requests[conn] = type(request) == "function" and request(self.rounds) or request
+    replies[conn] = ""
+    conn:write(requests[conn])
   end
   if not done:wait(REPLY_TIMEOUT) then
-    error(("%s has answered %q: %s"):format(self.program or "the peer", select(2, next(replies)), self:output()))
+    local _, reply = next(replies)
+    error(("%s has answered %q: %s"):format(self.program or self.peer, reply:sub(1, 1000), self:output()))
+  end
+end
+
+---Makes a turn of `rounds` calls of `exchange`.
+---@param rounds integer
+---@param count integer
+---@param request bench.turns.request
+---@param is_whole bench.turns.check
+---@return fun(server: bench.turns.server): integer
+function M.repeated(rounds, count, request, is_whole)
+  return function(server)
+    for _ = 1, rounds do
+      server:exchange(count, request, is_whole)
+    end
+    return rounds * count
   end
 end
 

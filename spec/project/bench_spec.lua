@@ -11,8 +11,10 @@ local PAGE = "before\n<!-- begin: bench/run turns writes this -->\nan old table\
 local function result_of(row)
   local lives = {}
   for i = 1, 4 do
-    lives[i] = { own = { 6e-6, 0.03 }, twin = { 6e-6, 0.03 }, other = { i % 2 == 0 and 3e-6 or 12e-6, 0.06 },
-      peer = row.peer and { 4e-6 } }
+    lives[i] = { own = { 6e-6, 0.03 }, twin = { 6e-6, 0.03 }, other = { i % 2 == 0 and 3e-6 or 12e-6, 0.06 } }
+    for j, peer in ipairs(row.peers) do
+      lives[i][peer] = { j * 4e-6 }
+    end
   end
   return assert(json.encode { origin = "- a version\n", lives = lives })
 end
@@ -41,7 +43,7 @@ describe("the benchmark's figures", function()
     assert.equal(0, code, err)
     local page, readme = tmp.read(tree .. "/docs/performance.md"), tmp.read(tree .. "/README.md")
     assert.matches("| 6.0 µs | Erlang | 1.50 (1.50 to 1.50) | 1.00 (0.28 to 3.57) | 1.00 (1.00 to 1.00)", out, 1, true)
-    assert.matches("| 30 ms |  |  | 0.50 (0.50 to 0.50) |", out, 1, true)
+    assert.matches("| 30.0 ms |  |  | 0.50 (0.50 to 0.50) |", out, 1, true)
     assert.matches("| 6.0 µs | Erlang | 1.50 (1.50 to 1.50) | 1.00 (1.00 to 1.00) |\n", page, 1, true)
     assert.matches("| peer | to the peer | to itself |\n|---|---|---|---|---|---|\n", page, 1, true)
     assert.matches("^before\n.*|\n\n%- a version\n\n<!%-%- end %-%->\nafter\n$", page)
@@ -49,6 +51,22 @@ describe("the benchmark's figures", function()
     assert.is_nil((page .. readme):find "an old table")
     assert.equal(0, (publish()))
     assert.equal(page, tmp.read(tree .. "/docs/performance.md"))
+  end)
+
+  it("have a line for each peer of a row", function()
+    local code, out, err = publish()
+    assert.equal(0, code, err)
+    local page, readme = tmp.read(tree .. "/docs/performance.md"), tmp.read(tree .. "/README.md")
+    assert.matches("| 1.00 (1.00 to 1.00) |\n|  |  |  | luv | 0.75 (0.75 to 0.75) |  |  |\n", out, 1, true)
+    assert.matches("|\n|  |  |  | luv | 0.75 (0.75 to 0.75) |  |\n", page, 1, true)
+    assert.matches("| HAProxy | 1.50 |\n|  | luv | 0.75 |\n", readme, 1, true)
+  end)
+
+  it("have no interval after one life", function()
+    tmp.write(tree .. "/saved/sim.json", json.encode { origin = "", lives = { { own = { 1e-6 }, twin = { 2e-6 } } } })
+    local code, out, err = publish "sim"
+    assert.equal(0, code, err)
+    assert.matches("| 1.0 µs |  |  |  | 0.50 |\n", out, 1, true)
   end)
 
   it("are not written while a row fails, and the rows after it still run", function()
