@@ -19,7 +19,7 @@ endfunction()
 
 # The headers in this folder depend on Lua's internal names, which any release may change. Add a release here after
 # spec/project/tuning_spec.lua has passed with it.
-set(TESTED_LUA 5.4.4 5.4.7)
+set(TESTED_LUA 5.4.4 5.4.6 5.4.7 5.4.8)
 
 set(needs "")
 if(NOT CMAKE_C_COMPILER_ID STREQUAL GNU OR NOT EXISTS ${LUNODE_LUA_SOURCE}/lvm.c)
