@@ -279,6 +279,7 @@ static const luaL_Reg functions[] = {{"new", decoder_new}, {"check", decoder_che
 
 int luaopen_lunode_decoder(lua_State *L) {
     ln_new_type(L, DECODER_TYPE, methods, decoder_close);
+    ln_finalize_lazily(L, DECODER_TYPE);
     luaL_getmetatable(L, DECODER_TYPE);
     lua_pushcfunction(L, decoder_gc);
     lua_setfield(L, -2, "__gc");

@@ -585,6 +585,7 @@ static const luaL_Reg functions[] = {{"new", parser_new}, {"unescape", unescape}
 
 int luaopen_lunode_http_parser(lua_State *L) {
     ln_new_type(L, PARSER_TYPE, methods, parser_close);
+    ln_finalize_lazily(L, PARSER_TYPE);
     luaL_newlib(L, functions);
     return 1;
 }

@@ -71,6 +71,7 @@ int luaopen_lunode_barrier(lua_State *L) {
     static const luaL_Reg no_methods[] = {{NULL, NULL}};
     (void)ln_process_open(L);
     ln_new_type(L, LAST_TYPE, no_methods, last_close);
+    ln_finalize_lazily(L, LAST_TYPE);
     ln_process_module(L, functions);
     return 1;
 }

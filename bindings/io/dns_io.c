@@ -131,6 +131,7 @@ static const luaL_Reg lookup_methods[] = {{"close", lookup_close}, {NULL, NULL}}
 int luaopen_lunode_dns_io(lua_State *L) {
     ln_open_resolver(L, ln_process_open(L));
     ln_new_type(L, LOOKUP_TYPE, lookup_methods, lookup_close);
+    ln_finalize_lazily(L, LOOKUP_TYPE);
     ln_process_module(L, functions);
     return 1;
 }

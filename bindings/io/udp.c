@@ -172,6 +172,7 @@ static const luaL_Reg functions[] = {{"bind", udp_bind}, {NULL, NULL}};
 int luaopen_lunode_udp(lua_State *L) {
     (void)ln_process_open(L);
     ln_new_type(L, SOCKET_TYPE, socket_methods, socket_close);
+    ln_finalize_lazily(L, SOCKET_TYPE);
     ln_process_module(L, functions);
     return 1;
 }

@@ -170,7 +170,7 @@ end
 -- The layers of bindings/. A folder may use itself, those that "+" joins it with, and the layers below.
 local C_LAYERS = {
   "lunode modules reclaim fuzz terminal", "kv service script sim", "store protocol", "io", "codec", "process+limits",
-  "common heap",
+  "common+lazy_finalizer heap",
 }
 
 describe("the folders of bindings/", function()

@@ -84,7 +84,7 @@ local methods = {}
 for name, method in pairs(tcp.methods) do -- into another table: the order does not matter
   methods[name] = name ~= "connect" and method or nil
 end
-local metatable = { __index = methods, __name = "lunode.socket.tls", __close = methods.close, __gc = tcp.finalize }
+local metatable = { __index = methods, __name = "lunode.socket.tls", __close = methods.close }
 
 ---@param name string  sent to the server
 function methods:sni(name)
@@ -139,6 +139,7 @@ local function wrap(socket, params)
     return nil, err or "ssl.wrap needs a connected TCP object of lunode.socket"
   end
   object.context, object.server_name = context, ""
+  metatable.__gc = getmetatable(object).__gc
   return (setmetatable(object, metatable))
 end
 

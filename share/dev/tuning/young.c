@@ -9,6 +9,7 @@
 #define LUA_CORE
 #include "lprefix.h"
 
+#include "../../../bindings/lazy_finalizer.h"
 #include "lgc.h"
 #include "ltable.h"
 
@@ -17,7 +18,7 @@
 
 enum {
     SMALL_HEAP = 8 << 20,    /* bytes of live data */
-    MAX_FINALIZERS = 256,    /* of objects that are old from a turn's start, and wait for its end */
+    MAX_FINALIZERS = 256,    /* urgent ones that are old from a turn's start to its end */
     MIN_NURSERY = 512 << 10, /* bytes of allocation between minor collections */
     MAX_NURSERY = 2 << 20,
     BYTES_PER_SLOT = 32, /* of allocation, that pay for scanning a slot of an old object */
@@ -104,11 +105,23 @@ static void collect_minor(lua_State *L) {
 
 /* ---- turns */
 
+/* An object with a finalizer may hold a file, or memory that the collector does not see, unless its
+ * type declares otherwise. */
+static bool is_urgent(GCObject *o) {
+    Table *metatable = o->tt == LUA_VUSERDATA ? gco2u(o)->metatable : NULL;
+    return !metatable || isempty(luaH_getint(metatable, LN_LAZY_FINALIZER));
+}
+
+/* Whether a part of the list of objects with finalizers has more than `limit` urgent ones. */
+static bool exceeds_urgent(GCObject *first, const GCObject *end, int limit) {
+    int count = 0;
+    for (GCObject *o = first; o != end && count <= limit; o = o->next)
+        count += is_urgent(o);
+    return count > limit;
+}
+
 static bool may_start_turn(const global_State *g) {
-    int finalizers = 0;
-    for (const GCObject *o = g->finobj; o && finalizers <= MAX_FINALIZERS; o = o->next)
-        finalizers++;
-    return gettotalbytes(g) < SMALL_HEAP && finalizers <= MAX_FINALIZERS;
+    return gettotalbytes(g) < SMALL_HEAP && !exceeds_urgent(g->finobj, NULL, MAX_FINALIZERS);
 }
 
 static void start_turn(lua_State *L) {
@@ -119,10 +132,10 @@ static void start_turn(lua_State *L) {
     schedule_minor(G(L));
 }
 
-/* An object with a finalizer may hold a file, or memory that the collector does not see. So if the
- * last minor collection has made one old, it must not wait for the other limits. */
+/* If the last minor collection has made an urgent finalizer's object old, it must not wait for the
+ * other limits. */
 static bool is_turn_over(const global_State *g) {
-    bool has_aged_finalizer = g->finobjold1 != g->finobjrold;
+    bool has_aged_finalizer = exceeds_urgent(g->finobjold1, g->finobjrold, 0);
     bool has_grown = gettotalbytes(g) > young.first_size + MAX_GROWTH;
     return has_aged_finalizer || has_grown || young.is_costly || young.allocated > MAX_ALLOCATED;
 }
