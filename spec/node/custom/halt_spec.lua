@@ -178,6 +178,25 @@ describe("an error in the `apply` of a release", function()
     end)
   end
 
+  it("is not tried again during a deploy, which the end of a process would interrupt", function()
+    fail_all("table machine", "self.state.touched = true")
+    for _ = 1, 100 do
+      run:start_all()
+      if world:run_until(function() return states() == FAILED end, 0.2) then
+        break
+      end
+    end
+    local files = apps.files(run.kind, run:new_app { weight = 1 })
+    local command = run.cluster:command({ "deploy", apps.SCRIPT, "/n1", "/n2", "/n3" }, files)
+    assert(world:run_until(function() return run.runtimes[members[3].node].releases.staged end))
+    world:pause(command)
+    world:run(3)
+    world:resume(command)
+    assert(world:run_until(function() return command.exit_code end, 10))
+    assert.equal(0, command.exit_code, command:output "stderr")
+    assert.equal("ok, ok, ok", states())
+  end)
+
   for _, role in ipairs { "leader", "follower" } do
     it("on one member gives the entry to no other release: " .. role, function()
       start()

@@ -84,11 +84,12 @@ local function waiver_of(self, release)
   end
 end
 
--- Once there is a later release, the other members may give the entry to that one, so it is not tried again.
+-- Once there is a later release, the other members may give the entry to that one, so it is not tried again. Nor is it
+-- while a deploy brings one, because the attempt may end the process.
 local function is_halted(self, wanted)
   if not self.halt:is_active() then
     return false
-  elseif self.halt:is_resting() then
+  elseif self.halt:is_resting() or self.halt:is_own() and self.member.staged then
     return true
   end
   local store = self.member.store
