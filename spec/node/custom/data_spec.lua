@@ -4,6 +4,7 @@ local ports = require "lunode.test.ports"
 local rpc = require "lunode.rpc"
 local store = require "lunode.store"
 local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
 
 local SCRIPT = [[
 return require("lunode.node").define { name = "test", start = function(self)
@@ -310,6 +311,55 @@ describe("the data of a custom node", function()
     says(0, "^2\n", "attach", "data", "-e",
       'require("lunode.msgpack").decode(getmetatable(self.state.raft).driver:note "code").previous.last')
     stop(member)
+  end)
+
+  describe("with the records of its releases, in format 1,", function()
+    local DRIVER = "getmetatable(self.state.raft).driver"
+
+    local function run(data, is_new)
+      local bus = "127.0.0.1:" .. ports.free()
+      local member = lunode.start { "run", "sum.lua", "--listen", "127.0.0.1:0", "--data", data, "--id", "n1",
+        "--cluster-listen", bus, is_new and "--cluster-init=n1=" .. bus or nil, cwd = dir }
+      return member, "127.0.0.1:" .. lunode.port_of(member)
+    end
+
+    local function await_status(data, pattern)
+      wait.till(function()
+        local _, out = lunode.run { "cluster", "status", "--data", data, cwd = dir }
+        return out:find(pattern)
+      end, 60)
+    end
+
+    before_each(function()
+      assert(os.execute(("tar -xzf spec/formats/custom/machine/releases-1/sum.tar.gz -C %q"):format(dir)))
+    end)
+
+    it("gives a backup's entries to the release that its header names", function()
+      says(0, "restored", "restore", "backup", "data")
+      local member, address = run("data", true)
+      assert.equal(105, call(address, "add", 1))
+      stop(member)
+    end)
+
+    it("knows which release has ended the process in `start`", function()
+      local member = run "starting"
+      await_status("starting", "need release %x+, but its `start` has ended the process")
+      stop(member)
+    end)
+
+    it("knows the failed entry, the skipped release and the fingerprints", function()
+      local member, address = run "halted"
+      await_status("halted", "`apply` has failed at entry %d+: see the log before the last restart")
+      says(0, '^"%d+ again", "%d+"\n', "attach", "halted", "-e",
+        ('return %s:note "failed entry", %s:note "skipped release"'):format(DRIVER, DRIVER))
+      says(0, '^"%x+ %S+", 1\n', "attach", "halted", "-e",
+        ('table.unpack(require("lunode.msgpack").decode(%s:note "fingerprints")[2], 2)'):format(DRIVER))
+      local corrected = tmp.read(dir .. "/sum.lua"):gsub("return state.sum", "state.sum = state.sum + n %0")
+      tmp.write(dir .. "/sum.lua", corrected)
+      says(0, "changed", "deploy", "sum.lua", "halted")
+      assert.equal(13, call(address, "add", 1))
+      stop(member)
+    end)
   end)
 
   it("is checked, dumped and backed up offline, with self:replicate", function()
