@@ -153,8 +153,9 @@ local function describe_wait(self)
   if waiting and waiting.index == self.driver.applied and not self:has_right_code() then
     return ("the entries after %d need %s, but %s; this member waits for that release, or for a snapshot of a member "
       .. "that has applied them. If no member can, remove the cause, or run `%s --no-hold`, which applies them with "
-      .. "%s and may change acknowledged writes"):format(waiting.index, messages.label(waiting.name), waiting.cause,
-      messages.catch_up(self.member.store.name), messages.label(self.member.store.name))
+      .. "%s and may change acknowledged writes, unless you know that its `apply` is the same"):format(waiting.index,
+      messages.label(waiting.name), waiting.cause, messages.catch_up(self.member.store.name),
+      messages.label(self.member.store.name))
   end
 end
 
