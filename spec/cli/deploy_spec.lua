@@ -408,7 +408,7 @@ describe("lunode deploy on a cluster of lunode up", function()
     assert.equal(130, command:wait(60))
     assert.matches("group g2 keeps the old code.*those before group g2 have switched", command:stderr())
     assert.not_matches("the old code stays", command:stderr())
-    assert.matches("^0 group g1, .*on n1: release.*group g2, .* other code\n.*the code on n2 differs.*`lunode deploy`",
+    assert.matches("^1 group g1, .*on n1: release.*group g2, .* other code\n.*the code on n2 differs.*`lunode deploy`",
       run("cluster", "status", "--data", "cluster"))
     assert.matches('"other_shards".*"g2"', run("cluster", "status", "--data", "cluster", "--format", "json"))
     assert.matches("^1 .*g1 .*other code %(%x+%).*g2 .*other code %(files%): deploy again",

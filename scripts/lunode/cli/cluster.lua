@@ -89,7 +89,8 @@ examples:
 
 exit codes:
   0    success. For status, groups and wait: there is a leader and all members are healthy. For groups, also: etcd
-       responds, slots are assigned and no migration is blocked. For verify: all members were compared and are identical
+       responds, slots are assigned and no migration is blocked. For verify: all members were compared and are
+       identical. For wait, a member may have `other code`, so that the deploy which corrects that can follow
   1    the command failed, or the condition does not hold; see the message
   2    usage error
   130  interrupted]]):format(options.help(dial_options.options, 20), dial_options.help)
@@ -331,6 +332,11 @@ function verbs.status(_, given)
   require("lunode.cli.cluster_table").mark_differences(members)
   if list[2] then
     require("lunode.cli.cluster_table").mark_other_releases(members)
+  end
+  for _, member in ipairs(members) do
+    if member.state == "other code" then -- only `wait` accepts it
+      code = 1
+    end
   end
   if given.format == "json" and list[1] then
     list[1].other_shards = list[2] and { table.unpack(list, 2) }

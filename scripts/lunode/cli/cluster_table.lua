@@ -2,6 +2,7 @@
 
 local listing = require "lunode.repl.listing"
 local logger = require "lunode.logger"
+local messages = require "lunode.node.release.messages"
 local releases = require "lunode.node.release"
 
 local M = {}
@@ -122,7 +123,9 @@ local function rollback_line(all)
     end
   end
   if target == "unfinished" then
-    return "--rollback needs --to, because the last deploy has not finished on all members"
+    local running = release_of(common_code(all)) or releases.FILES
+    return ("--rollback needs --to, because the last deploy has not finished on all members; repeat that deploy, or "
+      .. "keep %s with `%s`"):format(messages.label(running), messages.catch_up(running))
   elseif not target or target == releases.FILES then
     return nil
   elseif obstacle then

@@ -233,6 +233,28 @@ describe("a deploy of a machine", function()
     run:check()
   end)
 
+  it("names a command that ends a deploy whose process was killed during the trial", function()
+    run:deploy(run:new_app(), QUIET)
+    run:deploy(run:new_app(), QUIET)
+    local function status()
+      local command = run.cluster:command { "cluster", "status", "--data=/n1" }
+      assert(world:run_until(function() return command.exit_code end))
+      return command:output()
+    end
+    local before = status():match "%-%-rollback deploys release %x+"
+    local releases = run.runtimes[members[1].node].releases
+    local command = run.cluster:command({ "deploy", apps.SCRIPT, "/n1", "/n2", "/n3" },
+      apps.files(run.kind, run:new_app()))
+    assert(world:run_until(function() return releases:running() ~= releases.store.name end))
+    world:kill(command)
+    world:run(2)
+    local name = status():match "has not finished[^\n]* `lunode deploy %-%-rollback %-%-to (%x+) DATA"
+    assert.equal(releases:running(), name)
+    assert.equal(0, (lunode(nil, "--rollback", "--to=" .. name)))
+    world:run(1)
+    assert.matches(before, status(), 1, true)
+  end)
+
   it("advises no rollback while the members that lack it are down", function()
     run:deploy(run:new_app(), QUIET)
     world:run(2)
