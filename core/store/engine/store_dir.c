@@ -260,16 +260,27 @@ int ln_store_dir_give_to_script(const char *path, struct ln_detail *detail) {
     return rc;
 }
 
-int ln_store_dir_check_for_node(const char *path, struct ln_detail *detail) {
-    char kind[PATH_MAX];
-    if (snprintf(kind, sizeof kind, "%s/" KIND, path) >= (int)sizeof kind ||
-        access(kind, F_OK) != 0)
+static int remove_kind(struct dir *d) {
+    if (faccessat(d->fd, KIND, F_OK, 0) != 0)
         return LN_OK;
-    return ln_detail_set(detail, LN_EFOREIGN,
-                         "directory %s belongs to a plain script, which created it with "
-                         "store.open; give another directory, or delete its file KIND if the "
-                         "script has prepared it for this node",
-                         path);
+    if (faccessat(d->fd, "log", F_OK, 0) == 0)
+        return ln_detail_set(d->detail, LN_EFOREIGN,
+                             "directory %s belongs to a plain script, which keeps a log there; "
+                             "give another directory",
+                             d->path);
+    if (unlinkat(d->fd, KIND, 0) != 0 || fsync(d->fd) != 0)
+        return fail_errno(d, "write to");
+    return LN_OK;
+}
+
+int ln_store_dir_give_to_node(const char *path, struct ln_detail *detail) {
+    struct dir d = {.path = path, .fd = -1, .lock = -1, .detail = detail};
+    int rc = make_and_open(&d, false);
+    if (rc == LN_OK)
+        rc = remove_kind(&d);
+    if (d.fd >= 0)
+        close(d.fd);
+    return rc;
 }
 
 /* ---- who has it */

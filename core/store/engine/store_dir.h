@@ -24,8 +24,9 @@ int ln_store_dir_upgrade(const char *dir, const char *engine, struct ln_detail *
  * has the store open. LN_OK; -ENOSPC, … */
 int ln_store_dir_give_to_script(const char *path, struct ln_detail *detail);
 
-/* LN_EFOREIGN if the directory has that record, and otherwise LN_OK. */
-int ln_store_dir_check_for_node(const char *path, struct ln_detail *detail);
+/* Removes that record, if there is one. REQUIRES: a node has the store open, has found no rows but
+ * its own, and has not created its log yet. LN_OK; LN_EFOREIGN if the script has a log; -EIO, … */
+int ln_store_dir_give_to_node(const char *path, struct ln_detail *detail);
 
 /* What an engine is called while it is made to take the place of the other one, "db". */
 #define LN_STORE_NEW_ENGINE "db.new"
