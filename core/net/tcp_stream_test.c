@@ -1,5 +1,6 @@
 #include "tcp_stream.h"
 #include "tcp_stream_end.h"
+#include "tcp_stream_loan.h"
 #include "tcp_test.h"
 #include "tls_test.h"
 
@@ -99,6 +100,22 @@ static void an_encoder_that_writes_in_place_meets_the_same_limits(void **state) 
     assert_int_equal(ln_buffer_append(ln_stream_out(client.s), block, 1001), LN_OK);
     assert_int_equal(ln_stream_wrote(client.s), -ENOBUFS);
     assert_null(ln_stream_out(client.s));
+}
+
+static void note_return(struct ln_stream *s) {
+    mark(ln_stream_arg(s), 'L');
+}
+
+static void lent_bytes_are_not_copied(void **state) {
+    (void)state;
+    char word[] = "ping";
+    connect_pair();
+    assert_true(ln_stream_can_borrow(client.s, 4));
+    assert_int_equal(ln_stream_lend(client.s, word, 4, note_return), LN_OK);
+    word[1] = 'o';
+    WAIT_FOR(server_end.got_len == 4);
+    assert_string_equal(server_end.got, "pong");
+    assert_string_equal(client.trail, "CL");
 }
 
 /* ---- half-close */
@@ -638,6 +655,7 @@ int main(void) {
         TEST(a_full_queue_answers_full_and_later_tells_that_it_is_writable),
         TEST(a_write_past_the_cap_is_refused_whole_and_closes),
         TEST(an_encoder_that_writes_in_place_meets_the_same_limits),
+        TEST(lent_bytes_are_not_copied),
         TEST(after_a_shutdown_data_still_flows_the_other_way),
         TEST(both_sides_shut_down_is_an_orderly_close),
         TEST(without_on_end_a_stream_closes_once_its_queue_is_sent),

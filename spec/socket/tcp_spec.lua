@@ -261,6 +261,17 @@ describe("a real process", function()
     assert.matches("^[^\n]*the garbage collector has closed a connection[^\n]*\n$", err)
   end)
 
+  it("closes a dropped object that is older than that option, or wrapped by LuaSec", function()
+    for _, wrapped in ipairs { "client", 'require("ssl").wrap(client, { mode = "client" })' } do
+      local _, err = run(([[local client = socket.tcp() socket.install { collect = true } task.spawn(function()
+        assert(client:connect("127.0.0.1", arg[1]))
+        client = assert(%s) and nil
+        collectgarbage()
+      end)]]):format(wrapped))
+      assert.matches("the garbage collector has closed a connection", err)
+    end
+  end)
+
   it("keeps a dropped connection without that option, because it may hold a lock", function()
     assert.same({ 2, "" }, { run [[
       task.run(function() assert(socket.tcp():connect("127.0.0.1", arg[1])) end)
