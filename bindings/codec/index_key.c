@@ -48,42 +48,38 @@ static void add_string(lua_State *L, luaL_Buffer *key, int index) {
     luaL_addlstring(key, text, len);
 }
 
-static void begin_key(lua_State *L, const struct ln_index_key *index, luaL_Buffer *key) {
-    luaL_buffinit(L, key);
+static void add_head(lua_State *L, const struct ln_index_key *index, luaL_Buffer *key) {
     add_string(L, key, index->prefix);
     add_string(L, key, index->tag);
 }
 
-bool ln_index_key_push_entry(lua_State *L, const struct ln_index_key *index, int record,
-                             bool *may_collide) {
-    luaL_Buffer key;
-    lua_pushnil(L);
+bool ln_index_key_add_entry(lua_State *L, const struct ln_index_key *index, luaL_Buffer *key,
+                            int record, bool *may_collide) {
     if (!lua_istable(L, record))
         return false;
-    int value = lua_gettop(L);
-    begin_key(L, index, &key);
-    bool is_valid = true;
+    size_t start = luaL_bufflen(key);
+    add_head(L, index, key);
     lua_Integer count = (lua_Integer)lua_rawlen(L, index->parts);
-    for (lua_Integer i = 1; is_valid && i <= count; i++) {
+    for (lua_Integer i = 1; i <= count; i++) {
         lua_rawgeti(L, index->parts, i);
         lua_rawget(L, record);
-        lua_replace(L, value); /* the buffer needs the top of the stack */
-        is_valid = add_value(L, &key, value);
+        lua_replace(L, index->spare); /* the buffer needs the top of the stack */
+        if (!add_value(L, key, index->spare)) {
+            luaL_buffsub(key, luaL_bufflen(key) - start);
+            return false;
+        }
     }
     if (!index->is_unique)
-        add_string(L, &key, index->id);
-    *may_collide = index->is_unique || memmem(luaL_buffaddr(&key), luaL_bufflen(&key), "\0\xFF", 2);
-    luaL_pushresult(&key); /* also closes a buffer that has grown */
-    if (!is_valid)
-        lua_pushnil(L);
-    lua_copy(L, -1, value);
-    lua_settop(L, value);
-    return is_valid;
+        add_string(L, key, index->id);
+    *may_collide = index->is_unique ||
+                   memmem(luaL_buffaddr(key) + start, luaL_bufflen(key) - start, "\0\xFF", 2);
+    return true;
 }
 
 int ln_index_key_begin_prefix(lua_State *L, const struct ln_index_key *index, luaL_Buffer *key,
                               const char *types, int first, int count) {
-    begin_key(L, index, key);
+    luaL_buffinit(L, key);
+    add_head(L, index, key);
     for (int at = 0; at < count; at++) { /* a surplus value meets the final zero of `types` */
         if (types[at] != *luaL_typename(L, first + at) || !add_value(L, key, first + at))
             return at + 1;
@@ -110,8 +106,12 @@ static int key_entry(lua_State *L) {
     index.tag = push_field(L, "tag", LUA_TSTRING);
     lua_getfield(L, INDEX, "is_unique");
     index.is_unique = lua_toboolean(L, -1);
-    if (!ln_index_key_push_entry(L, &index, RECORD, &may_collide))
+    index.spare = lua_gettop(L);
+    luaL_Buffer key;
+    luaL_buffinit(L, &key);
+    if (!ln_index_key_add_entry(L, &index, &key, RECORD, &may_collide))
         return 0;
+    luaL_pushresult(&key);
     lua_pushboolean(L, may_collide);
     return 2;
 }

@@ -9,13 +9,14 @@
 /* Where the inputs of a key are on the stack, as absolute indexes. REQUIRES: `prefix`, `tag` and
  * `id` are strings, and `parts` is a table. Only an entry needs the fields from `parts` on. */
 struct ln_index_key {
-    int prefix, tag, parts, id;
+    int prefix, tag, parts, id, spare;
     bool is_unique;
 };
 
-/* Pushes the row of a record's entry. False, with nil pushed, if the record has none. */
-bool ln_index_key_push_entry(lua_State *L, const struct ln_index_key *index, int record,
-                             bool *may_collide);
+/* Appends the row of a record's entry to a buffer. False, with nothing appended, if the record has
+ * none. Overwrites the stack at `spare`. */
+bool ln_index_key_add_entry(lua_State *L, const struct ln_index_key *index, luaL_Buffer *key,
+                            int record, bool *may_collide);
 
 /* Starts a buffer with the prefix of the entries that have the `count` values from the index
  * `first` on. Returns 0, or the position of the first value that does not have its type in `types`.

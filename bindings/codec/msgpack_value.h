@@ -51,6 +51,10 @@ void ln_msgpack_encode(lua_State *L, const struct ln_msgpack_types *types, struc
 bool ln_msgpack_encode_within(lua_State *L, const struct ln_msgpack_types *types,
                               struct ln_buffer *out, int index, size_t max);
 
+/* The same, but also returns false where that would raise. */
+bool ln_msgpack_try_encode(lua_State *L, const struct ln_msgpack_types *types,
+                           struct ln_buffer *out, int index, size_t max);
+
 /* Appends the MessagePack-RPC response [1, id, nil, value at the absolute index]. False, with out
  * as it was, where the function above would return false or raise. */
 bool ln_msgpack_encode_response(lua_State *L, const struct ln_msgpack_types *types,

@@ -1,23 +1,25 @@
-/* What the functions of lunode.service.handler share: their upvalues, and reads of the running
+/* What the functions of lunode.service.handler share: their upvalues, and access to the running
  * handler's rows. All of it REQUIRES that the running C function has these upvalues. */
 #ifndef LUNODE_BINDINGS_HANDLER_H
 #define LUNODE_BINDINGS_HANDLER_H
 
 #include "common.h"
+#include "row_set.h"
 
 #include <stdbool.h>
 
 /* The upvalues: the state, the hooks, and from `ctx` on field names, as C strings are slower. */
 #define UPVALUES(X)                                                                                \
-    X(of_ctx), X(of_store), X(encode), X(decode), X(prefix_of), X(check_write), X(resolve),        \
-        X(prepare), X(ctx), X(store), X(prefix), X(rows), X(is_writable), X(failure), X(get),      \
-        X(put), X(args), X(runner), X(call), X(n)
+    X(of_ctx), X(of_store), X(decode), X(prefix_of), X(check_write), X(resolve), X(prepare),       \
+        X(ctx), X(store), X(prefix), X(rows), X(is_writable), X(failure), X(get), X(put), X(args), \
+        X(runner), X(call), X(n)
 #define AS_INDEX(name) UP_##name
 #define AS_TEXT(name)  #name
 enum { UP_state = 1, UPVALUES(AS_INDEX), UP_END };
 #define UP(name)                 lua_upvalueindex(UP_##name)
 #define GET_FIELD(L, from, name) (lua_pushvalue(L, UP(name)), lua_gettable(L, from))
 
+enum { LN_SHORT_TEXT = 512 }; /* bytes of a key or a value that is copied to the C stack */
 enum { LN_GET_STEPS = 120, LN_PUT_STEPS = 320 }; /* see ln_meter_spend */
 
 /* Counts work against the handler's limits, which may raise or suspend it. */
@@ -29,14 +31,20 @@ bool ln_handler_is_changing_schema(lua_State *L);
 /* Pushes the running handler's lunode.service.operation. */
 void ln_handler_push_operation(lua_State *L);
 
-/* Both push the value of a row, or nil, and return its stored size. `op` and `row` are absolute
- * indexes. With `converts`, a migration in progress applies. The second takes a buffer that is on
- * top of the stack, and leaves one more slot below the value. */
-size_t ln_handler_read(lua_State *L, int op, int row, bool converts);
-size_t ln_handler_read_buffer(lua_State *L, int op, luaL_Buffer *row, bool converts);
+/* Concatenates the strings at `count` absolute indexes: in `room` if they fit, and otherwise as a
+ * string that it pushes. */
+struct ln_bytes ln_handler_join(lua_State *L, char room[LN_SHORT_TEXT], int count,
+                                const int *indexes);
 
-/* Pushes the method of op.rows whose name is at an index, and op.rows as its first argument. */
-void ln_handler_push_method(lua_State *L, int op, int name);
+/* Encodes the value at an absolute index as MessagePack, and places it likewise. Returns NULL if it
+ * has no encoding, or is so large that it has to be metered: `msgpack.encode` then decides. */
+struct ln_bytes ln_handler_encode(lua_State *L, char room[LN_SHORT_TEXT], int value);
+
+/* Pushes the value of a row, or nil, and returns its stored size. `op` is an absolute index. With
+ * `converts`, a migration in progress applies. */
+size_t ln_handler_read(lua_State *L, int op, struct ln_bytes row, bool converts);
+
+void ln_handler_write(lua_State *L, int op, struct ln_bytes row, struct ln_bytes value);
 
 /* A Lua function (hooks): returns the functions of tables.c. */
 int ln_handler_bind_tables(lua_State *L);

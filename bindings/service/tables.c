@@ -4,12 +4,14 @@
 #include "handler.h"
 #include "index_key.h"
 
+#include <string.h>
+
 /* The upvalues after those of handler.h: the hooks, and from `names` on field names. */
 #define TABLE_UPVALUES(X)                                                                          \
-    X(max_id), X(max_key), X(check_id), X(note_write), X(check_find), X(check_names),              \
-        X(checked_value), X(check_length), X(check_owner), X(delete_entry), X(refuse_row),         \
-        X(refuse_value), X(first_id), X(names), X(fields), X(name), X(plain), X(is_optional),      \
-        X(indexes), X(tag), X(parts), X(types), X(is_unique), X(id)
+    X(max_id), X(max_key), X(encode_record), X(check_id), X(note_write), X(check_find),            \
+        X(check_names), X(checked_value), X(check_length), X(check_owner), X(delete_entry),        \
+        X(refuse_row), X(refuse_value), X(first_id), X(names), X(fields), X(name), X(plain),       \
+        X(is_optional), X(indexes), X(tag), X(parts), X(types), X(is_unique), X(id)
 enum { UP_LAST_SHARED = UP_END - 1, TABLE_UPVALUES(AS_INDEX), UP_TABLES_END };
 
 /* Calls a hook with the values at some absolute indexes. */
@@ -111,20 +113,19 @@ static void set_id(lua_State *L, int record, int id) {
     lua_rawset(L, record);
 }
 
+/* The row of the record whose id is at an index. Pushes one or two values. */
+static struct ln_bytes row_of(lua_State *L, char room[LN_SHORT_TEXT], int prefix, int id) {
+    NEED_FIELD(L, SELF, prefix, LUA_TSTRING);
+    return ln_handler_join(L, room, 3, (const int[]){prefix, lua_gettop(L), id});
+}
+
 /* Pushes the record whose id is at an index, or nil, and returns its stored size. */
 static size_t push_record(lua_State *L, int op, int prefix, int id, bool is_indexed) {
-    luaL_Buffer row;
+    char room[LN_SHORT_TEXT];
     ln_handler_spend(L, RECORD_STEPS);
-    luaL_buffinit(L, &row);
-    lua_pushvalue(L, prefix);
-    luaL_addvalue(&row);
-    NEED_FIELD(L, SELF, prefix, LUA_TSTRING);
-    luaL_addvalue(&row);
     if (!lua_isstring(L, id))
         luaL_error(L, "an index has a %s in place of an id", luaL_typename(L, id));
-    lua_pushvalue(L, id);
-    luaL_addvalue(&row);
-    size_t size = ln_handler_read_buffer(L, op, &row, true);
+    size_t size = ln_handler_read(L, op, row_of(L, room, prefix, id), true);
     int record = lua_gettop(L);
     if (lua_istable(L, record)) {
         set_id(L, record, id);
@@ -146,93 +147,124 @@ static int tables_load(lua_State *L) {
 
 /* stored(self, op, id) */
 static int tables_stored(lua_State *L) {
-    enum { OP = SELF + 1, ID, ROW };
+    enum { OP = SELF + 1, ID, PREFIX };
+    char room[LN_SHORT_TEXT];
     lua_settop(L, ID);
     lua_Integer len = lua_type(L, ID) == LUA_TSTRING ? (lua_Integer)lua_rawlen(L, ID) : 0;
     if (len == 0 || len > lua_tointeger(L, UP(max_id)))
         CALL_HOOK(L, check_id, 0, SELF, ID);
     ln_handler_spend(L, RECORD_STEPS);
-    GET_FIELD(L, OP, prefix);
-    GET_FIELD(L, SELF, prefix);
-    lua_pushvalue(L, ID);
-    lua_concat(L, 3);
-    ln_handler_read(L, OP, ROW, false);
-    return 2;
+    NEED_FIELD(L, OP, prefix, LUA_TSTRING);
+    ln_handler_read(L, OP, row_of(L, room, PREFIX, ID), false);
+    return 1;
 }
 
 /* ---- writes */
 
-/* The stack of a write. Each index adds its old entry and its new one, or nil. */
-enum { OP = SELF + 1, ID, ROW, OLD, NEW, BYTES, PREFIX, INDEXES, PACKED_ID, ENTRIES };
+/* The stack of a write. INDEX to SPARE are for the index whose entries are being made. */
+enum { OP = SELF + 1, ID, OLD, NEW, PREFIX, INDEXES, INDEX, TAG, PARTS, SPARE };
 
-static void put_row(lua_State *L, int row, int value) {
-    ln_handler_push_method(L, OP, UP(put));
-    lua_pushvalue(L, row);
-    lua_pushvalue(L, value);
-    lua_call(L, 3, 0);
+/* Where an index's old entry, its new one, and the end of both are in the buffer of entries. */
+struct change {
+    size_t before, after, end;
+};
+
+static struct ln_bytes entry_at(const luaL_Buffer *entries, size_t start, size_t end) {
+    return (struct ln_bytes){luaL_buffaddr(entries) + start, end - start, 0};
 }
 
-/* Pushes the entries of an index that change, and raises if the record cannot have the new one. */
-static void push_changed_entries(lua_State *L, int position) {
-    int before = lua_gettop(L) + 1, after = before + 1, index = before + 2;
-    struct ln_index_key key = {.prefix = PREFIX, .tag = index + 1, .parts = index + 2, .id = ID};
-    bool may_collide = false;
-    lua_settop(L, after);
+/* Appends the entries of an index if they differ. Raises if the record cannot have the new one. */
+static struct change add_changed_entries(lua_State *L, luaL_Buffer *entries, int position) {
+    struct ln_index_key key = {PREFIX, TAG, PARTS, ID, SPARE, false};
+    int top = lua_gettop(L);
     lua_rawgeti(L, INDEXES, position);
-    NEED_FIELD(L, index, tag, LUA_TSTRING);
-    NEED_FIELD(L, index, parts, LUA_TTABLE);
-    key.is_unique = is_set(L, index, UP(is_unique));
-    if (ln_index_key_push_entry(L, &key, OLD, &may_collide))
-        lua_replace(L, before);
-    bool has_entry = ln_index_key_push_entry(L, &key, NEW, &may_collide);
-    lua_replace(L, after);
-    if (lua_rawequal(L, before, after)) { /* the entry exists, or the migration will add it */
-        lua_settop(L, before - 1);
-    } else if (has_entry) {
-        if ((lua_Integer)lua_rawlen(L, after) > lua_tointeger(L, UP(max_key)))
-            CALL_HOOK(L, check_length, 0, SELF, index, NEW);
-        if (may_collide && ln_handler_read(L, OP, after, false) > 0)
-            CALL_HOOK(L, check_owner, 0, SELF, OP, index, after, ID);
+    lua_copy(L, -1, INDEX);
+    NEED_FIELD(L, INDEX, tag, LUA_TSTRING);
+    lua_copy(L, -1, TAG);
+    NEED_FIELD(L, INDEX, parts, LUA_TTABLE);
+    lua_copy(L, -1, PARTS);
+    GET_FIELD(L, INDEX, is_unique);
+    key.is_unique = lua_toboolean(L, -1);
+    lua_settop(L, top);
+
+    bool may_collide = false;
+    struct change change = {.before = luaL_bufflen(entries)};
+    ln_index_key_add_entry(L, &key, entries, OLD, &may_collide);
+    change.after = luaL_bufflen(entries);
+    ln_index_key_add_entry(L, &key, entries, NEW, &may_collide);
+    change.end = luaL_bufflen(entries);
+    struct ln_bytes before = entry_at(entries, change.before, change.after);
+    struct ln_bytes after = entry_at(entries, change.after, change.end);
+    if (before.len == after.len && memcmp(before.data, after.data, after.len) == 0)
+        return (struct change){0}; /* the entry exists, or the migration will add it */
+    if ((lua_Integer)after.len > lua_tointeger(L, UP(max_key)))
+        CALL_HOOK(L, check_length, 0, SELF, INDEX, NEW);
+    if (after.len > 0 && may_collide && ln_handler_read(L, OP, after, false) > 0) {
+        ln_push_bytes(L, after);
+        CALL_HOOK(L, check_owner, 0, SELF, OP, INDEX, lua_gettop(L), ID);
     }
-    lua_settop(L, after);
+    lua_settop(L, top);
+    return change;
 }
 
 /* All entries are checked before the first is written, so a refusal changes nothing. */
 static void write_entries(lua_State *L, int count) {
-    CALL_HOOK(L, encode, 1, ID);
-    luaL_checkstack(L, 2 * count + LUA_MINSTACK, NULL);
-    for (int i = 1; i <= count; i++)
-        push_changed_entries(L, i);
-    for (int i = count; i > 0; i--) {
-        int before = ENTRIES + 2 * (i - 1), after = before + 1;
-        if (!lua_isnil(L, before)) {
-            lua_rawgeti(L, INDEXES, i);
-            CALL_HOOK(L, delete_entry, 0, OP, after + 1, before, ID);
+    char room[LN_SHORT_TEXT];
+    struct change changes[MAX_INDEXES];
+    struct ln_bytes id = ln_handler_encode(L, room, ID);
+    if (!id.data)
+        luaL_error(L, "not enough memory");
+    luaL_Buffer entries;
+    luaL_buffinit(L, &entries);
+    for (int i = 0; i < count; i++)
+        changes[i] = add_changed_entries(L, &entries, i + 1);
+    for (int i = count - 1; i >= 0; i--) {
+        struct change change = changes[i];
+        if (change.before < change.after) {
+            int top = lua_gettop(L);
+            lua_rawgeti(L, INDEXES, i + 1);
+            ln_push_bytes(L, entry_at(&entries, change.before, change.after));
+            CALL_HOOK(L, delete_entry, 0, OP, top + 1, top + 2, ID);
+            lua_settop(L, top);
         }
-        if (!lua_isnil(L, after))
-            put_row(L, after, PACKED_ID);
-        lua_settop(L, before - 1);
+        if (change.after < change.end)
+            ln_handler_write(L, OP, entry_at(&entries, change.after, change.end), id);
     }
 }
 
-/* write(self, op, id, row, old, new, bytes) */
+static struct ln_bytes encode_record(lua_State *L, char room[LN_SHORT_TEXT]) {
+    struct ln_bytes bytes = ln_handler_encode(L, room, NEW);
+    if (bytes.data)
+        return bytes;
+    CALL_HOOK(L, encode_record, 1, SELF, NEW);
+    return ln_to_bytes(L, lua_gettop(L));
+}
+
+/* write(self, op, id, old, new) */
 static int tables_write(lua_State *L) {
+    char row_room[LN_SHORT_TEXT], record_room[LN_SHORT_TEXT];
     luaL_checktype(L, ID, LUA_TSTRING);
-    lua_settop(L, BYTES);
+    lua_settop(L, NEW);
     NEED_FIELD(L, OP, prefix, LUA_TSTRING);
     NEED_FIELD(L, SELF, indexes, LUA_TTABLE);
     size_t count = lua_rawlen(L, INDEXES);
     luaL_argcheck(L, count <= MAX_INDEXES, SELF, "too many indexes");
+    luaL_checkstack(L, 2 * LUA_MINSTACK, NULL);
+    lua_settop(L, SPARE);
+    bool is_kept = lua_istable(L, NEW);
+    struct ln_bytes record = is_kept ? encode_record(L, record_room) : (struct ln_bytes){0};
+    struct ln_bytes row = row_of(L, row_room, PREFIX, ID);
     ln_handler_spend(L, (1 + count) * LN_GET_STEPS);
     if (count > 0)
         write_entries(L, (int)count);
-    bool is_kept = lua_istable(L, NEW);
-    if (is_kept && ln_handler_is_changing_schema(L))
-        CALL_HOOK(L, note_write, 0, OP, ROW);
-    put_row(L, ROW, BYTES);
+    if (is_kept && ln_handler_is_changing_schema(L)) {
+        ln_push_bytes(L, row);
+        CALL_HOOK(L, note_write, 0, OP, lua_gettop(L));
+    }
+    ln_handler_write(L, OP, row, record);
     if (is_kept)
         set_id(L, NEW, ID);
-    lua_settop(L, NEW);
+    lua_pushvalue(L, NEW);
     return 1;
 }
 
@@ -275,7 +307,7 @@ static int tables_find(lua_State *L) {
         return 0;
     }
     if ((size_t)count == parts && is_set(L, index, UP(is_unique))) {
-        ln_handler_read_buffer(L, op, &key, false);
+        ln_handler_read(L, op, entry_at(&key, 0, luaL_bufflen(&key)), false);
     } else {
         luaL_pushresult(&key);
         lua_pushinteger(L, count);

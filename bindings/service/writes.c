@@ -2,46 +2,36 @@
  * segment of a write set, and into the store. See service/state/pending.lua and
  * service/state/write_set.lua. */
 #include "msgpack_value.h"
+#include "row_set.h"
 #include "store_methods.h"
 
-#include <limits.h>
-
 /* The upvalues. Field names are slower to look up as C strings. */
-enum { BUFFER = 1, VALUES, OWNERS, KEYS, ADDED, STORE, GET, UPVALUES = GET };
+enum { BUFFER = 1, STORE, GET, UPVALUES = GET };
 
 static int get_field(lua_State *L, int table, int name) {
     lua_pushvalue(L, lua_upvalueindex(name));
     return lua_gettable(L, table);
 }
 
-static int look_up(lua_State *L, int table, int key) {
-    lua_pushvalue(L, key);
-    return lua_rawget(L, table);
-}
-
-static void append(lua_State *L, int list, int value) {
-    lua_pushvalue(L, value);
-    lua_rawseti(L, list, (lua_Integer)lua_rawlen(L, list) + 1);
-}
-
 static int pending_get(lua_State *L) {
-    enum { SELF = 1, KEY, ALL_VALUES, VALUE, BELOW };
+    enum { SELF = 1, KEY, SET, BELOW };
+    luaL_checktype(L, KEY, LUA_TSTRING);
     lua_settop(L, KEY);
-    luaL_argexpected(L, get_field(L, SELF, VALUES) == LUA_TTABLE, SELF, "pending rows");
-    if (look_up(L, ALL_VALUES, KEY) != LUA_TNIL) {
-        if (!lua_toboolean(L, VALUE))
-            lua_pushnil(L);
+    const struct ln_row_set *set = ln_row_set_push_open(L, SELF);
+    luaL_argexpected(L, set, SELF, "pending rows");
+    struct ln_bytes key = ln_to_bytes(L, KEY), pending;
+    if (ln_row_set_find(L, set, key, &pending)) {
+        ln_push_bytes(L, pending);
         return 1;
     }
     get_field(L, SELF, STORE);
     struct ln_value *value = NULL;
     struct ln_store *store = ln_test_store(L, BELOW, &value);
     if (store) {
-        size_t len = 0;
-        const char *key = luaL_checklstring(L, KEY, &len);
         struct ln_detail detail;
         detail.text[0] = '\0';
-        return ln_push_stored(L, ln_store_get(store, key, len, &detail, value), &detail, value);
+        int rc = ln_store_get(store, key.data, key.len, &detail, value);
+        return ln_push_stored(L, rc, &detail, value);
     }
     get_field(L, BELOW, GET); /* other pending rows */
     lua_pushvalue(L, BELOW);
@@ -50,87 +40,68 @@ static int pending_get(lua_State *L) {
     return lua_gettop(L) - BELOW;
 }
 
-/* Returns an empty table with room for a number of rows. */
-static int writes_new_map(lua_State *L) {
-    lua_Integer count = luaL_checkinteger(L, 1);
-    luaL_argcheck(L, count >= 0 && count <= INT_MAX, 1, "out of range");
-    lua_createtable(L, 0, (int)count);
-    return 1;
-}
-
-/* Each step may exceed the memory limit, so the order is one that `rollback` can undo. */
-static int pending_put(lua_State *L) {
-    enum { SELF = 1, KEY, VALUE, ALL_VALUES, ALL_OWNERS, OPEN, OWNER, UNDO };
-    luaL_checktype(L, KEY, LUA_TSTRING);
-    lua_settop(L, VALUE);
-    for (int name = VALUES; name <= KEYS; name++)
-        luaL_argexpected(L, get_field(L, SELF, name) == LUA_TTABLE, SELF, "pending rows");
-    if (look_up(L, ALL_OWNERS, KEY) != LUA_TNIL) {
-        lua_getfield(L, SELF, "undo");
-        lua_getfield(L, SELF, "undo_length");
-        lua_Integer length = lua_tointeger(L, -1);
-        lua_pushvalue(L, KEY);
-        look_up(L, ALL_VALUES, KEY);
-        lua_pushvalue(L, OWNER);
-        for (int i = 3; i > 0; i--)
-            lua_seti(L, UNDO, length + i);
-        lua_pushinteger(L, length + 3);
-        lua_setfield(L, SELF, "undo_length");
-    }
-    if (get_field(L, SELF, ADDED) == LUA_TTABLE)
-        append(L, lua_gettop(L), KEY);
-    if (!lua_rawequal(L, OWNER, OPEN)) {
-        append(L, OPEN, KEY);
-        lua_pushvalue(L, KEY);
-        lua_pushvalue(L, OPEN);
-        lua_rawset(L, ALL_OWNERS);
-    }
-    lua_pushvalue(L, KEY);
-    lua_isnil(L, VALUE) ? lua_pushboolean(L, 0) : lua_pushvalue(L, VALUE);
-    lua_rawset(L, ALL_VALUES);
-    return 0;
-}
-
 /* ---- segments */
 
-static int put_text(lua_State *L, struct ln_buffer *out, int index, lua_Integer *room) {
-    size_t len = 0;
-    const char *text = lua_tolstring(L, index, &len);
-    *room -= (lua_Integer)len;
-    return text ? ln_msgpack_put_str(out, text, len) : ln_msgpack_put_boolean(out, false);
+enum { SET = 1, HISTORY, DONE, ROOM, OVERHEAD }; /* the arguments of `encode` */
+
+/* The history keeps the strings alive. */
+static void get_version(lua_State *L, size_t position, struct ln_bytes *key,
+                        struct ln_bytes *value) {
+    int type = lua_rawgeti(L, HISTORY, 2 * (lua_Integer)position + 1);
+    luaL_argcheck(L, type == LUA_TSTRING, HISTORY, "a row must be a string");
+    *key = ln_to_bytes(L, OVERHEAD + 1);
+    type = lua_rawgeti(L, HISTORY, 2 * (lua_Integer)position + 2);
+    *value = type == LUA_TSTRING ? ln_to_bytes(L, OVERHEAD + 2) : (struct ln_bytes){0};
+    lua_settop(L, OVERHEAD);
 }
 
-/* Takes the rows after DONE until ROOM is used up. Returns them as MessagePack without an array's
- * head, their number, and the new DONE and ROOM. */
+static void put_bytes(lua_State *L, struct ln_buffer *out, struct ln_bytes bytes) {
+    int rc = bytes.data ? ln_msgpack_put_str(out, bytes.data, bytes.len)
+                        : ln_msgpack_put_boolean(out, false);
+    if (rc != LN_OK)
+        luaL_error(L, "%s", ln_status_text(rc));
+}
+
+/* The rows of a write set are the versions in its history, and then the rows of the set that differ
+ * from their last version. Takes those after DONE until ROOM is used up. Returns them as
+ * MessagePack without an array's head, their number, the new DONE and ROOM, and whether any are
+ * left. */
 static int writes_encode(lua_State *L) {
-    enum { LIST = 1, ALL_VALUES, VERSIONS, DONE, ROOM, OVERHEAD, KEY };
-    for (int i = LIST; i <= VERSIONS; i++)
-        luaL_checktype(L, i, LUA_TTABLE);
-    lua_Integer done = luaL_checkinteger(L, DONE), room = luaL_checkinteger(L, ROOM), count = 0;
-    lua_Integer overhead = luaL_checkinteger(L, OVERHEAD), last = (lua_Integer)lua_rawlen(L, LIST);
+    struct ln_row_set *set = ln_row_set_test(L, SET);
+    luaL_argexpected(L, set, SET, "write set");
+    luaL_checktype(L, HISTORY, LUA_TTABLE);
+    size_t done = (size_t)luaL_checkinteger(L, DONE), versions = lua_rawlen(L, HISTORY) / 2;
+    size_t last = versions + ln_row_set_count(set);
+    lua_Integer room = luaL_checkinteger(L, ROOM), overhead = luaL_checkinteger(L, OVERHEAD);
+    lua_Integer count = 0;
     struct ln_buffer *out = lua_touserdata(L, lua_upvalueindex(BUFFER));
-    int rc = LN_OK;
+    lua_settop(L, OVERHEAD);
     ln_buffer_truncate(out, 0);
-    while (rc == LN_OK && room > 0 && done < last) {
-        lua_settop(L, OVERHEAD);
-        lua_rawgeti(L, LIST, ++done);
-        /* Without a value, it is a put that failed, and whose error the handler caught. */
-        if (lua_rawgeti(L, VERSIONS, done) == LUA_TNIL && look_up(L, ALL_VALUES, KEY) == LUA_TNIL)
+    struct ln_bytes key, value;
+    for (size_t i = 0; done == 0 && i < versions; i++) {
+        get_version(L, i, &key, &value);
+        ln_row_set_note_version(set, key, value);
+    }
+    for (; done < last; done++) {
+        if (done < versions)
+            get_version(L, done, &key, &value);
+        else if (!ln_row_set_at(set, done - versions, &key, &value))
             continue;
-        rc = put_text(L, out, KEY, &room);
-        rc = rc == LN_OK ? put_text(L, out, -1, &room) : rc;
-        room -= overhead;
+        if (room <= 0)
+            break;
+        put_bytes(L, out, key);
+        put_bytes(L, out, value);
+        room -= (lua_Integer)(key.len + value.len) + overhead;
         count++;
     }
-    if (rc != LN_OK)
-        return luaL_error(L, "%s", ln_status_text(rc));
     lua_pushlstring(L, ln_buffer_data(out), ln_buffer_len(out));
     if (out->cap > 256 << 10)
         ln_buffer_free(out);
     lua_pushinteger(L, count);
-    lua_pushinteger(L, done);
+    lua_pushinteger(L, (lua_Integer)done);
     lua_pushinteger(L, room);
-    return 4;
+    lua_pushboolean(L, done < last);
+    return 5;
 }
 
 /* Takes the next token with its bytes, which it returns; NULL for anything but a string. */
@@ -168,14 +139,14 @@ static int free_buffer(lua_State *L) {
 }
 
 int luaopen_lunode_service_writes(lua_State *L) {
-    static const char *const names[] = {"values", "owners", "keys", "added", "store", "get"};
-    static const luaL_Reg functions[] = {{"get", pending_get},    {"new_map", writes_new_map},
-                                         {"put", pending_put},    {"encode", writes_encode},
-                                         {"apply", writes_apply}, {NULL, NULL}};
+    static const char *const names[] = {"store", "get"};
+    static const luaL_Reg functions[] = {
+        {"get", pending_get}, {"encode", writes_encode}, {"apply", writes_apply}, {NULL, NULL}};
     luaL_newlibtable(L, functions);
     ln_new_state(L, sizeof(struct ln_buffer), 0, "lunode.service.writes", free_buffer);
-    for (int i = VALUES; i <= UPVALUES; i++)
-        lua_pushstring(L, names[i - VALUES]);
+    for (int i = STORE; i <= UPVALUES; i++)
+        lua_pushstring(L, names[i - STORE]);
     luaL_setfuncs(L, functions, UPVALUES);
+    ln_row_set_add_functions(L);
     return 1;
 }

@@ -65,13 +65,8 @@ function methods:adopt(put, target, row, record)
   put(target, self.index .. TIME:pack((TIME:unpack(record))) .. row:sub(#self.records + 1), "")
 end
 
----Iterates over the records with a time below `before`, oldest first.
----@param store lunode.store_handle
----@param before integer
----@param from? string  an index row to start at; earlier ones are known to be deleted
----@return fun(): string?, string?, integer?  the index row, the record's row, and its time
-function methods:older(store, before, from)
-  local step, at = store:scan(from or self.index, self.index .. TIME:pack(before)), #self.index + 1
+local function walk(self, step)
+  local at = #self.index + 1
   return function()
     local row = step()
     if row then
@@ -79,6 +74,25 @@ function methods:older(store, before, from)
       return row, self.records .. row:sub(id_at), time
     end
   end
+end
+
+---Iterates over the records with a time below `before`, oldest first.
+---@param store lunode.store_handle
+---@param before integer
+---@param from? string  an index row to start at; earlier ones are known to be deleted
+---@return fun(): string?, string?, integer?  the index row, the record's row, and its time
+function methods:older(store, before, from)
+  return walk(self, store:scan(from or self.index, self.index .. TIME:pack(before)))
+end
+
+---Iterates over the records with a time from `since` on, newest first.
+---@param store lunode.store_handle
+---@param since integer
+---@param past? string  an index row to continue below
+---@return fun(): string?, string?, integer?  as for `older`
+function methods:newer(store, since, past)
+  local from, to = self.index .. TIME:pack(since), past or self.index .. "\x80"
+  return walk(self, store:scan(from, to > from and to or from, { reverse = true }))
 end
 
 ---@param record string

@@ -374,8 +374,9 @@ local bugs = {
     violation = "^rows of an earlier term", module = WRITER,
     from = "self.open, self.sending, self.pending = nil, nil, nil",
     to = [[if self.pending then
-        local old, new = self.pending.values, pendings.new
-        function pendings.new(store) local p = new(store) for k, v in pairs(old) do p:put(k, v) end return p end
+        local old, new = self.pending, pendings.new
+        function pendings.new(store) local p = new(store) for _, k in ipairs(old:keys()) do p:put(k, old:get(k)) end
+          return p end
       end
       self.open, self.sending, self.pending = nil, nil, nil]],
   },
@@ -414,7 +415,7 @@ local bugs = {
     violation = "^a retry was executed again", module = "lunode.service.path.operations",
     from = "  elseif record then\n", to = [[  elseif record then -- in the next write set
     require("lunode.loop").timer(0.5, function() writer:add { done = function() end, run = function()
-      requests.remember(writer.pending, record, call, writer.time, writer.key_window)
+      requests.remember(writer, record, call)
     end } end)
   elseif record then
 ]],

@@ -1,15 +1,17 @@
 -- The leader's pending rows over a real store, against a plain table.
 
+local msgpack = require "lunode.msgpack"
 local pendings = require "lunode.service.state.pending"
 local prng = require "spec.support.prng"
 local stores = require "lunode.store"
 local tmp = require "lunode.test.tmp"
+local write_set = require "lunode.service.state.write_set"
 
 local SEEDS = os.getenv "LUNODE_FULL" == "1" and 300 or 15
 
 local KEYS = {}
 for _, first in ipairs { "a", "b", "b\0", "c", "\x80", "\xfe" } do
-  for _, second in ipairs { "", "\0", "m", "\xff" } do
+  for _, second in ipairs { "", "\0", "m", "\xff", ("m"):rep(127) } do
     KEYS[#KEYS + 1] = first .. second
   end
 end
@@ -32,13 +34,24 @@ local function next_row(model, from, to, last, is_reverse)
   end
 end
 
+-- The rows of a sealed write set, as the log has them: row, value, row, …
+local function encoded(set)
+  local payload, is_last = write_set.entries { rows = set, time = 1, number = 1, ids = 0 }()
+  assert(is_last)
+  return msgpack.decode(payload, (select(3, write_set.open(payload, 1))))
+end
+
 local function run(seed, store)
   local rng, pending, model, sealed, count = prng.new(seed), pendings.new(store), {}, {}, 0
+  local written = {} -- the rows of the open write set in the order of their first write, and as a set
 
   local function write()
     local key = rng:pick(KEYS)
     count = count + 1
-    model[key] = rng:odds(0.65) and tostring(count) or nil
+    model[key] = rng:odds(0.65) and tostring(count):rep(rng:pick { 0, 1, 1, 1, 64, 200 }) or nil
+    if not written[key] then
+      written[#written + 1], written[key] = key, true
+    end
     pending:put(key, model[key])
   end
 
@@ -59,35 +72,39 @@ local function run(seed, store)
   end
 
   local function handler()
-    local before = copy(model)
+    local before, written_before = copy(model), copy(written)
     pending:begin()
     for _ = 1, rng:int(0, 5) do
       rng:pick { write, write, scan }(1)
     end
     if rng:odds(0.3) then
       pending:rollback()
-      model = before
+      model, written = before, written_before
     end
   end
 
   local function seal()
-    local set = { keys = pending:seal(), rows = {}, model = copy(model) }
-    for _, key in ipairs(set.keys) do
-      set.rows[key] = pending.values[key]
+    local list, bytes = {}, 0
+    for i, key in ipairs(written) do
+      list[2 * i - 1], list[2 * i] = key, model[key] or false
+      bytes = bytes + #key + #(model[key] or "")
     end
-    sealed[#sealed + 1] = set
+    assert.same({ #written, bytes }, { pending:size() }, "seed " .. seed)
+    sealed[#sealed + 1], written = { rows = pending:seal(), list = list, model = copy(model) }, {}
   end
 
   local function release()
     local set = table.remove(sealed, 1)
-    for key, value in pairs(set.rows) do
-      if value then
-        store:put(key, value)
+    collectgarbage "step"
+    assert.same(set.list, encoded(set.rows), "seed " .. seed)
+    for i = 1, #set.list, 2 do
+      if set.list[i + 1] then
+        store:put(set.list[i], set.list[i + 1])
       else
-        store:delete(key)
+        store:delete(set.list[i])
       end
     end
-    pending:release(set.keys)
+    pending:release(set.rows)
     for _, key in ipairs(KEYS) do
       assert(store:get(key) == set.model[key], "a write set has exactly the writes that were kept; seed " .. seed)
     end
@@ -103,7 +120,7 @@ local function run(seed, store)
   while sealed[1] do
     release()
   end
-  assert.same({ 0, {} }, { pending:count(), pending.values })
+  assert.same({ 0, {} }, { pending:count(), pending:keys() })
 end
 
 describe("pending rows", function()
@@ -112,6 +129,47 @@ describe("pending rows", function()
     for seed = 1, SEEDS do
       store:delete_range("", "\xff")
       run(seed, store)
+    end
+  end)
+
+  it("give their memory back after a rollback, and after they are applied", function()
+    local store <close> = assert(stores.open(nil, { engine = "memory" }))
+    local pending = pendings.new(store)
+    local function heap()
+      collectgarbage()
+      return collectgarbage "count"
+    end
+    local function fill()
+      pending:begin()
+      for i = 1, 20000 do
+        pending:put("k" .. i, ("v"):rep(i % 200))
+      end
+      assert.same({ 20000, ("v"):rep(199) }, { pending:count(), pending:get "k199" })
+    end
+    local before = heap()
+    fill()
+    assert.is_true(heap() > before + 2000)
+    pending:rollback()
+    assert.is_true(heap() < before + 400)
+    fill()
+    pending:release(pending:seal())
+    assert.is_true(heap() < before + 400)
+  end)
+
+  it("keep the writes of finalizers that run in the middle of a write", function()
+    local pending, finalized = pendings.new(nil), 0
+    local garbage = { __gc = function()
+      finalized = finalized + 1
+      pending:put("f" .. finalized, "f" .. finalized)
+    end }
+    for i = 1, 20000 do
+      setmetatable({}, garbage)
+      pending:put("k" .. i, "k" .. i)
+    end
+    collectgarbage()
+    assert.equal(40000, pending:count())
+    for _, key in ipairs(pending:keys()) do
+      assert(pending:get(key) == key)
     end
   end)
 end)

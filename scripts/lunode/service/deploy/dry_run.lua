@@ -78,7 +78,7 @@ end
 local function store_of(self, base, switched)
   return {
     get = function(_, row)
-      local value, err = switched[row], nil
+      local value, err = switched and switched:find(row), nil
       if value == nil and self.scratch then
         value, err = self.scratch:get(row)
       end
@@ -103,7 +103,7 @@ local function open(self)
   err = err or member:unsound()
   self.snapshot = err and error(err.message, 0) or assert(live.store:snapshot())
   local machine = setmetatable(collections.merge({}, live), getmetatable(live))
-  machine.options, machine.store = {}, store_of(self, self.snapshot, {})
+  machine.options, machine.store = {}, store_of(self, self.snapshot)
   machine.groups = live.groups and live.groups.number
     and { number = live.groups.number, ownership = { served = collections.merge({}, live.groups.ownership.served) } }
   self.machine, self.executor = machine, executors.new(machine, member.limits, function() self.body() end)
@@ -135,7 +135,7 @@ end
 
 local function keep(self, pending, failed_row)
   local scratch = self.scratch
-  for _, row in ipairs(pending.keys) do
+  for _, row in ipairs(pending:keys()) do
     if row ~= failed_row then
       scratch:put(row, pending:get(row) or DELETED)
     end
@@ -210,7 +210,7 @@ local function rehearse(self, report)
     end
   end
   local from, _, cursor = migration.state(pending) ---@type integer?, integer, string?
-  machine.store = store_of(self, self.staged or self.snapshot, pending.values)
+  machine.store = store_of(self, self.staged or self.snapshot, pending)
   machine.code, machine.is_migrating = self.code, from ~= nil
   machine.version, machine.is_spread = definition.version, definition.spread
   if fills_unique(machine) then

@@ -45,14 +45,14 @@ local function run(job, writer)
   op.rows, op.prefix, op.is_writable = overlay, machine:prefix(job.key), true
   job.value, job.bytes, job.err = executor:run(job.fn, { n = 0 }, true)
   op.rows, op.wait_prefixes = pending, nil -- ctx:wait fails here
-  if not job.err and #overlay.keys > MAX_ROWS then
+  if not job.err and overlay:count() > MAX_ROWS then
     job.err = errors.definite("ELIMIT", ("it writes %d rows, and the limit is %d; repair them in batches")
-      :format(#overlay.keys, MAX_ROWS))
+      :format(overlay:count(), MAX_ROWS))
   end
   local commits = job.commits and not job.err and not job.is_abandoned
   op.ids = commits and op.ids or ids
   pending:begin()
-  for i, row in ipairs(job.err and {} or overlay.keys) do
+  for i, row in ipairs(job.err and {} or overlay:keys()) do
     local before, err = pending:get(row)
     assert(not err, err)
     job.changes[i] = { row = row, before = before, after = overlay:get(row) }

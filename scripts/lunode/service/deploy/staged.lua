@@ -1,5 +1,5 @@
--- The rows that `migrate` works on: as pending.lua, but its writes are kept in a memory store instead of Lua tables.
--- Growing a table of millions of strings stops the loop for seconds, which causes an election. They are dropped as a
+-- The rows that `migrate` works on: as pending.lua, but its writes are kept in a memory store, which is ordered.
+-- Growing a hash table of millions of rows stops the loop for seconds, which causes an election. They are dropped as a
 -- whole if `migrate` fails, so nothing is kept for a rollback.
 
 local gaps = require "lunode.service.state.gaps"
@@ -25,7 +25,8 @@ local metatable = { __index = methods, __name = "lunode.service.staged" }
 ---@return lunode.service.staged
 function M.new(pending, max_bytes)
   local own = assert(stores.open(nil, { engine = "memory" }))
-  for key, value in pairs(pending.values) do -- into an ordered store: the order does not show
+  for _, key in ipairs(pending:keys()) do
+    local value = pending:find(key)
     own:put(key, value and EARLIER_PUT .. value or EARLIER_DELETE)
   end
   return setmetatable({

@@ -82,7 +82,7 @@ function M.write(call, writer)
     call.bytes = sends.receive(writer, key, call.args)
     return
   elseif call.request.id then
-    record = requests.find(writer.pending --[[@as lunode.service.pending]], call, key, machine.code_id)
+    record = requests.find(writer, call, key)
     if not record then
       return
     end
@@ -106,8 +106,7 @@ function M.write(call, writer)
   if record and call.err and call.request.key and writer.executor.op.is_early then
     call.err.definite = false -- the key stays unused for a retry, so an attempt in transit may still succeed
   elseif record then
-    record.id = call.err and call.err ~= writer.executor.rejection and record.crash_id or record.id
-    requests.remember(writer.pending --[[@as lunode.service.pending]], record, call, writer.time, writer.key_window)
+    requests.remember(writer, record, call)
   end
 end
 

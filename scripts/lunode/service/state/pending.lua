@@ -1,6 +1,6 @@
 -- The leader's view of the rows: the committed store, overlaid with the write sets that are not applied yet. Only the
 -- handlers of write operations see it. Pending rows never enter the store, so reads, flushes, snapshots, backups and
--- slot migration cannot see them.
+-- slot migration cannot see them. The write sets are in bindings/service/row_set.c; this module chains and scans them.
 --
 -- A limit can end a handler at any instruction of this module. Every method therefore keeps enough to roll back.
 
@@ -10,19 +10,15 @@ local native = require "lunode.service.writes" --[[@as table<string, function>]]
 
 local M = {}
 
-local MAX_RESERVED = 1024 -- rows; an idle leader keeps this room
+---The rows of one write set.
+---@class lunode.service.row_set: userdata
 
 ---@class lunode.service.pending
+---@field [1] lunode.service.row_set  the open write set
 ---@field store lunode.store_handle
----@field values table<string, string|false>  false: deleted
----@field keys string[]  the rows of the open write set, in the order of their first write
 ---@field is_full boolean  the open write set should take no further calls (history.lua)
----@field private owners table<string, string[]>  the write set that wrote each row last
----@field private sealed string[][]  closed write sets, oldest first
+---@field private sealed lunode.service.row_set[]  oldest first
 ---@field private sealed_rows integer
----@field private mark integer  the length of `keys` at `begin`
----@field private undo any[]  row, value, owner, row, …
----@field private undo_length integer
 ---@field private index lunode.service.key_index?  built by the first scan
 ---@field package added string[]?  the writes since the index was built; `indexed` of them are in it
 ---@field private indexed integer
@@ -35,8 +31,8 @@ local metatable = { __index = methods, __name = "lunode.service.pending" }
 ---@return lunode.service.pending
 function M.new(store)
   return setmetatable({
-    store = store, values = {}, keys = {}, owners = {}, sealed = {}, sealed_rows = 0, mark = 0, undo = {},
-    undo_length = 0, index = nil, added = nil, indexed = 0, deleted = nil, filled = 0, is_full = false,
+    native.new_set(), store = store, sealed = {}, sealed_rows = 0, index = nil, added = nil, indexed = 0, deleted = nil,
+    filled = 0, is_full = false,
   }, metatable)
 end
 
@@ -51,63 +47,65 @@ function methods:delete(key)
   self:put(key, nil)
 end
 
----Marks the point to which `rollback` returns.
-function methods:begin()
-  self.mark, self.undo_length = #self.keys, 0
-end
+---The pending value of a row: false if it is deleted, and nil if no write set has it.
+---@type fun(self: lunode.service.pending, key: string): string|false|nil
+methods.find = native.find
 
----Undoes the writes since `begin`.
-function methods:rollback()
-  local values, owners, keys, undo = self.values, self.owners, self.keys, self.undo
-  if #keys == self.mark and self.undo_length == 0 then -- as for most calls that wait: the index stays valid
-    return
-  end
-  local new = {}
-  for i = #keys, self.mark + 1, -1 do
-    new[keys[i]] = true
-    values[keys[i]], owners[keys[i]], keys[i] = nil, nil, nil
-  end
-  for i = self.undo_length - 2, 1, -3 do
-    local key, owner = undo[i], undo[i + 2]
-    if not (new[key] and owner == keys) then -- else it restores a write that was itself made since `begin`
-      values[key], owners[key] = undo[i + 1], owner
-    end
-  end
-  self.undo_length, self.index, self.added = 0, nil, nil
-end
-
----Closes the open write set.
----@return string[] keys  its rows
-function methods:seal()
-  local keys = self.keys
-  self.sealed[#self.sealed + 1], self.sealed_rows = keys, self.sealed_rows + #keys
-  self.keys, self.mark, self.undo, self.undo_length = {}, 0, {}, 0
-  return keys
-end
-
----The oldest closed write set has been applied to the store.
----@param keys string[]  as `seal` returned them
-function methods:release(keys)
-  assert(table.remove(self.sealed, 1) == keys, "write sets are applied in order")
-  self.sealed_rows, self.index, self.added = self.sealed_rows - #keys, nil, nil
-  if self:count() == 0 then
-    local size = math.min(#keys, MAX_RESERVED) -- the next write set is probably as large
-    self.values, self.owners = native.new_map(size), native.new_map(size)
-    return
-  end
-  local values, owners = self.values, self.owners
-  for i = 1, #keys do
-    local key = keys[i]
-    if owners[key] == keys then
-      values[key], owners[key] = nil, nil
-    end
-  end
-end
+---The number of rows in the open write set, and the bytes of their keys and values.
+---@type fun(self: lunode.service.pending): integer, integer
+methods.size = native.size
 
 ---The number of rows in all write sets.
 ---@return integer
 function methods:count()
-  return self.sealed_rows + #self.keys
+  return self.sealed_rows + self:size()
+end
+
+---The rows of all write sets, each in the order of their first write.
+---@return string[]
+function methods:keys()
+  local keys = {}
+  for _, set in ipairs(self.sealed) do
+    native.add_keys(set, keys)
+  end
+  return native.add_keys(self, keys)
+end
+
+---Marks the point to which `rollback` returns.
+---@type fun(self: lunode.service.pending)
+methods.begin = native.begin
+
+---@package
+function methods:drop_index()
+  self.index, self.added = nil, nil
+  native.log_writes(self, nil)
+end
+
+---Undoes the writes since `begin`.
+function methods:rollback()
+  if native.rollback(self) then -- most calls that wait have written nothing, and the index stays valid
+    self:drop_index()
+  end
+end
+
+---Closes the open write set.
+---@return lunode.service.row_set
+function methods:seal()
+  local set = self[1]
+  self.sealed[#self.sealed + 1] = set
+  self.sealed_rows = self.sealed_rows + self:size()
+  self[1] = native.new_set(set)
+  native.log_writes(self, self.added)
+  return set
+end
+
+---The oldest closed write set has been applied to the store.
+---@param set lunode.service.row_set  as `seal` returned it
+function methods:release(set)
+  assert(table.remove(self.sealed, 1) == set, "write sets are applied in order")
+  self.sealed_rows = self.sealed_rows - native.size(set)
+  native.unlink(self.sealed[1] or self)
+  self:drop_index()
 end
 
 -- ---------------------------------------------------------------- scans
@@ -117,10 +115,8 @@ end
 ---@return lunode.service.key_index
 function methods:sorted()
   if not self.index then
-    local added = table.move(self.keys, 1, #self.keys, 1, {})
-    for _, keys in ipairs(self.sealed) do
-      table.move(keys, 1, #keys, #added + 1, added)
-    end
+    local added = self:keys()
+    native.log_writes(self, added)
     self.deleted, self.filled = gaps.new(), #added
     self.added, self.indexed, self.index = added, 0, key_index.new()
   end
@@ -137,7 +133,7 @@ end
 function methods:gaps()
   local deleted, added = assert(self.deleted), assert(self.added)
   for i = self.filled + 1, deleted[1] and #added or 0 do
-    if self.values[added[i]] then
+    if self:find(added[i]) then
       deleted:fill(added[i])
     end
   end
@@ -148,7 +144,7 @@ end
 -- Merges the pending rows into a scan of the store. A deleted row has no value.
 ---@param self lunode.service.pending
 local function merge(self, from, to, options)
-  local step, reverse, values = self.store:scan(from, to, options), options and options.reverse and true, self.values
+  local step, reverse = self.store:scan(from, to, options), options and options.reverse and true
   local stored, stored_value, is_stored_taken = nil, nil, true
   local pending, is_pending_known, seen = nil, false, 0
   local last ---@type string?
@@ -188,7 +184,10 @@ local function merge(self, from, to, options)
       return nil
     end
     last, is_stored_taken, is_pending_known = key, key == stored, key ~= pending
-    local value = values[key]
+    if is_pending_known then -- so no write set has the row
+      return key, stored_value
+    end
+    local value = self:find(key)
     return key, value == nil and is_stored_taken and stored_value or value
   end
 end

@@ -41,6 +41,8 @@ local function prefix_of(slot)
   return RECORD:pack(slot, "q")
 end
 local UNSHARDED, INHERITED = prefix_of(M.NO_SLOT), prefix_of(M.NO_SLOT + 1)
+local OWNERLESS_LENGTH = #UNSHARDED + 16 -- of a record's row
+local CRASH_LENGTH = OWNERLESS_LENGTH + 2 * OWNER:packsize()
 
 local function put(rows, row, value)
   rows:put(row, value)
@@ -72,7 +74,6 @@ end
 ---A call's place among the records.
 ---@class lunode.service.record
 ---@field id string
----@field crash_id string?  instead of `id`, if the handler crashes
 ---@field fingerprint integer
 
 local function recall(call, result)
@@ -86,14 +87,26 @@ local function recall(call, result)
   end
 end
 
+-- The rare records of an idempotency key: one without an owner, from a member or client of format 1, or one of a crash.
+-- path/survey.lua knows whether there are any.
+local function find_rare(writer, ownerless, own, fingerprint)
+  local expiries, now, result = writer.survey:latest(writer), writer.time, nil
+  if not expiries or (expiries[OWNERLESS_LENGTH] or -1) >= now then
+    result = records:find(writer.pending, ownerless, fingerprint)
+  end
+  if result == nil and (not expiries or (expiries[CRASH_LENGTH] or -1) >= now) then
+    result = records:find(writer.pending, own .. OWNER:pack(writer.machine.code_id), fingerprint)
+  end
+  return result
+end
+
 ---Looks up a call that has an id. If it must not be executed, its outcome is set.
----@param rows lunode.service.pending
+---@param writer lunode.service.writer
 ---@param call lunode.service.call
 ---@param key string?  of a call to a sharded service
----@param code_id integer
 ---@return lunode.service.record? record  for `remember`, if the call is to be executed
-function M.find(rows, call, key, code_id)
-  local request, name = call.request, call.name
+function M.find(writer, call, key)
+  local rows, request, name = writer.pending --[[@as lunode.service.pending]], call.request, call.name
   local prefix, id = key and prefix_of(keyed.slot(key)) or UNSHARDED, request.id --[[@as string]]
   local fingerprint = hash.of(0, name, call.packed) | 1 -- never dedup.ANY
   local scoped = request.key and id .. OWNER:pack(hash.of(1, request.user)) or id
@@ -109,12 +122,8 @@ function M.find(rows, call, key, code_id)
   if result == nil and key then
     result = records:find(rows, INHERITED .. scoped, fingerprint)
   end
-  if result == nil and request.key then -- from before the switch to format 2
-    result = records:find(rows, prefix .. id, fingerprint)
-  end
-  local crash_id = request.key and own .. OWNER:pack(code_id) or nil
-  if result == nil and crash_id then
-    result = records:find(rows, crash_id, fingerprint)
+  if result == nil and request.key then
+    result = find_rare(writer, prefix .. id, own, fingerprint)
   end
   if result ~= nil then
     return recall(call, result)
@@ -123,21 +132,24 @@ function M.find(rows, call, key, code_id)
       .. "so the outcome of the first attempt is no longer known"):format(M.RETRY_WINDOW // 60000))
     return nil
   end
-  return { id = own, crash_id = crash_id, fingerprint = fingerprint }
+  return { id = own, fingerprint = fingerprint }
 end
 
 ---Records the outcome of a call. A failure is recorded, too: a retry must not succeed after the caller was told that
 ---nothing happened.
----@param rows lunode.service.pending
+---@param writer lunode.service.writer
 ---@param record lunode.service.record
 ---@param call lunode.service.call
----@param now integer  milliseconds
----@param key_window number  seconds
-function M.remember(rows, record, call, now, key_window)
+function M.remember(writer, record, call)
+  local rows, now, row = writer.pending --[[@as lunode.service.pending]], writer.time, record.id
   local err, is_keyed = call.err, call.request.key ~= nil
-  records:remember(rows.put, rows, record.id, now + (is_keyed and math.ceil(key_window * 1000) or M.RETRY_WINDOW),
-    record.fingerprint, err and M.FAILED .. msgpack.encode { err.code, err.message, err.data }
-    or call.bytes or msgpack.encode(call.value))
+  local expiry = now + (is_keyed and math.ceil(writer.key_window * 1000) or M.RETRY_WINDOW)
+  if is_keyed and err and err ~= writer.executor.rejection then
+    row = row .. OWNER:pack(writer.machine.code_id)
+  end
+  writer.survey:note(row, expiry)
+  records:remember(rows.put, rows, row, expiry, record.fingerprint,
+    err and M.FAILED .. msgpack.encode { err.code, err.message, err.data } or call.bytes or msgpack.encode(call.value))
   call.mark = not is_keyed and now or nil
 end
 
@@ -208,6 +220,15 @@ function M.adopt(store, row, value)
   if row:sub(3, 3) == "q" and dedup.unpack(value) ~= NEVER then
     records:adopt(put, store, row, value)
   end
+end
+
+---Iterates over the index of the records that have not expired, from the latest expiry on.
+---@param store lunode.store_handle
+---@param now integer
+---@param past string?  an index row to continue below
+---@return fun(): string?, string?, integer?  the index row, the record's row, and its expiry
+function M.unexpired(store, now, past)
+  return records:newer(store, now, past)
 end
 
 ---Deletes expired records.

@@ -159,8 +159,12 @@ local function resolve(bytes, err, row)
   return value_of(bytes or fail(err))
 end
 
--- The same for a put: returns what the row is to contain. Unless `ok`, `bytes` is the encoder's error.
-local function prepare(bytes, ok, row, value, seconds)
+-- The same for a put: returns what the row is to contain. `bytes` is nil if the value is large or invalid.
+local function prepare(bytes, row, value, seconds)
+  local ok = true
+  if not bytes then
+    ok, bytes = pcall(encode, value)
+  end
   if not ok then
     error(blame.path(bytes, value, encode), M.is_exhaustion(tostring(bytes)) and 0 or 3)
   elseif #row + #bytes >= MAX_BYTES - (1 << 16) then -- no member could apply it
@@ -184,7 +188,7 @@ M.context_methods = {} -- context.lua adds them
 M.context_metatable = { __index = M.context_methods, __name = "lunode.service.context", __metatable = false }
 
 local native = bind {
-  of_ctx = M.context_metatable, of_store = M.metatable, encode = encode, decode = decode, prefix_of = prefix_of,
+  of_ctx = M.context_metatable, of_store = M.metatable, decode = decode, prefix_of = prefix_of,
   check_write = check_write, resolve = resolve, prepare = prepare,
 }
 M.begin, M.run = native.begin, native.run -- `begin` returns a new ctx, and ends the last one

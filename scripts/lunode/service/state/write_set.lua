@@ -12,7 +12,6 @@
 
 local buggify = require "lunode.buggify"
 local handlers = require "lunode.rpc.handlers"
-local history = require "lunode.service.state.history"
 local msgpack = require "lunode.msgpack"
 local native = require "lunode.service.writes" --[[@as table<string, function>]]
 
@@ -50,8 +49,8 @@ local MORE_OVERHEAD = 256 -- for the rows of `more`: there may be millions, and 
 ---@field time integer
 ---@field ids integer
 ---@field effects lunode.service.effects?
----@field keys string[]  the rows that it writes
----@field more? fun(): string?, string|false|nil  further rows and their values, which come after those of `keys`
+---@field rows lunode.service.row_set?  once it is sealed
+---@field more? fun(): string?, string|false|nil  further rows and their values, which come after those of `rows`
 ---@field history any[]?  the versions of its watched rows (history.lua)
 
 local function array_head(count)
@@ -61,18 +60,14 @@ end
 
 ---Encodes a write set one entry at a time, so that a large one does not block the loop.
 ---@param set lunode.service.write_set
----@param values table<string, string|false>  must not change until the last entry has been returned
 ---@return fun(): string, boolean  a payload, and whether it is the last one
-function M.entries(set, values)
-  local keys, stamp, done, parts = set.keys, M.TIME:pack(set.time), 0, 0
-  local segment, at, more = "", 1, set.more
-  local versions = NONE
-  if set.history and set.history[1] then
-    keys, versions = history.expand(set.history, keys, values)
-  end
+function M.entries(set)
+  local stamp, done, parts = M.TIME:pack(set.time), 0, 0
+  local segment, at, more, has_rows_left = "", 1, set.more, true
   local function next_segment()
     local rows, count, free
-    rows, count, done, free = native.encode(keys, values, versions, done, M.limits.segment, ROW_OVERHEAD)
+    rows, count, done, free, has_rows_left = native.encode(set.rows, set.history or NONE, done, M.limits.segment,
+      ROW_OVERHEAD)
     local further = more and {} or NONE
     while free > 0 and more do
       local key, value = more()
@@ -89,7 +84,7 @@ function M.entries(set, values)
     local fragment = M.limits.fragment
     if at > #segment then
       segment, at = next_segment(), 1
-      if done == #keys and not more and #segment <= fragment then
+      if not has_rows_left and not more and #segment <= fragment then
         return stamp .. encode { "writes", set.number, parts, set.ids, set.effects } .. segment, true
       end
     end

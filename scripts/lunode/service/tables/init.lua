@@ -185,12 +185,17 @@ local function first_id(op, index, key, count)
   return id
 end
 
+local function encode_record(self, record)
+  return msgpack.encode_within(MAX_RECORD, record)
+    or refuse(self, nil, "EINVAL", ("a record can have at most %d bytes"):format(MAX_RECORD))
+end
+
 -- bindings/service/tables.c calls these for what is wrong or rare.
 local native = rows.bind_tables {
   max_id = MAX_ID, max_key = MAX_KEY, check_find = check_find, check_id = check_id, check_length = check_length,
   check_names = schemas.check_names, check_owner = check_owner, checked_value = schemas.checked_value,
-  delete_entry = delete_entry, first_id = first_id, note_write = note_write, refuse_row = refuse_row,
-  refuse_value = refuse_value,
+  delete_entry = delete_entry, encode_record = encode_record, first_id = first_id, note_write = note_write,
+  refuse_row = refuse_row, refuse_value = refuse_value,
 }
 
 ---Returns a record and its stored size. With `is_indexed`, a missing one is an error.
@@ -201,16 +206,13 @@ local load = native.load
 ---@type fun(self: lunode.service.table, record: table, base?: table, replaced_by?: function): table
 local validate = native.validate
 
----Returns a record's row and its stored value.
----@type fun(self: lunode.service.table, op: lunode.service.operation, id: any): string, any
+---Returns the stored value of a record.
+---@type fun(self: lunode.service.table, op: lunode.service.operation, id: any): any
 local stored = native.stored
 
--- `old` is the stored value. It may be unconverted: `migrate_row` cannot change the key of a complete index.
-local function write(self, op, id, row, old, new)
-  local bytes = new and (msgpack.encode_within(MAX_RECORD, new)
-    or refuse(self, nil, "EINVAL", ("a record can have at most %d bytes"):format(MAX_RECORD)))
-  return native.write(self, op, id, row, old, new, bytes)
-end
+---`old` is the stored value. It may be unconverted: `migrate_row` cannot change the key of a complete index.
+---@type fun(self: lunode.service.table, op: lunode.service.operation, id: string, old: any, new: table?): table
+local write = native.write
 
 ---Adds a record. Raises EEXIST if its id or a unique key is taken.
 ---@param record table  its `id` is a string of at most 256 bytes (default: `ctx:id()`, which sorts by creation)
@@ -223,13 +225,13 @@ function methods:insert(record, excess, excess2)
   local new, id = validate(self, record), record.id
   local is_generated, skip = id == nil or id == msgpack.null, 0
   id = is_generated and op.ctx:id() or id
-  local row, old = stored(self, op, id)
+  local old = stored(self, op, id)
   while is_generated and old ~= nil and skip < MAX_SKIP do -- imported records have the ids of another instance
     op.ids, skip = op.ids + skip, 2 * skip + 1
     id = op.ctx:id()
-    row, old = stored(self, op, id)
+    old = stored(self, op, id)
   end
-  return old ~= nil and refuse(self, "id", "EEXIST", "is already taken") or write(self, op, id, row, nil, new)
+  return old ~= nil and refuse(self, "id", "EEXIST", "is already taken") or write(self, op, id, nil, new)
 end
 
 -- All steps of a deploy run under the newest declaration, so an early one must not drop what a later one converts.
@@ -257,13 +259,13 @@ function methods:put(record, excess, excess2)
   end
   local op = operation(self, "put", true)
   local new = validate(self, record, nil, replaced_by)
-  local row, old = stored(self, op, record.id)
+  local old = stored(self, op, record.id)
   if self.keeps_undeclared and type(old) == "table" then
     keep_undeclared(self, op, new, op.machine.is_migrating and load(self, op, record.id) or old, record)
   elseif op.definition then
     keep_undeclared(self, op, new, record)
   end
-  return write(self, op, record.id, row, old, new)
+  return write(self, op, record.id, old, new)
 end
 
 ---Changes some fields of a record. Stored fields that are no longer declared are dropped, unless the table has
@@ -283,8 +285,7 @@ function methods:update(id, changes, excess)
   elseif new and (op.definition or self.keeps_undeclared) then
     keep_undeclared(self, op, new, old, changes)
   end
-  return new and write(self, op, id, op.prefix .. self.prefix .. id,
-    op.machine.is_migrating and select(2, stored(self, op, id)) or old, new)
+  return new and write(self, op, id, op.machine.is_migrating and stored(self, op, id) or old, new)
 end
 
 ---Deletes a record.
@@ -295,8 +296,8 @@ function methods:delete(id, excess, excess2)
     ignored.argument("table:delete", "make one call for each", excess or excess2)
   end
   local op = operation(self, "delete", true)
-  local row, old = stored(self, op, id)
-  write(self, op, id, row, old, nil)
+  local old = stored(self, op, id)
+  write(self, op, id, old, nil)
   return old ~= nil
 end
 
