@@ -1,9 +1,9 @@
 -- A warning's declaration decides when a test gets it and whether it fails, whatever its text says.
 
+local excuses = require "lunode.test.seeds.excuses"
 local kit = require "spec.test.kit"
 local process = require "lunode.test.process"
 local sim = require "lunode.sim"
-local strictness = require "lunode.test.seeds.strictness"
 local tallies = require "lunode.test.seeds.tally"
 local tmp = require "lunode.test.tmp"
 local warnings = require "lunode.sim.warnings"
@@ -85,7 +85,7 @@ describe("a warning", function()
     local function fails(options, severity, is_excused)
       local warning = warnings.make { scope = "one seed", severity = severity, text = "n1 is idle" }
       local test = { options = options, fn = fails }
-      return not pcall(strictness.check, test, { warning }, function() return is_excused end)
+      return not pcall(excuses.check_warnings, test, { warning }, { is_directed = is_excused })
     end
     local strict, pedantic = { strict = true }, { pedantic = true }
     assert.same({ true, false, false },

@@ -3,7 +3,7 @@
 --   local IDLE = warnings.declare { scope = "every seed", severity = "strict", text = "node %s served no call" }
 --   world.warnings:note(IDLE, calls == 0, node.name)
 --
--- lunode.test.seeds.tally combines the seeds by scope, and lunode.test.seeds.strictness applies the severity.
+-- lunode.test.seeds.tally combines the seeds by scope, and lunode.test.seeds.excuses applies the severity.
 -- spec/sim/warnings_spec.lua generates the list in docs/guide/test-reports.md from the declarations.
 
 local collections = require "lunode.collections"

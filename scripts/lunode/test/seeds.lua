@@ -21,6 +21,7 @@ local diff = require "lunode.test.diff"
 local directed = require "lunode.test.seeds.directed"
 local endpoints = require "lunode.sim.endpoints"
 local events = require "lunode.sim.events"
+local excuses = require "lunode.test.seeds.excuses"
 local explain = require "lunode.test.explain"
 local fault_check = require "lunode.sim.checks.faults"
 local fields = require "lunode.sim.fields"
@@ -39,7 +40,6 @@ local spec_globals = require "lunode.sim.lua.spec_globals"
 local stream_kinds = require "lunode.sim.kinds.stream"
 local stream_run = require "lunode.sim.net.stream_run"
 local streams = require "lunode.test.seeds.streams"
-local strictness = require "lunode.test.seeds.strictness"
 local tallies = require "lunode.test.seeds.tally"
 local text_file = require "lunode.text_file"
 local tmp = require "lunode.test.tmp"
@@ -127,7 +127,7 @@ end
 ---@field world table
 ---@field late boolean   it took more real time than a test may take
 ---@field failed boolean?
----@field is_violation boolean?  it has failed in a way that no schedule excuses
+---@field severity lunode.test.severity?
 ---@field err any        what the body raised; nil: it passed
 ---@field text string?   that in words, with its place
 ---@field causes table<lunode.sim.failure_kind, lunode.sim.verdict>  what the world has found, if `text` is about it
@@ -234,20 +234,12 @@ end
 
 local function check_seed(self, result)
   result.world:emit("finish", blame.definition(self.fn))
-  if is_extra_run(result.world) or not strictness.is_strict(self) then -- the seeds show whether it checks enough
+  if is_extra_run(result.world) or not excuses.is_strict(self) then -- the seeds show whether it checks enough
     return
   end
   local tally = tallies.new()
   tally:add("", summary(result, "seed", "", 0))
-  strictness.check(self, tally:warnings("", "", true), function(warning)
-    return warning.is_undecided and decide.undecided_passes
-  end)
-end
-
--- An error of a node, a violated history or invariant, or a workload whose calls do not succeed.
-local function is_violation(result)
-  local causes = result.causes
-  return decide.counts.violated > 0 or (result.world.failures[1] or causes.invariant or causes.progress) ~= nil
+  excuses.check_warnings(self, tally:warnings("", "", true), { accepts_undecided = decide.undecided_passes })
 end
 
 ---@return lunode.test.attempt
@@ -300,7 +292,7 @@ local function attempt(self, seed, keep, records, attach)
     error(result.err, 0)
   end
   result.causes, result.identity = world.verdicts:quoted_in(result.text)
-  result.failed, result.is_violation = true, is_violation(result)
+  result.failed, result.severity = true, excuses.severity_of(result)
   return result
 end
 
@@ -422,13 +414,8 @@ local function conclude(self, name, result, event)
   fail(text, brief, not shown and why)
 end
 
--- A test may rely on its seed's schedule, as by asserting that a fault has happened. Then it fails in the same way in a
--- future without any fault.
-local function needs_schedule(self, failure)
-  if failure.is_violation or failure.late then
-    return false
-  end
-  return simplify.fails_alike(attempt(self, failure.seed, futures.WITHOUT_FAULTS), failure)
+local function without_faults(self, seed)
+  return function() return attempt(self, seed, futures.WITHOUT_FAULTS) end
 end
 
 -- An event for a run that adds nothing to what the seeds have covered.
@@ -440,7 +427,7 @@ end
 local function run_once(self, name, seed, future)
   local counts, cpu = decide.counts, os.clock()
   local result = attempt(self, seed, future or options_of_run.keep, nil, self.choose_futures and futures.record)
-  if future and result.failed and needs_schedule(self, result) then
+  if future and result.failed and not excuses.counts(result, "future", without_faults(self, seed)) then
     local event = uncounted(name, cpu)
     event.warnings[1] = warnings.make(NO_FUTURES, "futures", seed, result.text:match "^[^\n]*")
     self.choose_futures = nil
@@ -456,28 +443,11 @@ local function run_once(self, name, seed, future)
   return world
 end
 
--- A test's own assertions and clients may hold only for its seeds, as when they count the calls that succeed. So
--- outside of a search, a plain run fails the test only with a violation, or with an error of an explored node.
-local function is_ignored(self, failure)
-  if failure.late then
-    return true
-  elseif options_of_run.share then
-    return needs_schedule(self, failure)
+local function plain_run_counts(self, result)
+  if options_of_run.share then
+    return excuses.counts(result, "plain_in_search", without_faults(self, result.seed))
   end
-  local world = failure.world
-  local err = world.failures[1]
-  if not err then
-    return not failure.is_violation
-  end
-  local node = world:get(err.node)
-  local is_explored = world.plans.exploration and world.plans.exploration.targets[node]
-  local is_recorded = (node.options.errors or world.errors) == "record"
-  return not is_explored or is_recorded or world.verdicts:kind_of(err) == "assertion"
-end
-
--- The process of the plain runs leaves out the file's other tests, and a test may need what they have prepared.
-local function needs_other_tests(self, seed)
-  return options_of_run.plain and attempt(self, seed).failed
+  return excuses.counts(result, "plain", function() return attempt(self, result.seed) end)
 end
 
 local function run_plain(self, name, seed, keep)
@@ -488,7 +458,7 @@ local function run_plain(self, name, seed, keep)
   event.is_plain, event.seed = true, seed
   if not result.failed then
     event.warnings = result.world.warnings:list "one seed"
-  elseif is_ignored(self, result) or needs_other_tests(self, seed) then
+  elseif not plain_run_counts(self, result) then
     event.warnings[1] = warnings.make(IGNORED, "plain_runs", result.text:match "^[^\n]*",
       explain.replay_command(result, name))
     self.has_plain_runs, result.failed = false, false
@@ -549,7 +519,7 @@ local function run_leaks(self, name, seed)
     event.warnings[1] = warnings.make(NO_LEAK_RUN, "leaks", result.text:match "^[^\n]*", command)
   end
   conclude(self, name, event.failed and result or {}, event)
-  strictness.check(self, event.warnings, function() return false end)
+  excuses.check_warnings(self, event.warnings, {})
 end
 
 local function search_seed(self, name, seed)
@@ -609,9 +579,7 @@ local function run_all(self, name)
   end
   if not (run.seed or run.keep) then -- a replay need not reach everything, and a directed test only its steps
     local is_directed = (self.options.world or {}).keep ~= nil
-    strictness.check(self, self.tally:warnings("", name), function(warning)
-      return is_directed and not warning.is_step
-    end)
+    excuses.check_warnings(self, self.tally:warnings("", name), { is_directed = is_directed })
   end
   if self.options.streams and allows_other_runs(self) then -- in this process, so that the busted command has them too
     run_streams(self, name, seed_at(0))

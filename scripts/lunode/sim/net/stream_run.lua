@@ -157,6 +157,12 @@ function methods:call_on_writable(conn, fn, ...)
   conn:set(self.watermarks)
 end
 
+---Whether an `on_writable` has raised an error, although the queue had room for its writes.
+---@return boolean?
+function methods:blames_on_writable()
+  return self.form.spares_on_writable and self.has_on_writable_raised
+end
+
 -- ---------------------------------------------------------------- ids
 
 ---@param position integer  of the kind

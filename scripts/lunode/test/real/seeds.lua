@@ -4,18 +4,15 @@
 local channel = require "lunode.test.channel"
 local cleanup = require "lunode.test.cleanup"
 local clients = require "lunode.sim.checks.clients"
-local decide = require "lunode.sim.history.decide"
+local excuses = require "lunode.test.seeds.excuses"
 local harness = require "lunode.test.harness"
 local options_of_run = require "lunode.test.options"
 local seeds = require "lunode.test.seeds"
 local sorted = require "lunode.sorted"
-local strictness = require "lunode.test.seeds.strictness"
 local tallies = require "lunode.test.seeds.tally"
 local warnings = require "lunode.sim.warnings"
 
 local M = {}
-
-local PLACE = "^[^\n]-:%d+: "
 
 local SKIPPED = warnings.declare {
   scope = "one seed", severity = "advisory", text = "%s was skipped on real processes: %s",
@@ -28,27 +25,19 @@ local function new_world(options, self)
   return world
 end
 
-local function is_failure_of_servers(world)
-  local failure = world.failures[1]
-  for _, node in ipairs(failure and world.nodes or {}) do
-    if node.name == failure.node and node.host then
-      return true
-    end
-  end
-  return decide.counts.violated > 0
-end
-
--- The spec may rely on what a skipped property would have recorded. Then it passes the simulator with it, and fails
--- without it at the same line.
-local function needs_skipped(self, failure)
+-- The spec may rely on what a skipped property would have recorded. A failure without the property shows that only if
+-- the simulator passes with it.
+local function without_skipped(self, failure)
   local simulated = { options = self.options, fn = self.fn, is_used = true }
   local without = seeds.attempt(simulated, failure.seed, nil, nil, function(world)
     for _, skipped in pairs(failure.world.skipped) do -- in any order
       world.plans:omit(skipped.place)
     end
   end)
-  local is_alike = without.failed and assert(without.text):match(PLACE) == failure.text:match(PLACE)
-  return is_alike and not seeds.attempt(simulated, failure.seed).failed
+  if without.failed and seeds.attempt(simulated, failure.seed).failed then
+    return { failed = false }
+  end
+  return without
 end
 
 local function run_seed(self, name, seed)
@@ -80,7 +69,8 @@ local function run_seed(self, name, seed)
     report, brief = require("lunode.test.real.report").failure(result, name)
   end
   local subject = sorted.keys(world.skipped or {})[1]
-  if result.failed and subject and not is_failure_of_servers(world) and needs_skipped(self, result) then
+  local function run_control() return without_skipped(self, result) end
+  if result.failed and subject and not excuses.counts(result, "real", run_control) then
     harness.skip(("%s; the spec relies on %s, and has failed without it: %s"):format(world.skipped[subject].refusal,
       subject, assert(result.text):match "^[^\n]*"))
   end
@@ -94,17 +84,15 @@ end
 
 -- A sim_it may rely on its number of seeds, of which --real runs only one by default. It may also have clients that
 -- share data with the spec, to which only the simulator can give faults.
-local function is_excused(self, warning)
+local function circumstances_of(self)
   if self.is_real then
-    return false
-  elseif warning.needs_seeds then
-    local declared = self.options.seeds or seeds.DEFAULT_SEEDS
-    if type(declared) == "table" then
-      declared = #declared
-    end
-    return not options_of_run.seeds or self.seed_count < declared
+    return {}
   end
-  return warning.needs_simulator
+  local declared = self.options.seeds or seeds.DEFAULT_SEEDS
+  if type(declared) == "table" then
+    declared = #declared
+  end
+  return { lacks_simulator = true, lacks_seeds = not options_of_run.seeds or self.seed_count < declared }
 end
 
 local function run_all(self, name)
@@ -118,7 +106,7 @@ local function run_all(self, name)
     run_seed(self, name, seed_at(index))
   end
   if not options_of_run.seed then
-    strictness.check(self, self.tally:warnings("", name), function(warning) return is_excused(self, warning) end)
+    excuses.check_warnings(self, self.tally:warnings("", name), circumstances_of(self))
   end
 end
 

@@ -1,9 +1,9 @@
 -- Chooses the stream runs of a sim_it test (sim/net/stream_run.lua), and decides what their failures mean.
 --
--- A failure is a finding if the control passes, which has the same delays without the condition. A finding fails the
--- test only if the test cannot have ruled the condition out, because a spec may assume that a short write arrives
--- whole.
+-- A failure that lunode.test.seeds.excuses counts is a finding. It fails the test only if the test cannot have ruled
+-- the condition out, because a spec may assume that a short write arrives whole.
 
+local excuses = require "lunode.test.seeds.excuses"
 local explain = require "lunode.test.explain"
 local kinds = require "lunode.sim.kinds.stream"
 local limits = require "lunode.sim.explore.limits"
@@ -43,20 +43,6 @@ function M.add_features(features, world)
   end
 end
 
--- Whether no delay and no lost connection excuses a failure: a violated history, or a runtime error of a script.
-local function is_defect(failure)
-  local err = failure.world.failures[1]
-  if err then
-    return failure.world.verdicts:kind_of(err) == "mistake"
-  end
-  return explain.violated_at(failure) ~= nil
-end
-
-local function has_on_writable_raised(failure)
-  local run = failure.world.net.stream_run
-  return run.form.spares_on_writable and run.has_on_writable_raised and failure.world.failures[1] ~= nil
-end
-
 -- A correct `on_writable` need not expect that a few short replies fill the queue, as before a transfer. But the
 -- traffic of a workload can fill it.
 local function does_on_writable_always_raise(trial, position)
@@ -73,15 +59,10 @@ local function does_on_writable_always_raise(trial, position)
 end
 
 local function is_finding(trial, position, flags, result)
-  if not result.failed then
-    return false
-  end
-  local control = trial.attempt(stream_run.keep(position, flags | CONTROL))
-  if not control.failed then
-    return true
-  end
-  -- The test relies on its timing or on its seeds' faults, which does not excuse every failure.
-  return (is_defect(result) or has_on_writable_raised(result)) and not simplify.fails_alike(control, result)
+  local is_disruption = kinds[position].disrupts and flags & CONFINED == 0
+  return excuses.counts(result, is_disruption and "disruption" or "stream", function()
+    return trial.attempt(stream_run.keep(position, flags | CONTROL))
+  end)
 end
 
 -- Returns the finding of the mildest form that has one.
@@ -100,8 +81,6 @@ local function find(trial, position, flags)
     if is_finding(trial, position, flags | MILD, mild) then
       return mild
     end
-  elseif usual.failed and flags & CONFINED == 0 and not is_defect(usual) then
-    return nil -- the test expects its calls to succeed, and this condition disrupts them
   end
   return is_finding(trial, position, flags, usual) and usual or nil
 end
@@ -122,7 +101,7 @@ function M.run(trial, position)
     return finding, false
   elseif is_confined then
     return finding, true
-  elseif has_on_writable_raised(finding) then
+  elseif finding.world.failures[1] and finding.world.net.stream_run:blames_on_writable() then
     return finding, does_on_writable_always_raise(trial, position)
   end
   local confined = is_permitted and find(trial, position, CONFINED) -- the finding may precede `explore`
