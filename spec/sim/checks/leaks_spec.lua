@@ -80,7 +80,8 @@ describe("the leak run", function()
       entry = { on_connect "count = count + 1 held[count] = true", "table entries in held of the function" },
       hook = { on_connect "held[function() return count end] = true", "functions from hook.lua:2, in held[key]" },
       waiter = { on_connect "task.spawn(function() task.sleep(math.huge) end)", "tasks waiting at waiter.lua:2" },
-      relay = { on_connect 'require("lunode.tcp_client").connect("peer", 7001, {})', "outgoing connections with peer" },
+      relay = { on_connect 'require("lunode.tcp_client").connect("peer", 7001, {})',
+        "outgoing connections with peer, opened at relay.lua:2" },
       paused = { server [[on_connect = function(conn) loop.timer(0.1, function() conn:pause() end) end,]],
         "accepted connections with replayed-clients, which has closed its side; the script neither reads" },
       reset = { server "on_close = function(conn, err) held[conn] = err end,", "closed connections in held[key]" },
@@ -106,6 +107,7 @@ describe("the leak run", function()
       eager = { follower "loop.timer(is_up and 0 or 1, follow)", "while peer reset each connection" },
       once = { follower "if is_up then loop.timer(1, follow) end", "n1 stops reconnecting to peer" },
       deaf = { follower("loop.timer(1, follow)", ""), "n1 keeps a half-open connection to peer" },
+      placed = { follower("loop.timer(1, follow)", ""), "The connection is opened at placed.lua:6." },
       twice = { follower("loop.timer(1, follow) if is_up then loop.timer(2, follow) end", "keepalive = 10,"),
         "n1 keeps duplicate connections to peer: it had 1 before an outage, and has 4" },
       doubles = { follower "loop.timer(1, follow) loop.timer(1, follow)", "n1 floods peer with reconnects" },
@@ -135,6 +137,13 @@ describe("the leak run", function()
     kit.has("after the test, n1 leaks timers", out)
     kit.fails(text, "n1 leaks timers", "0 passed", { out:match "to see it: lunode test (%S+) (%S+) (%S+) (%S+)" })
     assert.not_matches("leak", kit.passes(spec({ a = TIMER }, "seeds = 3, leaks = false"), "1 passed"))
+  end)
+
+  it("stops early by default if requests are expensive, and then says that the holder may be a cache", function()
+    local cache = server(""):gsub("return line", [[for _ = 1, 4000000 do end
+      count = count %% 500 + 1 held[count] = function() return line end %0]])
+    local out = kit.passes(spec({ a = cache }, "seeds = 3"), "1 passed")
+    assert.matches("n1 may leak functions from a.lua:4.*This may be a bounded cache", out)
   end)
 
   it("says so if the test does not pass without its faults", function()

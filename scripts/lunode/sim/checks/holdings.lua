@@ -155,6 +155,10 @@ local function classify_connection(node, link, outgoing)
     return "closed connections", holder_of(link)
   end
   local text = "with " .. (socket.peer and socket.peer.host.name or socket.remote_host)
+  local endpoint = outgoing[socket] and socket.world.net.endpoints:find(socket)
+  if endpoint and endpoint.place then
+    text = ("%s, opened at %s"):format(text, endpoint.place)
+  end
   if socket.ended or socket.dead then
     text = text .. ", which has closed its side"
   end

@@ -19,7 +19,7 @@ local OUTAGE, MAX_DIALS = 30, 3000 -- seconds, and the attempts that a node may 
 local PATIENCE = 1000 -- seconds for a reconnect; longer than the system's keepalive probes
 local MAX_EVENTS, MAX_BUSY_EVENTS = 30000, 300000 -- of a wait, and of a round or an outage
 local HANDSHAKE = 0.001 -- seconds
-local CROWD, BUDGET = 2000, 1 -- connections that fill a bounded holder, and CPU seconds for them
+local CROWD, BUDGET = 2000, 0.2 -- connections that fill a bounded holder, and CPU seconds for them
 local ENDINGS = { "close", "reset", "cut" }
 
 -- In the order of a report: the first ones often hold the others. Requests may add table entries on purpose.
@@ -31,7 +31,7 @@ local IS_ACTIVE = collections.set_of { "accepted connections", "timers", "tasks"
 ---@field outgoing table<lunode.sim.socket, true>
 ---@field scripts lunode.sim.node[]  the nodes that are judged
 ---@field sessions lunode.sim.session[]
----@field budget number  for the crowd; the verdict of a test with `leaks = true` must not depend on the machine
+---@field budget number  for each crowd; the verdict of a test with `leaks = true` must not depend on the machine
 
 -- ---------------------------------------------------------------- time
 
@@ -89,7 +89,7 @@ local function growing(suspects, before, after, least)
   return list
 end
 
-local function describe(suspect, counts, what)
+local function describe(suspect, counts, what, verb)
   local before, after = holding(counts[2], suspect).by_holder, holding(counts[3], suspect).by_holder
   local most, holder = 0, nil
   for _, candidate in ipairs(sorted.keys(after)) do
@@ -98,21 +98,33 @@ local function describe(suspect, counts, what)
       most, holder = added, candidate
     end
   end
-  return ("%s leaks %s %s: it has %d, then %d, then %d after each %s"):format(suspect.node.name, suspect.kind, holder,
-    holding(counts[1], suspect).total, holding(counts[2], suspect).total, holding(counts[3], suspect).total, what)
+  return ("%s %s %s %s: it has %d, then %d, then %d after each %s"):format(suspect.node.name, verb, suspect.kind,
+    holder, holding(counts[1], suspect).total, holding(counts[2], suspect).total, holding(counts[3], suspect).total,
+    what)
 end
 
--- Plays ever larger rounds, and returns the suspects that keep growing with them.
-local function without_bounded(self, suspects, counts, round)
+-- In CPU seconds.
+local function cost_of(fn, ...)
+  local began = os.clock()
+  fn(...)
+  return os.clock() - began
+end
+
+-- Plays ever larger rounds, and returns the suspects that keep growing with them, and whether the budget has ended that
+-- early. `cost` is that of the latest round, and the next one is twice as large.
+local function without_bounded(self, suspects, counts, round, cost)
   for _, suspect in ipairs(suspects) do
     if IS_ACTIVE[suspect.kind] then
       return suspects
     end
   end
   local before, copies, deadline = counts[3], 1, os.clock() + self.budget
-  while suspects[1] and copies < round.crowd / 2 and os.clock() < deadline do
+  while suspects[1] and copies < round.crowd / 2 do
+    if os.clock() + 2 * cost > deadline then
+      return suspects, true
+    end
     copies = copies * 2
-    round.play(copies)
+    cost = cost_of(round.play, copies)
     local after, others = census(self, PAUSE), {}
     for _, suspect in ipairs(suspects) do
       if growth(before, after, suspect) >= growth(counts[2], counts[3], suspect) * copies / 2 then
@@ -142,7 +154,7 @@ local function find_growth(self, round, before)
       table.insert(suspects, { node = node, kind = kind })
     end
   end
-  round.play()
+  local cost = cost_of(round.play)
   local after = census(self, PAUSE)
   if not growing(suspects, before, after, round.least)[1] then
     return nil, after
@@ -156,8 +168,9 @@ local function find_growth(self, round, before)
       return nil, counts[i]
     end
   end
+  local is_in_doubt
   if round.crowd then
-    suspects = without_bounded(self, suspects, counts, round)
+    suspects, is_in_doubt = without_bounded(self, suspects, counts, round, cost)
   end
   if not suspects[1] then
     return nil, census(self, PAUSE)
@@ -166,11 +179,12 @@ local function find_growth(self, round, before)
   for i, suspect in ipairs(suspects) do
     local is_consequence = suspect.kind == "functions" and i > 1 and suspects[i - 1].node == suspect.node
     if not is_consequence then
-      table.insert(lines, describe(suspect, counts, round.what))
+      table.insert(lines, describe(suspect, counts, round.what, is_in_doubt and "may leak" or "leaks"))
     end
   end
-  table.insert(lines, ("Each count came %.0f s after its round. A holder with a longer timeout or a high limit may be "
-    .. "bounded."):format(counts[3].waited))
+  local doubt = is_in_doubt and "This may be a bounded cache: only with leaks = true does the run go on to fill one."
+    or "A holder with a longer timeout or a high limit may be bounded."
+  table.insert(lines, ("Each count came %.0f s after its round. %s"):format(counts[3].waited, doubt))
   return table.concat(lines, "\n"), counts[3]
 end
 
@@ -191,17 +205,18 @@ end
 
 -- ---------------------------------------------------------------- a peer that fails
 
--- The working connections that a script has opened to a peer, or to any.
+-- Counts the working connections that a script has opened to a peer, or to any. Also returns the line of one.
 local function count_links(self, node, peer)
-  local count = 0
+  local count, place = 0, nil
   for _, socket in ipairs(self.world.net:host(node):list_sockets()) do
     local endpoint = self.outgoing[socket] and socket.calm and self.world.net.endpoints:find(socket)
     local is_wanted = endpoint and not endpoint.is_link and (not peer or socket.peer.host.node == peer)
     if is_wanted and not socket.peer.dead then
       count = count + 1
+      place = place or endpoint.place
     end
   end
-  return count
+  return count, place
 end
 
 -- Returns the node's attempts to connect to the peer during `fn`, which gets a function that counts them so far.
@@ -344,17 +359,19 @@ end
 local STEPS = { try_outage, try_short_outages, try_restarts, try_power_cut, try_resets, try_late_peer }
 
 local function find_bad_reconnect(self, node, peer)
-  local links = count_links(self, node, peer)
+  local links, place = count_links(self, node, peer)
   local pair = {
     check = self, world = self.world, node = node, peer = peer, links = links,
     other_links = count_links(self, node) - links,
   }
   run(self.world, OUTAGE, MAX_EVENTS) -- a pool may still be filling
-  pair.links = math.max(pair.links, count_links(self, node, peer))
+  pair.links = math.max(pair.links, (count_links(self, node, peer)))
   for _, step in ipairs(STEPS) do
     local finding = step(pair)
-    if finding or not await_link(pair) or node.state ~= "up" then -- it may connect only on demand, or exit
-      return finding
+    if finding then
+      return place and ("%s\nThe connection is opened at %s."):format(finding, place) or finding
+    elseif not await_link(pair) or node.state ~= "up" then -- it may connect only on demand, or exit
+      return nil
     end
   end
 end
