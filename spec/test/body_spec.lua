@@ -73,8 +73,9 @@ describe("the body of a test", function()
   end)
 
   it("fails at its deadline where it only yields, and the next one runs", function()
-    fails('it("a", function()\nwhile true do require("lunode.task").yield() end\nend) it("b", function() end)',
-      "x_spec.lua:2: did not finish within 0.2 s", "1 passed, 1 failed", { "--timeout", "0.2" })
+    local text = 'it("a", function()\nwhile true do require("lunode.task").yield() end\nend) it("b", function() end)'
+    local out = fails(text, "x_spec.lua:2: did not finish within 0.2 s", "1 passed, 1 failed", { "--timeout", "0.2" })
+    assert.equal(1, select(2, out:gsub("x_spec.lua:2: in function", "")))
   end)
 
   it("fails at once where nothing is active that could end its wait", function()

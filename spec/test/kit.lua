@@ -63,11 +63,13 @@ function M.has(text, out)
 end
 
 ---Exit code 1, the text in its output, and the counts in their line.
+---@return string output
 function M.fails(specs, text, counts, words)
   local code, out = M.run(specs, words)
   busted.assert.equal(1, code, out)
   M.has(text, out)
   M.has("\n" .. counts, out)
+  return out
 end
 
 ---@return string output

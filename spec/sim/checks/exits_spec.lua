@@ -33,6 +33,10 @@ describe("a command of kv that raises an error", function()
     kit.has("planted", kit.passes(spec 'error "planted"', "1 passed", { "--pedantic" }))
   end)
 
+  it("shows the code and the message of an error table", function()
+    kit.has("(node n1): LIMIT: too much", kit.passes(spec 'error { code = "LIMIT", message = "too much" }', "1 passed"))
+  end)
+
   it("gets none for an error reply, or if the spec expects errors", function()
     kit.passes(spec 'error(require("lunode.resp").error "ERR no", 0)', "1 passed", { "--strict" })
     kit.passes(spec("return #nil", 'world = { errors = "record" }'), "1 passed", { "--strict" })
