@@ -16,6 +16,7 @@ local cleanup = require "lunode.test.cleanup"
 local clients = require "lunode.sim.checks.clients"
 local code = require "lunode.sim.code"
 local collections = require "lunode.collections"
+local copy = require "lunode.test.seeds.copy"
 local decide = require "lunode.sim.history.decide"
 local diff = require "lunode.test.diff"
 local directed = require "lunode.test.seeds.directed"
@@ -472,14 +473,15 @@ local function has_time()
   return not deadline or loop.time() <= deadline
 end
 
-local function run_streams(self, name, seed)
+---@param with_leak_run boolean?  make the runs that accompany the leak run, and not the others
+local function run_streams(self, name, seed, with_leak_run)
   local trial = { features = self.features, is_required = self.options.streams == true }
   function trial.attempt(keep)
     channel.emit { kind = "note", text = ("a stream run of seed %d"):format(seed) }
     return attempt(self, seed, keep)
   end
   for position, kind in ipairs(self.options.streams ~= false and stream_kinds or {}) do
-    if self.features[kind.needs] and has_time() then
+    if self.features[kind.needs] and kind.with_leak_run == with_leak_run and has_time() then
       local cpu = os.clock()
       local finding, fails_test = streams.run(trial, position)
       body.extend() -- a run that was late must not end the test
@@ -505,6 +507,7 @@ local function run_leaks(self, name, seed)
   if not (wants_leak_run(self) and has_time()) then
     return
   end
+  run_streams(self, name, seed, true)
   channel.emit { kind = "note", text = ("the leak run of seed %d"):format(seed) }
   local cpu, is_required = os.clock(), self.options.leaks
   local result = attempt(self, seed, { leaks.ID, not is_required and limits.BRIEF or nil })
@@ -567,6 +570,33 @@ local function count_plain_runs(self, seeds)
   return seeds >= PLAIN_FROM and 1 or 0
 end
 
+-- These have a process of their own, because a spec may count its runs, or collect results from them.
+local function run_plain_runs(self, name)
+  local seed_at, count = seeds_of(self)
+  for i = 1, self.features.explore and count_plain_runs(self, count) or 0 do
+    channel.emit { kind = "note", text = ("a plain run of seed %d"):format(seed_at(0)) }
+    run_plain(self, name, seed_at(0), plain.batch(0)[i])
+  end
+  if not self.options.streams then
+    run_streams(self, name, seed_at(0))
+  end
+  if not self.options.leaks then
+    run_leaks(self, name, seed_at(0))
+  end
+end
+
+-- A sweep with --seeds may write its results in `setup` and `teardown`, which a second process would repeat.
+local function run_plain_runs_in_copy(self, name)
+  local failure = copy.run(function()
+    local ok, err = pcall(run_plain_runs, self, name)
+    return not (ok or is_pending(err)) and tostring(err) or nil
+  end)
+  body.extend()
+  if failure then
+    require("busted").fail(failure, 0)
+  end
+end
+
 local function run_all(self, name)
   local run, seed_at, count = options_of_run, seeds_of(self)
   for index = 0, count - 1 do
@@ -589,27 +619,14 @@ local function run_all(self, name)
   end
   -- A second process repeats the file's `teardown`, so the leak run alone does not cause one.
   local has_more = self.features.explore or self.features.sockets and not self.options.streams
-  if has_more and count_plain_runs(self, count) > 0 then
+  has_more = has_more and count_plain_runs(self, count) > 0
+  if has_more and run.seeds then
+    run_plain_runs_in_copy(self, name)
+  elseif has_more then
     channel.emit { kind = "plain", name = name, features = self.features }
   end
   for _, warning in ipairs(channel.is_open() and {} or self.tally:warnings("", name)) do -- under the busted command
     io.stderr:write(("\nwarning: %s: %s\n"):format(name, warning.text))
-  end
-end
-
--- These have a process of their own, because a spec may count its runs, or collect results from them.
-local function run_plain_runs(self, name)
-  local seed_at, count = seeds_of(self)
-  self.features = options_of_run.plain[name] or {}
-  for i = 1, self.features.explore and count_plain_runs(self, count) or 0 do
-    channel.emit { kind = "note", text = ("a plain run of seed %d"):format(seed_at(0)) }
-    run_plain(self, name, seed_at(0), plain.batch(0)[i])
-  end
-  if not self.options.streams then
-    run_streams(self, name, seed_at(0))
-  end
-  if not self.options.leaks then
-    run_leaks(self, name, seed_at(0))
   end
 end
 
@@ -711,6 +728,7 @@ function M.it(name, options, fn)
         return attempt(self, options_of_run.seed, keep, PROMPT_RECORDS, attach)
       end, file)
     elseif options_of_run.plain then
+      self.features = options_of_run.plain[harness.current_name()] or {}
       return run_plain_runs(self, harness.current_name())
     end
     local share = options_of_run.share

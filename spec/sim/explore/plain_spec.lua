@@ -95,6 +95,26 @@ describe("a sim_it", function()
     assert.not_matches("runs: 1", out)
   end)
 
+  it("repeats no setup or teardown with --seeds, and leaves the collected results alone", function()
+    local out = kit.passes([[
+      local rows, file = {}, nil
+      setup(function() file = assert(io.open("results", "a")) file:write "seeds " end)
+      teardown(function() file:write("and ", table.concat(rows)):close() end)
+    ]] .. spec("a", "", 99, [[
+      table.insert(rows, world.seed)
+      file:write(world.seed, " ")
+      print "a run"]]), "1 passed", { "--seeds", "4" })
+    kit.has("a: 4 seeds, 1 plain run, ", out)
+    assert.equal("seeds 1 2 3 4 and 1234", tmp.read(kit.dir .. "/results"))
+    assert.equal(4, select(2, out:gsub("a run", "")))
+  end)
+
+  it("ends a node that spins in a plain run with --seeds, and goes on with the next test", function()
+    local text = spec("a", "world = { budget = 0.2 }", 99, [[
+      world:node("c", function() while world.options.keep do end end)]]) .. 'it("b", function() end)'
+    kit.has("within one event", kit.passes(text, "2 passed", { "--seeds", "3" }))
+  end)
+
   it("may need what an earlier test has prepared", function()
     local text = 'local patience = 0 it("prepares", function() patience = 99 end)' .. spec("a", "seeds = 3", "patience")
     kit.has("a plain run was ignored", kit.passes(text, "2 passed, 0 failed"))

@@ -139,8 +139,8 @@ describe("a finding of a stream run", function()
 
   it("is none if the delays alone fail the test, or if it expects connections to last", function()
     local check = "assert.equal(30, #replies)"
-    is_silent(spec(listen(ECHO .. "read_timeout = 0.1"), { options = REQUIRED, check = check }), 5)
-    is_silent(spec(listen(ECHO .. "on_close = function(_, err) assert(not err) end"), { options = REQUIRED }), 5)
+    is_silent(spec(listen(ECHO .. "read_timeout = 0.1"), { options = REQUIRED, check = check }), 4)
+    is_silent(spec(listen(ECHO .. "on_close = function(_, err) assert(not err) end"), { options = REQUIRED }), 4)
   end)
 
   it("is not hidden by a test that needs its seeds' faults", function()
@@ -184,15 +184,18 @@ describe("stream runs find", function()
     local script = listen [[decoder = "line", on_message = function(conn, line)
       if not conn:write(line .. "\n") then conn:pause() end
     end]]
-    local parts = { options = REQUIRED, check = ALL }
+    is_silent(spec(script, { options = REQUIRED, check = ALL }), 3) -- such a spec may count its runs
+    local options = REQUIRED .. ", leaks = true"
+    local parts = { options = options, check = ALL }
     fails(spec(script, parts), "full")
     local keeps_input = listen [[on_read = function(conn, data)
       if data:find "30" and not (conn:write "a\n" and conn:write "b\n") then conn:pause() end
     end]]
-    fails(spec(keeps_input, { options = REQUIRED, check = "assert(#replies ~= 1)" }), "full")
+    fails(spec(keeps_input, { options = options, check = "assert(#replies ~= 1)" }), "full")
     local resumes = '%0 require("lunode.loop").timer(1, function() conn:resume() end)'
     is_silent(spec(script:gsub("conn:pause%(%)", resumes), parts), 4)
     is_silent(spec(script:gsub("conn:pause%(%)", 'error "full"'), parts), 4)
+    parts.options = "" -- the waiter is a leak, which then only warns
     parts.faults = [[world:node("waiter", function()
       require("lunode.tcp_client").connect("n1", 7000, {}):write "wait\nmore\n"
     end)]]
@@ -251,7 +254,7 @@ describe("stream runs cover", function()
     is_silent(spec("", { start = start }), 0)
     fails(spec("", { start = start, faults = EXPLORE:format "" .. ONLY_STREAMS }), "pieces")
     fails(spec("", { start = start, options = REQUIRED }), "pieces")
-    is_silent(spec(listen(ECHO), { start = start .. 'world:node("n2", "server.lua")', options = REQUIRED }), 5)
+    is_silent(spec(listen(ECHO), { start = start .. 'world:node("n2", "server.lua")', options = REQUIRED }), 4)
   end)
 
   it("none of lunode's own protocols", function()

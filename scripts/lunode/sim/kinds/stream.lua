@@ -10,6 +10,7 @@ local poll = require "lunode.sim.net.poll"
 ---@field permitted_by string[]?  an `explore` with all these kinds of fault already permits such a peer
 ---@field disrupts boolean?  it makes the calls of correct programs fail
 ---@field outlasts_faults boolean?  it continues while the test expects calls to succeed, so a lost request shows
+---@field with_leak_run boolean?  it is made when the leak run is, so that `streams = true` alone adds no run for it
 ---@field usual lunode.sim.stream_form
 ---@field mild lunode.sim.stream_form?  is tried after a failure, because the usual delays may be too long for the test
 ---@field confirms? fun(world: lunode.sim.world): boolean  whether a failure counts; it may run the world on
@@ -196,7 +197,7 @@ end
 
 -- A script without `on_writable` may assert its short writes, or drop a slow client. It must resume reading.
 table.insert(kinds, {
-  name = "full", needs = "lacks_on_writable",
+  name = "full", needs = "lacks_on_writable", with_leak_run = true,
   usual = { text = "write returns false: a script pauses the connection, and no on_writable resumes it",
     watermarks = TINY },
   confirms = function(world)
