@@ -1,4 +1,4 @@
--- tables_tarantool.lua HOST:PORT DIRECTORY: the same contacts in a memtx space of Tarantool, synced before each reply.
+-- tables_tarantool.lua HOST:PORT DIRECTORY memtx|vinyl: the same contacts in Tarantool, synced before each reply.
 -- luacheck: globals box ins fnd
 ---@diagnostic disable: undefined-global, lowercase-global
 box.cfg {
@@ -7,6 +7,7 @@ box.cfg {
 }
 box.once("schema", function()
   local space = box.schema.space.create("contacts", {
+    engine = arg[3],
     format = { { "id", "string" }, { "email", "string" }, { "team", "string" }, { "age", "integer" } },
   })
   space:create_index("id", { parts = { "id" } })

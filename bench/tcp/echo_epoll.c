@@ -3,17 +3,13 @@
  * One thread, level-triggered epoll, one read and one write a message. What the socket does not
  * take is kept, and nothing more is read from that connection until it is gone. Port 0 lets the
  * kernel choose. */
-#include "address.h"
+#include "listener.h"
 
 #include <errno.h>
-#include <netinet/tcp.h>
-#include <stdlib.h>
-#include <sys/epoll.h>
 #include <sys/resource.h>
-#include <sys/socket.h>
 #include <unistd.h>
 
-enum { MAX_EVENTS = 1024, READ_SIZE = 64 << 10, BACKLOG = 511 };
+enum { MAX_EVENTS = 1024, READ_SIZE = 64 << 10 };
 
 struct conn {
     int fd;
@@ -21,19 +17,7 @@ struct conn {
     size_t rest_at, rest_len;
 };
 
-static int epoll_fd;
 static char input[READ_SIZE];
-
-static void die(const char *what) {
-    perror(what);
-    exit(1);
-}
-
-static void watch(int op, int fd, uint32_t events, void *ptr) {
-    struct epoll_event ev = {.events = events, .data.ptr = ptr};
-    if (epoll_ctl(epoll_fd, op, fd, &ev) != 0)
-        die("epoll_ctl");
-}
 
 static void close_conn(struct conn *c) {
     close(c->fd);
@@ -83,7 +67,6 @@ static void on_acceptable(int listen_fd) {
     int fd;
     /* NOLINTNEXTLINE(clang-analyzer-unix.Malloc): what is allocated here, epoll holds */
     while ((fd = accept4(listen_fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC)) >= 0) {
-        setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
         struct conn *c = calloc(1, sizeof *c);
         if (!c)
             die("calloc");
@@ -92,18 +75,6 @@ static void on_acceptable(int listen_fd) {
     }
     if (errno != EAGAIN && errno != ECONNABORTED)
         die("accept4");
-}
-
-static int listen_on(struct sockaddr_in *addr) {
-    socklen_t len = sizeof *addr;
-    int fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-    if (fd < 0)
-        die("socket");
-    setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int));
-    if (bind(fd, (struct sockaddr *)addr, len) != 0 || listen(fd, BACKLOG) != 0 ||
-        getsockname(fd, (struct sockaddr *)addr, &len) != 0)
-        die("listen");
-    return fd;
 }
 
 int main(int argc, char **argv) {
@@ -117,14 +88,7 @@ int main(int argc, char **argv) {
     files.rlim_cur = files.rlim_max;
     setrlimit(RLIMIT_NOFILE, &files);
 
-    epoll_fd = epoll_create1(EPOLL_CLOEXEC);
-    if (epoll_fd < 0)
-        die("epoll_create1");
     int listen_fd = listen_on(&addr);
-    watch(EPOLL_CTL_ADD, listen_fd, EPOLLIN, NULL);
-    printf("listening on %s:%d\n", inet_ntoa(addr.sin_addr), ntohs(addr.sin_port));
-    fflush(stdout);
-
     for (;;) {
         struct epoll_event events[MAX_EVENTS];
         int n = epoll_wait(epoll_fd, events, MAX_EVENTS, -1);

@@ -1,5 +1,6 @@
--- The workloads of bench/turns whose server is a script on callbacks: an echo server and a proxy.
+-- The workloads of bench/turns whose server is a script on callbacks: an echo server, a proxy and the server template.
 
+local fs = require "lunode.fs"
 local servers = require "bench.turns.server"
 
 local M = {}
@@ -47,5 +48,71 @@ function M.start_proxy(server)
 end
 
 M.forward = servers.repeated(25, 8, random_letters(64 * 1024), is_echo)
+
+-- ---------------------------------------------------------------- the server template
+
+local KEYS, PIPELINE = 20000, 1000 -- of the rows that GET reads
+local LETTERS = random_letters(KEYS + 64)
+
+local function key_of(number)
+  return ("key:%012d"):format(number)
+end
+
+-- Neighboring keys have unrelated values, so that LevelDB cannot compress them away.
+local function value_of(number)
+  local start = number * 7919 % KEYS + 1
+  return LETTERS:sub(start, start + 63)
+end
+
+local function set_request(number)
+  return ("SET %s %s\n"):format(key_of(number), value_of(number))
+end
+
+---Each build of lunode generates its own template, because an older one may lack what a newer template uses.
+---@param server bench.turns.server
+function M.start_template(server)
+  local data = server.dir .. "/data"
+  if server.program then
+    servers.run { fs.absolute(server.program), "new", "server", "notes", cwd = server.dir }
+    server:start { server.program, "run", server.dir .. "/notes/notes.lua", data, server.address }
+  elseif server.peer == "luv on LevelDB" then
+    server:start { "lua5.4", "bench/template/template_luv.lua", data, server.port,
+      env = { LUA_CPATH_5_4 = servers.TOOLS .. "?.so;;" } }
+  else
+    server:start { servers.TOOLS .. "template_epoll", data, server.address }
+  end
+end
+
+---@param server bench.turns.server
+function M.start_filled_template(server)
+  M.start_template(server)
+  local replies = ("OK\n"):rep(PIPELINE)
+  for skipped = 0, KEYS - PIPELINE, PIPELINE do
+    local requests = {}
+    for i = 1, PIPELINE do
+      requests[i] = set_request(skipped + i)
+    end
+    server:exchange(1, table.concat(requests), function(reply) return reply == replies end)
+  end
+end
+
+local function random_get()
+  return ("GET %s\n"):format(key_of(math.random(KEYS)))
+end
+
+local function is_value(reply, request)
+  return reply == ("VALUE %s\n"):format(value_of(tonumber(request:match "%d+")))
+end
+
+local function random_set()
+  return set_request(math.random(1000000000))
+end
+
+local function is_ok(reply)
+  return reply == "OK\n"
+end
+
+M.get = servers.repeated(40, 50, random_get, is_value)
+M.set = servers.repeated(20, 50, random_set, is_ok)
 
 return M

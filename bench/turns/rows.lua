@@ -87,12 +87,15 @@ end
 
 -- ---------------------------------------------------------------- services
 
+local VINYL = "Tarantool's disk engine"
+
 local function start_service(server, name, ...)
   if server.program then
     server:start { server.program, "run", "bench/service/" .. name .. "_lunode.lua", "--data", server.dir .. "/data",
       "--log-level", "warn", "--listen", server.address, ... }
   else
-    server:start { "tarantool", "bench/service/" .. name .. "_tarantool.lua", server.address, server.dir }
+    server:start { "tarantool", "bench/service/" .. name .. "_tarantool.lua", server.address, server.dir,
+      server.peer == VINYL and "vinyl" or "memtx" }
   end
   wait.till(function() return server:output():find "listen[^\n]* on " end, 60, "the procedures to be defined")
 end
@@ -207,12 +210,18 @@ local function run_command(server)
   return count
 end
 
+local TEMPLATE_PEERS = { "luv on LevelDB", "C on LevelDB" }
+
 ---@type bench.turns.row[]
 return {
   { name = "echo", title = "TCP echo through Lua callbacks", peers = { "bare epoll in C" },
     lives = 10, turns = 20, start = callbacks.start_echo, turn = callbacks.echo },
   { name = "proxy", title = "a TCP proxy, with messages of 64 KiB", peers = { "HAProxy", "luv" },
     lives = 8, turns = 20, start = callbacks.start_proxy, turn = callbacks.forward },
+  { name = "get", title = "a GET of the server template", peers = TEMPLATE_PEERS,
+    lives = 8, turns = 20, start = callbacks.start_filled_template, turn = callbacks.get },
+  { name = "set", title = "a synced SET of the server template", peers = TEMPLATE_PEERS,
+    lives = 6, turns = 20, start = callbacks.start_template, turn = callbacks.set },
   { name = "hello", title = "an HTTP route that returns six bytes", peers = { "nginx with LuaJIT" },
     lives = 10, turns = 20, start = start_http, turn = greet },
   { name = "json", title = "an HTTP handler that processes 2 KB of JSON", peers = { "nginx with LuaJIT" },
@@ -231,7 +240,7 @@ return {
     lives = 5, turns = 30, start = start_counters, turn = calls("add", 3000), flushes = true },
   { name = "payment", title = "a payment with an idempotency key", peers = { "Tarantool" },
     lives = 5, turns = 30, start = start_counters, turn = calls("pay", 1000), flushes = true },
-  { name = "insert", title = "an insert into a table with two indexes", peers = { "Tarantool" },
+  { name = "insert", title = "an insert into a table with two indexes", peers = { "Tarantool", VINYL },
     lives = 5, turns = 100, start = tables_with(0), turn = function(server) return insert(server, 1000) end,
     flushes = true },
   { name = "lookup", title = "a lookup by index among 100,000 records", peers = { "Tarantool" },
