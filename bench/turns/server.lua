@@ -98,8 +98,9 @@ end
 ---@param from integer  the length of its standard error at the start of the measurement
 ---@return number seconds  of CPU time in its longest loop iteration since then; at least a millisecond
 function methods:longest_iteration(from)
-  local longest = 1000
-  for microseconds in self.process:stderr():gmatch("iteration (%d+)", from + 1) do
+  local log, longest = self.process:stderr(), 1000
+  assert(not log:find "cannot be preloaded", log) -- the process then runs, but logs nothing
+  for microseconds in log:gmatch("iteration (%d+)", from + 1) do
     longest = math.max(longest, tonumber(microseconds))
   end
   return longest / 1e6
@@ -175,7 +176,7 @@ function methods:exchange(count, request, is_whole)
     conn:write(requests[conn])
   end
   if not done:wait(REPLY_TIMEOUT) then
-    local _, reply = next(replies)
+    local reply = select(2, next(replies)) --[[@as string]]
     error(("%s has answered %q: %s"):format(self.program or self.peer, reply:sub(1, 1000), self:output()))
   end
 end
