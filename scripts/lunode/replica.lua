@@ -26,6 +26,7 @@ local guarded_log = require "lunode.raft.guarded_log" --[[@as lunode.raft.guarde
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local store = require "lunode.store"
+local store_repair = require "lunode.raft.store_repair" --[[@as lunode.raft.store_repair]]
 local suggest = require "lunode.options.suggest"
 local unflushed = require "lunode.raft.unflushed"
 
@@ -222,7 +223,10 @@ function M.open(options)
   end
   local guard, reason
   guard, err, code, reason = (options.accept or accept_standalone)(self.store, options.dir, accept_standalone)
-  if guard then
+  if guard and options.for_node then
+    err, code = select(2, store_repair.give_to_node(options.dir))
+  end
+  if guard and not err then
     self.log, err, code = guarded_log.open(options.dir .. "/log",
       { segment_size = options.segment, create = guard ~= "expected" }, guard)
   end

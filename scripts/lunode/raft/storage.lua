@@ -28,6 +28,7 @@ local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local metadata = require "lunode.raft.storage.metadata"
 local msgpack = require "lunode.msgpack"
+local store_repair = require "lunode.raft.store_repair" --[[@as lunode.raft.store_repair]]
 local salvage = require "lunode.raft.storage.salvage"
 
 local M = {}
@@ -288,6 +289,10 @@ local function open_rows(self, options)
       ("%s contains data that does not belong to a cluster; give the member an empty directory"):format(options.dir),
       "EFOREIGN", "data"
   else
+    ok, err, code = store_repair.give_to_node(options.dir)
+    if not ok then
+      return nil, err, code, "files"
+    end
     ok, err, code = found(self, options)
   end
   if not ok then

@@ -8,6 +8,7 @@ local logs = require "lunode.log"
 local lineage = require "lunode.service.state.lineage"
 local machines = require "lunode.service.state.machine"
 local metadata = require "lunode.raft.storage.metadata"
+local store_repair = require "lunode.raft.store_repair" --[[@as lunode.raft.store_repair]]
 local stores = require "lunode.store"
 
 local M = {}
@@ -22,11 +23,14 @@ local SYSTEM = "\xFF" -- rows about the directory itself begin so
 ---@field groups? table  it is one of many
 
 local function take_over(rows, options)
-  local log, err, code = logs.open(options.dir .. "/log")
+  local log
+  local ok, err, code = store_repair.give_to_node(options.dir)
+  if ok then
+    log, err, code = logs.open(options.dir .. "/log")
+  end
   if not log then
     return nil, err, code
   end
-  local ok
   if log:last() > rows:applied() then
     ok, err, code = followed.replay(rows, log)
   end
@@ -55,7 +59,7 @@ local function is_service(rows, dir)
   elseif metadata.has_copy(dir) then
     return false -- a member whose metadata store has lost its rows
   end
-  local log = logs.open(dir .. "/log")
+  local log = logs.open(dir .. "/log", { create = false })
   local begins = log ~= nil and followed.begins(log)
   if log then
     log:close()

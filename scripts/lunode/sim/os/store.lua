@@ -141,6 +141,9 @@ function M.repair_module(node)
   function module.lacks_engine(dir)
     return select(3, store.inspect(dir)) == "ENOENT"
   end
+  function module.give_to_node() -- a simulated directory has no record of its kind
+    return true
+  end
   function module.mark_log() -- the simulator runs no earlier release
     return true
   end
