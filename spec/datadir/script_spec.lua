@@ -83,7 +83,6 @@ describe("a directory that store.open has created", function()
     succeeds("backup", "data", "copy")
     succeeds("restore", "copy", "restored")
     assert.same({}, rows_in "restored")
-    assert.matches("belongs to a plain script", fails("kv", "--data", "data", "--listen", "127.0.0.1:0"))
   end)
 
   it("is not the store of a custom node, although it has that name", function()
@@ -123,6 +122,65 @@ describe("a directory that store.open has created", function()
   end)
 end)
 
+describe("a directory that a script has prepared for a node", function()
+  local NODES = {
+    kv = { "kv", ready = "listens" },
+    ["a service"] = { "run", "service.lua", ready = "has answered" },
+    ["a custom node"] = { "run", "node.lua", ready = "listen", store = "/store" },
+  }
+
+  before_each(function()
+    tmp.write(home .. "/service.lua", [[return require("lunode.service").define { name = "a", read = { get = print },
+      serve = function(node) node:call "get" print "has answered" end }]])
+    tmp.write(home .. "/node.lua", 'return require("lunode.node").define { name = "a", start = function() end }')
+  end)
+
+  for name, kind in pairs(NODES) do
+    local function launch(dir)
+      local options = { "--data", dir, "--listen", "127.0.0.1:0" }
+      return lunode.start(table.move(options, 1, #options, #kind + 1, { cwd = home, table.unpack(kind) }))
+    end
+
+    local function serve(dir)
+      local node = launch(dir)
+      wait.till(function()
+        assert(node:is_alive(), node:stderr())
+        return (node:stdout() .. node:stderr()):find(kind.ready)
+      end)
+      node:kill "TERM"
+      assert.equal(0, node:wait())
+      succeeds("backup", dir, dir .. ".backup")
+      assert.not_matches("plain script", succeeds("check", dir))
+    end
+
+    local function prepare(dir, rows)
+      data.sh("mkdir %s", home .. "/" .. dir)
+      fill(dir .. (kind.store or ""), rows)
+      return home .. "/" .. dir .. (kind.store or "")
+    end
+
+    it("is taken by " .. name .. " if it is empty, or has a copy of such a node's rows", function()
+      prepare("empty", {})
+      serve "empty"
+      succeeds("restore", "empty.backup", "restored")
+      local rows = rows_in("restored" .. (kind.store or ""))
+      assert.truthy(next(rows))
+      prepare("copied", rows)
+      serve "copied"
+    end)
+
+    it("is refused by " .. name .. ", and stays a script's, if it has the script's rows or log", function()
+      local with_rows, with_log = prepare("rows", { a = "1" }), prepare("log", {})
+      assert(log.open(with_log .. "/log")):close()
+      for dir, path in pairs { rows = with_rows, log = with_log } do
+        assert.equal(1, launch(dir):wait())
+        assert.is_true(data.exists(path .. "/KIND"))
+      end
+      assert.is_false(data.exists(with_rows .. "/log"))
+    end)
+  end
+end)
+
 describe("a script's directory of an earlier version", function()
   it("is no member's because of a row named identity", function()
     fill("data", { identity = "server one" })
@@ -160,6 +218,27 @@ describe("a running script", function()
     succeeds("backup", "data", "copy")
     assert.same({ a = "1" }, rows_in "copy")
     assert.equal("1\n", succeeds("attach", "data", "-e", "db:rollback() return #rows()"))
+  end)
+
+  it("is not taken for damaged if its console makes no backup", function()
+    start [[
+      db = store.open "data"
+      db:advance(1)
+      db:put("a", "1")
+      repl.listen "data/console.sock"
+      other = store.open "other"
+      require("lunode.rpc").serve("unix:other/console.sock", { ["console.hello"] = function() return {} end })]]
+    assert.matches("not checked: .*middle of an entry", succeeds("check", "data"))
+    assert.matches("not checked: .*does not support backups", succeeds("check", "other"))
+    assert.matches("not shown .*does not support backups", fails("dump", "other"))
+  end)
+
+  it("is damaged if its backup says so", function()
+    start [[
+      db = store.open "data"
+      local function backup() error { code = "ECORRUPT", message = "a bad block" } end
+      repl.listen("data/console.sock", {}, { methods = { backup = backup } })]]
+    assert.matches("a bad block", fails("check", "data"))
   end)
 
   it("with two stores is backed up from the one that has the console", function()

@@ -123,7 +123,7 @@ local function check_rows(report, opened, config, poll)
   end
 end
 
-local function check_store(report, opened, config, poll)
+local function check_store(report, opened, config, poll, refusal)
   report.member = opened.member
   if opened.is_diverged then
     report.notes[1] = "this member's data differ from other members'; run `lunode cluster verify`"
@@ -132,6 +132,8 @@ local function check_store(report, opened, config, poll)
     local remedy = ("make a backup (lunode backup %s OUT) and check that"):format(opened.dir)
     if parts.is_replicated(opened.dir) then -- a part cannot be backed up alone
       remedy = "stop the member first"
+    elseif refusal then
+      remedy = "its console has made no backup: " .. refusal
     elseif directory.has_running_script(opened.dir) then
       remedy = each_store.STOP_SCRIPT
     end
@@ -222,7 +224,7 @@ local function run(found, format, config, is_base)
     end
     kind, start = opened.kind, is_base and start_of(found.path)
     is_script = opened.kind_name == "script" or directory.has_running_script(found.path)
-    check_store(report, opened, config, poll)
+    check_store(report, opened, config, poll, found.refusal)
     return 0
   end)
   if code ~= 0 then
