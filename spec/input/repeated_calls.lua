@@ -309,9 +309,9 @@ case("http. post", "1 2", function()
   return together(function(i) return http.post(url, i).body end)
 end)
 
-case("http.response: json", "7 7", function()
+case("http.response: decode_json", "7 7", function()
   local response = http.get(url_of(function() return "7" end))
-  return response:json() .. " " .. response:json()
+  return response:decode_json() .. " " .. response:decode_json()
 end)
 
 case("http.request: read chunks body json form", ".* busy: another task is using the stream", function(name)

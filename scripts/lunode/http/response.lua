@@ -163,9 +163,9 @@ end
 ---Decodes `body` as JSON, whatever the status and the Content-Type are. It cannot be used with `stream`.
 ---@return any value  nil if the body is not JSON
 ---@return string? err, lunode.code? code  as from `json.decode`
-function methods:json()
+function methods:decode_json()
   if not self.body then
-    error("response:json: the body is streamed; join its chunks, and call json.decode", 2)
+    error("response:decode_json: the body is streamed; join its chunks, and call json.decode", 2)
   end
   local value, err, code = json.decode(self.body)
   if value == nil then
