@@ -315,15 +315,16 @@ end
 
 ---@param parts lunode.jwt.parts
 ---@param options lunode.jwt.verify_options
+---@param age? number  seconds: the token counts as expired only if it was so that long ago
 ---@return string? fault
-local function fault_of_claims(parts, options)
+local function fault_of_claims(parts, options, age)
   parts.claims = parts.claims or object_of(parts.payload)
   local claims, now, leeway = parts.claims, options.now or loop.time(), options.leeway or 0
   if not claims then
     return "the token's claims are not a JSON object in base64url"
   elseif not has_numeric_times(claims) then
     return "the token's exp or nbf is not a number"
-  elseif claims.exp and now - leeway >= claims.exp then
+  elseif claims.exp and now - leeway - (age or 0) >= claims.exp then
     return "the token has expired (exp)"
   elseif claims.nbf and now + leeway < claims.nbf then
     return "the token is not valid yet (nbf)"
@@ -350,7 +351,8 @@ local function fault_of_algorithm(parts)
 end
 
 -- Only a token that a new key could make valid is a reason to fetch. A program may take "expired" as proof of a valid
--- signature, and renew the token. So the signature still comes first, with keys that are as fresh as for any token.
+-- signature, and renew the token. So the signature still comes first, and a token that has expired since the last
+-- fetch is a reason too: its key may be newer than the set.
 ---@param set table  a lunode.jwt.key_set
 ---@param parts lunode.jwt.parts
 ---@param options lunode.jwt.verify_options
@@ -362,7 +364,7 @@ local function fault_of_fetched(set, parts, options)
     local fault = fault_of_keys(key_sets.known_keys(set), parts, kid)
     return fault ~= NO_KEY and fault or unverifiable, "EAUTH"
   end
-  local is_hopeless = fault_of_claims(parts, options) ~= nil
+  local is_hopeless = fault_of_claims(parts, options, key_sets.age(set)) ~= nil
   local list, err, code = key_sets.keys_for(set, kid, is_hopeless)
   if not list then
     return err, code

@@ -158,6 +158,14 @@ describe("a key set from a URL", function()
     assert.matches("^EAUTH 0 .*no key", refusal({ exp = 1 }, "a"))
   end)
 
+  test("says that a token has expired, although its key is newer than the last fetch", function()
+    assert.equal("ok 1", verify "a")
+    provider.body = { keys = { jwk "a", jwk "b" } }
+    local token = jwt.sign({ exp = loop.time() + 10 }, jwk("b", true))
+    task.sleep(20)
+    assert.matches("has expired", select(2, jwt.verify(token, set)))
+  end)
+
   test("gives the reasons that the same keys in a table give, but always as EAUTH", function()
     local secret = { kty = "oct", kid = "s", k = crypto.base64url(("s"):rep(32)) }
     local other = jwk "p"

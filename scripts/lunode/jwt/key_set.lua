@@ -180,9 +180,15 @@ local function await_key(self, kid, last)
   return true
 end
 
+---@param self table  a lunode.jwt.key_set
+---@return number seconds  since the last successful fetch began; infinite before the first
+function M.age(self)
+  return loop.now() - self.provider.fetched_at
+end
+
 local function refresh(self)
   local provider, max_age = self.provider, self.options.max_age
-  local age = loop.now() - provider.fetched_at
+  local age = M.age(self)
   if age >= 2 * max_age and not provider.failure then -- after an idle time, a key may have been withdrawn long ago
     start_fetch(self):join(self.options.timeout)
   elseif age >= max_age then
