@@ -1,4 +1,4 @@
--- A debugger in a spec gets the terminal if `lunode test` runs one file.
+-- A debugger in a spec gets the terminal with `lunode test --interactive`.
 
 local lunode = require "spec.support.lunode"
 local terminal = require "spec.support.terminal"
@@ -27,7 +27,7 @@ describe("a spec", function()
   end)
 
   it("reads the terminal, behind its prompts", function()
-    local screen = terminal.start { lunode.bin, "test", "--jobs", "2", "a_spec.lua", cwd = dir, env = { CI = false } }
+    local screen = terminal.start { lunode.bin, "test", "--interactive", "--jobs", "2", "a_spec.lua", cwd = dir }
     screen:wait "a_spec.lua reads the terminal"
     screen:wait "first>"
     screen:run "one"
@@ -43,14 +43,17 @@ describe("a spec", function()
     screen:wait "read one and two"
   end)
 
-  it("reads nothing from a pipe, in a run of several files, or in CI", function()
-    local _, out = lunode.run { "test", "a_spec.lua", cwd = dir, stdin = "one\ntwo\n" }
-    assert.matches("read nil and nil", out)
+  it("reads nothing without the option, so a prompt takes its default", function()
+    local screen = terminal.start { lunode.bin, "test", "a_spec.lua", cwd = dir, env = { CI = false } }
+    assert.equal(0, screen:ended())
+    screen:wait "read nil and nil"
+  end)
+
+  it("is not run with the option and a pipe, or beside another file", function()
+    local code, _, err = lunode.run { "test", "--interactive", "a_spec.lua", cwd = dir, stdin = "one\ntwo\n" }
+    assert.equal(2, code)
+    assert.matches("needs one spec file, and a terminal", err)
     tmp.write(dir .. "/b_spec.lua", 'it("passes", function() end)')
-    for file, ci in pairs { ["b_spec.lua"] = false, ["--strict"] = "true" } do
-      local screen = terminal.start { lunode.bin, "test", "a_spec.lua", file, cwd = dir, env = { CI = ci } }
-      assert.equal(0, screen:ended())
-      screen:wait "read nil and nil"
-    end
+    assert.equal(2, terminal.start { lunode.bin, "test", "--interactive", ".", cwd = dir }:ended())
   end)
 end)

@@ -8,12 +8,12 @@ local posix = require "lunode.posix"
 
 local M = {}
 
----A pipe does not count, because its bytes may be for the shell. Nobody types at the terminal of a CI job.
+---A pipe does not count, because its bytes may be for the shell.
 ---@return string? path  of the terminal that is the standard input
 function M.find()
   local found, term = pcall(require, "term")
-  local is_attended = found and term.isatty(io.stdin) and (os.getenv "CI" or "") == ""
-  return is_attended and posix.realpath "/proc/self/fd/0" or nil
+  local is_terminal = found and term.isatty(io.stdin)
+  return is_terminal and posix.realpath "/proc/self/fd/0" or nil
 end
 
 local RESUME = setmetatable({}, { __close = function()
