@@ -9,7 +9,7 @@ local warnings = require "lunode.sim.warnings"
 local M = {}
 
 local MISSING_FILE = warnings.declare {
-  scope = "one seed", severity = "pedantic",
+  scope = "one seed", severity = "advisory",
   text = "node %s could not open '%s', which the project has; give it to the node with its option files",
 }
 
