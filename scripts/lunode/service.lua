@@ -5,6 +5,7 @@ local calendar = require "lunode.service.jobs.calendar"
 local client = require "lunode.service.client"
 local codes = require "lunode.service.code"
 local collections = require "lunode.collections"
+local globals = require "lunode.service.code.globals"
 local ignored = require "lunode.ignored"
 local keyed = require "lunode.service.state.keyed"
 local member = require "lunode.service.member"
@@ -326,6 +327,12 @@ function M.define(definition)
   end
   codes.is_unreturned = true
   return service
+end
+
+---Lets the rest of the script's top level, and the modules that it requires, use `io` and the functions of `os` that
+---block. `serve` and effects always can, and operations never.
+function M.allow_io()
+  globals.allow_io()
 end
 
 ---Returns whether a value is a result of `service.define`.
