@@ -28,6 +28,11 @@ local function listen()
     end
   end))
   assert(require("lunode.tcp_server").listen("0.0.0.0", 86, FEED))
+  assert(task.listen("0.0.0.0", 87, {}, function(stream)
+    while stream:write "tick\n" do
+      task.sleep(1)
+    end
+  end))
 end
 ]]
 
@@ -112,9 +117,10 @@ end
 
 for _, kind in ipairs(KINDS) do
   describe("the stop of " .. kind.name, function()
-    local function start(grace, script)
+    local function start(grace, script, drains)
       local words = { kind.words[1], kind.words[2], "--data=/a", "--listen=0.0.0.0:7000" }
       words[#words + 1] = grace and "--shutdown-grace=" .. grace
+      words[#words + 1] = drains ~= false and "--drain-streams" or nil
       words[#words + 1] = kind.name == "kv" and "--protected=no" or nil
       world = sim.new()
       node = cli.start(world, "a", words, {
@@ -190,6 +196,31 @@ for _, kind in ipairs(KINDS) do
       world:run(3)
       assert.is_false(got.is_reset)
     end)
+
+    it("does not wait for a subscriber or an endless feed without --drain-streams", function()
+      start("20", nil, false)
+      local subscriber, feed = download(87, "", 4e6), download(86, "", 4e6)
+      assert.is_true(stop() < (kind.name == "a service" and 1 or 2.5))
+      world:run(3)
+      assert.same({ false, false }, { subscriber.is_reset, feed.is_reset })
+    end)
+
+    it("sends what a handler of task.listen has written without --drain-streams", function()
+      start("20", nil, false)
+      local got = download(84, "", 2e6)
+      stop()
+      world:run(3)
+      assert.same({ size = 16 << 20, tail = "xxx", is_reset = false }, got)
+    end)
+
+    if kind.name == "a custom node" then
+      it("does not wait for an endless feed on its own port without --drain-streams", function()
+        start("20", [[return require("lunode.node").define { name = "app", settings = { port = 80 },
+          start = function(self) self:listen("port", FEED) end }]], false)
+        download(80, "", 4e6)
+        assert.is_true(stop() < 1)
+      end)
+    end
 
     if kind.name ~= "kv" then
       it("does not shorten the time for the last output", function()

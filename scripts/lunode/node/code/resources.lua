@@ -25,6 +25,7 @@ local M = {}
 M.GRACE = 2 -- seconds that requests in progress get when their set is closed
 M.reload_grace = nil ---@type number?  --reload-grace, which replaces the default of each kind of node
 M.shutdown_grace = nil ---@type number?  --shutdown-grace, which replaces GRACE at a shutdown
+M.drains_streams = nil ---@type boolean?  --drain-streams
 M.MAX_FILE = 16 << 20 -- bytes, as in lunode.file
 local WEAK_KEYS, WEAK_VALUES = { __mode = "k" }, { __mode = "v" }
 local ENDED = { done = true, failed = true, cancelled = true }
@@ -148,15 +149,21 @@ end
 
 M.release, M.cancel, M.is_running = release, cancel, is_running
 
+-- Only with the option, because a feed that never ends cannot be told from a long reply.
+local function drains_streams(set)
+  return set.is_shutting_down and M.drains_streams
+end
+
 ---Ends a task of `task.listen` if it waits for input, and sends what it has written. Any other may be answering a
----request. Only the reload of a service cancels that too.
+---request. A service cancels that too, except at a shutdown with --drain-streams.
 ---@param one lunode.task
 function M.stop_stream(one)
   local stream, set = M.streams[one], owners[one]
-  if stream.reader == one then
+  local is_idle = stream.reader == one
+  if is_idle or set.is_shutting_down then
     task_streams.keep_output(stream)
-    cancel(one)
-  elseif not (set.is_whole or set.is_shutting_down) then
+  end
+  if is_idle or not (set.is_whole or drains_streams(set)) then
     cancel(one)
   end
 end
@@ -183,10 +190,10 @@ function methods:add(stop, object, ...)
   return object, ...
 end
 
----Ends a connection that a listener with callbacks has accepted. At the shutdown, a download first completes.
+---Ends a connection that a listener with callbacks has accepted. With --drain-streams, a download first completes.
 ---@param conn lunode.conn
 function methods:stop_client(conn)
-  if self.is_shutting_down and not self.is_closed and conn:is_full() then
+  if drains_streams(self) and not self.is_closed and conn:is_full() then
     table.insert(self.downloads, conn)
   else
     conn:close()
@@ -468,7 +475,7 @@ local function finish(self, has_handlers, last)
   local reads_end = grace -- until then, a handler that was at work may wait for the rest of its request
   while self.borrowers > 0 or has_handlers() and (loop.now() < self.deadline or has_waiting_client(self)) do
     task.sleep((self.borrowers > 0 or loop.now() < self.deadline) and POLL or SLOW_POLL)
-    if self.is_shutting_down and loop.now() >= reads_end then
+    if drains_streams(self) and loop.now() >= reads_end then
       stop_idle_streams(self)
     end
     if loop.now() >= grace and loop.now() < self.deadline then
@@ -480,7 +487,7 @@ local function finish(self, has_handlers, last)
     self.cut_off.timer:close()
     self.cut_off = nil
   end
-  if self.is_shutting_down then
+  if drains_streams(self) then
     cut_off_streams(self)
     unsent.close_downloads(self.downloads, self.deadline - M.GRACE) -- their queues need time too
   end
@@ -522,7 +529,7 @@ function methods:close(seconds, last, is_replaced)
     old.is_shutting_down = self.is_shutting_down
     old:close(seconds, old.ending.last)
   end
-  for _, one in ipairs(self.is_shutting_down and self:running() or {}) do
+  for _, one in ipairs(drains_streams(self) and self:running() or {}) do
     if M.streams[one] then -- a reload of a custom node gives these only GRACE
       self.handlers[one] = true
     end
