@@ -109,6 +109,20 @@ describe("a sim_it", function()
     assert.equal(4, select(2, out:gsub("a run", "")))
   end)
 
+  it("cleans up once after each run with --seeds", function()
+    kit.passes(spec("a", "", 99, [[require("lunode.test.cleanup").add(function()
+      assert(io.open("undone", "a")):write(world.options.keep and "p" or world.seed):close()
+    end)]]), "1 passed", { "--seeds", "3" })
+    assert.equal("12p3", tmp.read(kit.dir .. "/undone"))
+  end)
+
+  it("shows the output and the whole report of a plain run that fails with --seeds", function()
+    local text = spec("a", "", 99, [[print(world.options.keep and "printed by the plain run" or "")
+      world:always("hit", function() return world.now < 9 or is_hit() end)]])
+    local out = kit.fails(text, "printed by the plain run", "0 passed, 1 failed", { "--seeds", "3" })
+    assert.not_matches("shrinking did not finish", out)
+  end)
+
   it("ends a node that spins in a plain run with --seeds, and goes on with the next test", function()
     local text = spec("a", "world = { budget = 0.2 }", 99, [[
       world:node("c", function() while world.options.keep do end end)]]) .. 'it("b", function() end)'
