@@ -253,11 +253,11 @@ describe("a timer of wall_clock.at in leader_task", function()
     return total_runs() - before
   end
 
-  it("stays by default, so a job that a flag guards continues after reloads", function()
-    start(nil, "if not state.is_set then state.is_set = true every_second() end")
+  it("stays by default, so jobs that a flag guards continue after reloads", function()
+    start(nil, "if not state.is_set then state.is_set = true every_second() every_second() end")
     for _ = 1, 2 do
       assert(cluster:reload())
-      assert.equal(5, runs_in(5))
+      assert.equal(10, runs_in(5))
     end
   end)
 
