@@ -293,6 +293,25 @@ describe("stopped members with unsaved entries of a release that no longer start
     assert.equal("ok, ok, ok", states())
   end)
 
+  it("keep it through more deploys than they keep releases, stopped or running", function()
+    for _ = 1, 5 do
+      local app = run:new_app { weight = 2 }
+      for _, member in ipairs(members) do
+        assert.equal(0, (run:deploy_on(member, app)))
+      end
+    end
+    run:start_all()
+    await_states(WAITING)
+    for _ = 1, 5 do
+      assert.equal(3, (on_all(apps.files(run.kind, run:new_app { weight = 2 }), "deploy", apps.SCRIPT)))
+    end
+    for _, member in ipairs(members) do
+      member.env.OBJECTS_TO = nil
+    end
+    await_states "ok, ok, ok"
+    assert.same(before, values())
+  end)
+
   it("start it only once if that ends the process", function()
     for _, member in ipairs(members) do
       member.env.OBJECTS_TO = nil

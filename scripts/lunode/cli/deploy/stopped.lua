@@ -26,16 +26,24 @@ local M = {}
 ---@field cluster string[]
 ---@field unfinished lunode.node.release?  of a deploy that it has neither committed nor aborted
 
-local function open(target)
+local function directory_of(target)
   local given = not target.forward and target.path:match "^(.*)/console%.sock$"
-  if not given then
+  return given and fs.absolute(given) -- the script's top level may change the working directory
+end
+
+local function is_stopped(dir, deployer)
+  local info = dir and require("lunode.store").inspect(dir .. deployer.store_dir)
+  return info and not info.locked
+end
+
+local function open(target)
+  local dir = directory_of(target)
+  if not dir then
     return nil
   end
-  local dir = fs.absolute(given) -- the script's top level may change the working directory
   local store = stores.read(dir)
   local deployer = kinds.deployer(store.kind)
-  local info = require("lunode.store").inspect(dir .. deployer.store_dir)
-  if not (store.current and info) or info.locked then
+  if not (store.current and is_stopped(dir, deployer)) then
     return nil
   end
   local disks = {}
@@ -54,16 +62,32 @@ local function open(target)
 end
 
 ---@param targets lunode.repl.target[]
----@return lunode.cli.stopped_member[]?  nil unless all are stopped members on this machine that have a release
+---@return lunode.cli.stopped_member[]?  those that have a release; nil unless all are stopped members on this machine
+---@return string[]? labels  of the others
 function M.find(targets)
-  local members = {}
-  for i, target in ipairs(targets) do
-    members[i] = open(target)
-    if not members[i] then
+  local members, others, labels = {}, {}, {}
+  for _, target in ipairs(targets) do
+    local member = open(target)
+    table.insert(member and members or others, member or target)
+  end
+  for i, target in ipairs(others) do
+    if not (members[1] and is_stopped(directory_of(target), members[1].deployer)) then
       return nil
     end
+    labels[i] = target.id
   end
-  return members
+  return members, labels
+end
+
+-- The member needs the releases of its unsaved entries, however many deploys it gets before its next start.
+local function retain_logged(member, machines)
+  local store = member.store
+  for _, machine in ipairs(machines) do
+    for _, name in ipairs(machine.dir == member.dir and machine.releases or {}) do
+      store = stores.retain(store, name)
+    end
+  end
+  return store
 end
 
 -- Returns the generation of the deploy, and what it replaces. That generation is so low that it yields to any deploy
@@ -111,7 +135,7 @@ function M.deploy(rollout, members, release)
   local generation, previous = place_of(members, stores.name_of(release))
   local outcome = is_logged and "keep that for the next deploy" or "start with that"
   for _, member in ipairs(members) do
-    local store = member.store
+    local store = retain_logged(member, machines)
     if has_boundary and member.unfinished then -- the log may name it for some entries
       store = stores.with(store, member.unfinished, store.generation)
     end
