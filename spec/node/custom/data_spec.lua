@@ -1,5 +1,6 @@
 -- backup, restore, check, dump and rows() for custom nodes, on real processes.
 local lunode = require "spec.support.lunode"
+local msgpack = require "lunode.msgpack"
 local ports = require "lunode.test.ports"
 local rpc = require "lunode.rpc"
 local store = require "lunode.store"
@@ -339,6 +340,27 @@ describe("the data of a custom node", function()
       local member, address = run("data", true)
       assert.equal(105, call(address, "add", 1))
       stop(member)
+    end)
+
+    it("gives them to the backup's own release if the header names none, as in a backup of 0.10.0", function()
+      says(0, "is stopped", "deploy", "--rollback", "starting")
+      says(0, "backed up", "backup", "starting", "old")
+      local rows = assert(store.open(dir .. "/old", { create = false, for_node = true }))
+      rows:put("machine", msgpack.encode { table.unpack(msgpack.decode(rows:get "machine"), 1, 5) })
+      assert(rows:commit(true))
+      rows:close()
+      says(0, "restored", "restore", "old", "data")
+      says(0, "is stopped", "deploy", "sum.lua", "data")
+      local member, address = run("data", true)
+      assert.equal(5, call(address, "add", 0))
+      stop(member)
+    end)
+
+    it("warns of a failed entry in a backup, and of a member that a stopped deploy skips", function()
+      says(0, "warning: `apply` has failed at entry %d+ on this member", "backup", "halted", "out")
+      assert(os.remove(dir .. "/starting/releases"))
+      says(0, "halted is stopped, so it has not tried.*starting has no release", "deploy", "sum.lua", "starting",
+        "halted")
     end)
 
     it("knows which release has ended the process in `start`", function()

@@ -2,6 +2,7 @@
 -- rows and commands.
 
 local core = require "lunode.raft.core"
+local files = require "lunode.command.files"
 local machine_backup = require "lunode.raft.admin.machine_backup"
 local member_log = require "lunode.datadir.member_log"
 local scan = require "lunode.datadir.kinds.scan"
@@ -50,6 +51,11 @@ function M.snapshot(source, own)
     state = source.state and source.state.store
   end
   local log = assert(member_log.read(source.dir, meta, state and state:applied() or meta.index))
+  local failed = math.tointeger((rows:get "note/failed entry" or ""):match "^%d+")
+  if failed and failed > log.index then
+    files.complain(("warning: `apply` has failed at entry %d on this member; if others have applied that entry, back "
+      .. "up one of them, because a correction after the restore can change acknowledged writes"):format(failed))
+  end
   local place = { index = log.index, time = log.time, version = log.version, release = log.release, entries = {} }
   for n, entry in ipairs(log.entries) do
     place.entries[n] = entry.type == core.COMMAND and entry.payload or ""
