@@ -18,7 +18,8 @@ enum {
     DRAFT_BYTES = (MIN_ROWS + 1) * LN_RANGE_MAX_ROW,
     SPARE_BYTES = 96,
     SEEK_CREDIT = 32, /* a seek in the engine costs as much as so many writes to a page */
-    ADMISSION = 8,    /* a full cache takes one page in so many */
+    MAX_CREDIT = 1 << 16,
+    ADMISSION = 8, /* a full cache takes one page in so many */
 };
 
 unsigned ln_range_page_rows = 128;
@@ -216,8 +217,9 @@ struct ln_range_page *ln_range_cache_find(const struct ln_range_cache *cache, co
 }
 
 void ln_range_cache_hit(struct ln_range_page *page) {
-    page->was_hit = page->is_recent = true;
-    page->credit = page->count + SEEK_CREDIT;
+    page->is_recent = true;
+    if (page->credit < page->count + SEEK_CREDIT)
+        page->credit = page->count + SEEK_CREDIT;
 }
 
 int ln_range_cache_get(const struct ln_range_cache *cache, const char *key, size_t klen,
@@ -282,7 +284,6 @@ static struct ln_range_page *rebuild(const struct ln_range *range,
     for (size_t i = 0; page && i < count; i++) {
         const struct ln_range_page *old = slices[i].page;
         page->credit = old->credit > page->credit ? old->credit : page->credit;
-        page->was_hit |= old->was_hit;
         page->is_recent |= old->is_recent;
     }
     return page;
@@ -376,9 +377,7 @@ static void enlarge(struct ln_range_cache *c, struct ln_range_page *page, size_t
 }
 
 static void after_deletion(struct ln_range_cache *c, struct ln_range_page *page) {
-    if (page->count == 0 && !page->was_hit) /* it was read only to be deleted */
-        drop(c, page);
-    else if (page->size - page->slots > 4 * (page->live + SPARE_BYTES))
+    if (page->size - page->slots > 4 * (page->live + SPARE_BYTES))
         consolidate(c, page, page->range);
 }
 
@@ -392,7 +391,10 @@ void ln_range_cache_write(struct ln_range_cache *cache, const struct ln_overlay_
         drop(cache, page);
         return;
     }
-    page->credit--;
+    if (!row->deleted)
+        page->credit--;
+    else if (page->credit < MAX_CREDIT)
+        page->credit += 2; /* another read would pass the row and its tombstone */
     cache->version++;
     unsigned at = ln_range_page_search(page, key, row->klen, &found);
     if (found)

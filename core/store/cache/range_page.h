@@ -20,7 +20,7 @@ struct ln_range_page {
     unsigned size;         /* of `bytes` */
     unsigned slots, heap;  /* private: where the slots and the rows begin */
     unsigned credit;       /* the cache's, and so are the flags */
-    bool was_hit, is_recent;
+    bool is_recent;
     char bytes[];
 };
 
