@@ -3,6 +3,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+enum { DELETION_COST = 2 /* steps: over the row, and over its tombstone */ };
+
 struct ln_gap {
     struct ln_range range;
     uint64_t splits; /* that it is still worth */
@@ -110,9 +112,9 @@ static size_t reach(const struct ln_gaps *gaps, size_t first, const char *key, s
     return first;
 }
 
-void ln_gaps_add(struct ln_gaps *gaps, const struct ln_range *range, uint64_t cost) {
+bool ln_gaps_add(struct ln_gaps *gaps, const struct ln_range *range, uint64_t cost) {
     if (compare(range->from, range->from_len, range->to, range->to_len) >= 0)
-        return;
+        return false;
     size_t first = search(gaps, range->from, range->from_len, true);
     size_t end = reach(gaps, first, range->to, range->to_len, true);
     const struct ln_range *low = first < end ? &gaps->list[first]->range : range;
@@ -127,38 +129,62 @@ void ln_gaps_add(struct ln_gaps *gaps, const struct ln_range *range, uint64_t co
     struct ln_gap *gap =
         gap_new(low->from, low->from_len, false, high->to, high->to_len, splits + cost);
     if (!gap)
-        return;
+        return false;
     gap->used = true;
     drop(gaps, first, end);
     insert(gaps, gap);
+    return first < end;
 }
 
-/* Takes out the keys from r->from to r->to; with `inclusive`, r->to as well. */
-static void cut(struct ln_gaps *gaps, const struct ln_range *r, bool inclusive) {
+void ln_gaps_extend(struct ln_gaps *gaps, const struct ln_range *range) {
+    size_t first = search(gaps, range->from, range->from_len, true);
+    if (reach(gaps, first, range->to, range->to_len, true) > first)
+        (void)ln_gaps_add(gaps, range, DELETION_COST);
+}
+
+/* Takes out the keys from r->from to r->to; with `inclusive`, r->to as well. The parts that remain
+ * are worth `price` splits less. */
+static void cut(struct ln_gaps *gaps, const struct ln_range *r, bool inclusive, uint64_t price) {
     size_t first = search(gaps, r->from, r->from_len, false);
     size_t end = reach(gaps, first, r->to, r->to_len, inclusive);
     if (first == end)
         return;
     const struct ln_gap *low = gaps->list[first], *high = gaps->list[end - 1];
     struct ln_gap *left = NULL, *right = NULL;
-    if (low->splits > 0)
+    if (low->splits >= price)
         left = gap_new(low->range.from, low->range.from_len, false, r->from, r->from_len,
-                       low->splits - 1);
-    if (high->splits > 0 && r->to)
+                       low->splits - price);
+    if (high->splits >= price && r->to)
         right = gap_new(r->to, r->to_len, inclusive, high->range.to, high->range.to_len,
-                        high->splits - 1);
+                        high->splits - price);
     drop(gaps, first, end);
     insert(gaps, left);
     insert(gaps, right);
 }
 
 void ln_gaps_remove(struct ln_gaps *gaps, const struct ln_range *range) {
-    cut(gaps, range, false);
+    cut(gaps, range, false, 1);
 }
 
 void ln_gaps_remove_key(struct ln_gaps *gaps, const char *key, size_t klen) {
     key = klen ? key : "";
-    cut(gaps, &(struct ln_range){.from = key, .from_len = klen, .to = key, .to_len = klen}, true);
+    cut(gaps, &(struct ln_range){.from = key, .from_len = klen, .to = key, .to_len = klen}, true,
+        1);
+}
+
+void ln_gaps_write(struct ln_gaps *gaps, const struct ln_overlay_row *row) {
+    char next[LN_GAP_MAX_KEY];
+    const char *key = row->klen ? row->key : "";
+    struct ln_range range = {.from = key, .from_len = row->klen, .to = key, .to_len = row->klen};
+    if (gaps->count == 0)
+        return;
+    if (!row->deleted) {
+        cut(gaps, &range, true, 0);
+    } else if (row->klen < sizeof next) {
+        range.to = memcpy(next, key, row->klen);
+        next[range.to_len++] = 0;
+        ln_gaps_extend(gaps, &range);
+    }
 }
 
 const struct ln_range *ln_gaps_find(struct ln_gaps *gaps, const char *key, size_t klen,
@@ -172,6 +198,10 @@ const struct ln_range *ln_gaps_find(struct ln_gaps *gaps, const char *key, size_
         return NULL;
     gap->used = true;
     return &gap->range;
+}
+
+uint64_t ln_gaps_cost(const struct ln_range *gap) {
+    return ((const struct ln_gap *)gap)->splits;
 }
 
 void ln_gaps_clear(struct ln_gaps *gaps) {

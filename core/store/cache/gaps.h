@@ -18,8 +18,15 @@ struct ln_gaps {
 };
 
 /* The range has no rows; finding that out took `cost` steps. Each later split of the gap uses up
- * one of them, so a gap in which rows are written all the time does not stay a burden. */
-void ln_gaps_add(struct ln_gaps *gaps, const struct ln_range *range, uint64_t cost);
+ * one of them, so a gap in which rows are written all the time does not stay a burden. True: it
+ * has joined another gap. */
+bool ln_gaps_add(struct ln_gaps *gaps, const struct ln_range *range, uint64_t cost);
+
+/* The range is deleted. The gaps that it touches grow by it, and join. */
+void ln_gaps_extend(struct ln_gaps *gaps, const struct ln_range *range);
+
+/* A written row splits its gap, at no cost. A deleted one extends the gaps that it touches. */
+void ln_gaps_write(struct ln_gaps *gaps, const struct ln_overlay_row *row);
 
 /* The range, or the one key, may have rows. */
 void ln_gaps_remove(struct ln_gaps *gaps, const struct ln_range *range);
@@ -29,6 +36,9 @@ void ln_gaps_remove_key(struct ln_gaps *gaps, const char *key, size_t klen);
  * keys). NULL if there is none. Borrowed until the next change. */
 const struct ln_range *ln_gaps_find(struct ln_gaps *gaps, const char *key, size_t klen,
                                     bool before);
+
+/* About how many steps it takes to pass a gap that ln_gaps_find has returned. */
+uint64_t ln_gaps_cost(const struct ln_range *gap);
 
 /* Forgets all gaps and frees their memory. */
 void ln_gaps_clear(struct ln_gaps *gaps);

@@ -122,6 +122,7 @@ struct ln_store_files ln_disk_take_files(struct ln_disk *d) {
     struct ln_store_files files = {.ops = d->ops, .engine = d->engine, .lock_fd = d->lock_fd};
     d->engine = NULL;
     d->lock_fd = -1;
+    ln_gaps_clear(&d->write_gaps);
     return files;
 }
 
@@ -137,6 +138,7 @@ void ln_disk_close_engine(struct ln_disk *d) {
     if (d->engine)
         d->ops->close(d->engine);
     d->engine = NULL;
+    ln_gaps_clear(&d->write_gaps);
 }
 
 int ln_disk_reopen(struct ln_disk *d) {

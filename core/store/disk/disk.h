@@ -9,17 +9,19 @@
 
 #include "disk_files.h"
 #include "engine.h"
+#include "gaps.h"
 #include "store_sim.h"
 #include "store_write.h"
 
 struct ln_disk {
     /* Other parts may read these. */
     const struct ln_engine_ops *ops;
-    struct ln_engine *engine; /* NULL: it could not be reopened after the disk was full */
-    int failed;               /* the status of a batch that has failed permanently */
-    int full;                 /* -ENOSPC or -EDQUOT, until the engine is reopened */
-    struct ln_detail failure; /* describes `failed` or `full` */
-    char *dir;                /* NULL: memory only */
+    struct ln_engine *engine;  /* NULL: it could not be reopened after the disk was full */
+    int failed;                /* the status of a batch that has failed permanently */
+    int full;                  /* -ENOSPC or -EDQUOT, until the engine is reopened */
+    struct ln_detail failure;  /* describes `failed` or `full` */
+    char *dir;                 /* NULL: memory only */
+    struct ln_gaps write_gaps; /* for struct ln_write, which owns it during a write */
 
     /* Private. */
     struct ln_store_sim *sim; /* NULL in production */

@@ -46,13 +46,6 @@ void ln_caches_lend(struct ln_caches *c, size_t loan) {
     (void)lend(&c->ranges, 0, loan);
 }
 
-struct ln_gaps *ln_caches_engine_gaps(struct ln_caches *c, uint64_t epoch) {
-    if (c->engine_gaps_epoch != epoch)
-        ln_gaps_clear(&c->engine_gaps);
-    c->engine_gaps_epoch = epoch;
-    return &c->engine_gaps;
-}
-
 void ln_caches_write_pages(struct ln_caches *c, struct ln_overlay_row row) {
     row.key = row.klen > 0 ? row.key : "";
     if (c->ranges.bytes > 0)

@@ -27,7 +27,6 @@ struct ln_caches {
     struct ln_range_cache heads; /* ranges with truncated values: see row_head.h */
     struct ln_gaps gaps;
     struct ln_gaps engine_gaps;
-    uint64_t engine_gaps_epoch;
 };
 
 /* LN_OK; or -ENOMEM, and there is nothing to free. fixed_seed: see ln_overlay_hash_seeded. */
@@ -38,9 +37,6 @@ void ln_caches_free(struct ln_caches *c);
 size_t ln_caches_spare(const struct ln_caches *c);
 /* Lowers the limits of the range caches by so many bytes in all. Replaces the previous loan. */
 void ln_caches_lend(struct ln_caches *c, size_t loan);
-
-/* The engine's gaps that were found in this epoch of the layers. */
-struct ln_gaps *ln_caches_engine_gaps(struct ln_caches *c, uint64_t epoch);
 
 /* Updates the row in the pages of both range caches. */
 void ln_caches_write_pages(struct ln_caches *c, struct ln_overlay_row row);

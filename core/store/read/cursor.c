@@ -41,9 +41,9 @@ void ln_cursor_unread(struct ln_cursor *c) {
 }
 
 void ln_cursor_drop_iter(struct ln_cursor *c) {
-    if (c->iter)
-        c->iter->ops->iter_close(c->iter);
-    c->iter = NULL;
+    if (c->engine.iter)
+        c->engine.iter->ops->iter_close(c->engine.iter);
+    c->engine.iter = NULL;
     c->started = false;
 }
 
@@ -81,8 +81,9 @@ int ln_cursor_place_all(struct ln_cursor *c, struct ln_detail *detail) {
     for (size_t i = 0; i < c->count; i++)
         place_node(c, &c->layers[i]);
     c->skipped = false;
-    return c->iter ? ln_cursor_move_iter(c, ln_cursor_position(c), c->last_len, false, detail)
-                   : LN_OK;
+    return c->engine.iter
+               ? ln_cursor_move_iter(c, ln_cursor_position(c), c->last_len, false, detail)
+               : LN_OK;
 }
 
 /* Whether memory has all that is still to come. */
@@ -105,8 +106,7 @@ static int open_engine(struct ln_cursor *c) {
             c->layers[c->count++].layer = r->warm.layer;
         return LN_OK;
     }
-    c->iter = r->disk->ops->iter_open(r->disk->engine, c->snapshot ? c->snapshot->engine : NULL);
-    return c->iter ? LN_OK : -ENOMEM;
+    return ln_cursor_open_iter(c);
 }
 
 static int open_sources(struct ln_cursor *c, struct ln_detail *detail) {

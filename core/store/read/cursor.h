@@ -3,10 +3,11 @@
  *
  *   cursor_gaps.c    the next row that is not deleted; learns and uses the store's gaps
  *   cursor.c         the next row of any source, deleted or not
- *   cursor_engine.c  the engine as a source; learns and uses the engine's gaps */
+ *   cursor_engine.c  the engine as a source */
 #ifndef LUNODE_CURSOR_H
 #define LUNODE_CURSOR_H
 
+#include "gap_iter.h"
 #include "reader_impl.h"
 
 struct ln_cursor_source {
@@ -25,11 +26,10 @@ struct ln_cursor {
     bool reverse;
     struct ln_cursor_source layers[LN_STORE_LAYERS + 1];
     size_t count;
-    struct ln_engine_iter *iter;
+    struct ln_gap_iter engine;
     bool on_iter, iter_ended;
-    int64_t moved_at; /* the clock after the iterator's last move */
-    bool skipped;     /* a source went past a range that a newer one has deleted */
-    uint64_t epoch;   /* of the owner, that the sources belong to */
+    bool skipped;   /* a source went past a range that a newer one has deleted */
+    uint64_t epoch; /* of the owner, that the sources belong to */
     bool started;
     struct ln_key key;  /* scratch */
     struct ln_key last; /* the position. Forward: go on from here; backwards: before here */
@@ -81,16 +81,14 @@ int ln_cursor_move(struct ln_cursor *c, const char *key, size_t klen, bool after
 /* Brings all sources to the position. */
 int ln_cursor_place_all(struct ln_cursor *c, struct ln_detail *detail);
 
+/* LN_OK or -ENOMEM. */
+int ln_cursor_open_iter(struct ln_cursor *c);
+
 /* Moves the engine's iterator to a position; adjacent: it stands on the row just passed. */
 int ln_cursor_move_iter(struct ln_cursor *c, const char *key, size_t klen, bool adjacent,
                         struct ln_detail *detail);
 
 /* The row that the engine's iterator stands on. LN_EOF at its end. */
 int ln_cursor_iter_row(struct ln_cursor *c, struct ln_detail *detail, struct ln_overlay_row *row);
-
-/* There is no row from the position `start` to `stop`: a row's key, or else the cursor's end. */
-void ln_cursor_add_gap(struct ln_cursor *c, struct ln_gaps *gaps, const char *start,
-                       size_t start_len, const char *stop, size_t stop_len, bool is_row,
-                       uint64_t cost);
 
 #endif

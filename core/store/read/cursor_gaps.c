@@ -62,10 +62,21 @@ static int find_row(struct ln_cursor *c, struct ln_detail *detail, struct ln_ove
 static void learn(struct ln_cursor *c, const struct ln_overlay_row *row) {
     if (c->snapshot || c->cost < ln_scan_gap_rows || keep_origin(c) != LN_OK)
         return;
-    const char *end = c->has_end ? c->end.data : NULL;
-    ln_cursor_add_gap(c, &c->reader->caches.gaps, c->has_origin ? c->origin.data : NULL,
-                      c->origin_len, row ? row->key : end, row ? row->klen : c->end_len,
-                      row != NULL, c->cost);
+    const char *origin = c->has_origin ? c->origin.data : NULL;
+    const char *stop = c->has_end ? c->end.data : NULL;
+    size_t stop_len = c->end_len;
+    if (row) {
+        if (ln_key_copy(&c->key, row->key, row->klen) != LN_OK)
+            return;
+        stop = c->key.data;
+        stop_len = row->klen + c->reverse; /* backwards, the gap begins after the row */
+    }
+    struct ln_range gap = {
+        .from = origin, .from_len = c->origin_len, .to = stop, .to_len = stop_len};
+    if (c->reverse)
+        gap = (struct ln_range){
+            .from = stop, .from_len = stop_len, .to = origin, .to_len = c->origin_len};
+    (void)ln_gaps_add(&c->reader->caches.gaps, &gap, c->cost);
 }
 
 static int step(struct ln_cursor *c, struct ln_detail *detail, struct ln_overlay_row *row) {

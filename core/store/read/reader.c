@@ -23,7 +23,12 @@ void ln_reader_release_engine(struct ln_reader *r) {
     ln_scan_drop_iters(r->scans);
     ln_warm_drop(r);
     ln_snapshots_lose(r);
+    ln_gaps_clear(&r->caches.engine_gaps);
     ln_layers_invalidate(r->layers);
+}
+
+void ln_reader_follow_engine(struct ln_reader *r, const struct ln_overlay *rows) {
+    ln_write_follow(&r->caches.engine_gaps, rows);
 }
 
 void ln_reader_fresh(struct ln_reader *r, const void *prefix, size_t len) {

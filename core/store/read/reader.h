@@ -107,6 +107,8 @@ void ln_reader_keep_flushed(struct ln_reader *r, struct ln_layer *layer);
 void ln_reader_drop_flushed(struct ln_reader *r);
 /* Closes all iterators and snapshots of the engine, which is about to be closed. */
 void ln_reader_release_engine(struct ln_reader *r);
+/* The engine has received a layer's rows. Call it as the layer is flushed or cleared. */
+void ln_reader_follow_engine(struct ln_reader *r, const struct ln_overlay *rows);
 /* Call it after each step of the flusher. Caches the rows that the fill has read. */
 void ln_reader_collect_fill(struct ln_reader *r);
 
@@ -134,9 +136,7 @@ static inline size_t ln_reader_loan(const struct ln_reader *r) {
 }
 void ln_reader_repay(struct ln_reader *r, size_t bytes);
 
-/* Tests lower them: the deleted rows in a row, and the nanoseconds of a move of the engine's
- * iterator, from which on a scan remembers a gap. */
+/* Tests lower it: a scan remembers a gap from so many deleted rows on. */
 extern unsigned ln_scan_gap_rows;
-extern int64_t ln_scan_slow_move;
 
 #endif
