@@ -10,7 +10,7 @@
 #include <string.h>
 
 enum {
-    FIRST_CAP = 1024,
+    FIRST_CAP = 960, /* glibc is slower for blocks from 1 KiB */
     SLACK = 1024, /* behind a long piece there is often a short one, for which it would be moved */
     PIECE = 1 << 20, /* of a tight queue that is in two places while it moves */
 };

@@ -78,7 +78,11 @@ end
 ---@param seconds number  until the stream is closed
 ---@return boolean  whether the task rests; if not, it has to read the stream
 function methods:rest(seconds)
-  self:set_deadline(clock() + seconds)
+  local at = clock() + seconds
+  self.deadline = at
+  if at < self.due then -- rare, as in `enter`
+    self:set_deadline(at)
+  end
   return rest(self.stream, self.task)
 end
 
