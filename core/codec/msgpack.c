@@ -232,9 +232,7 @@ static int put_common(struct ln_buffer *b, unsigned byte, uint64_t value, size_t
 
 static int put_string(struct ln_buffer *b, mpack_token_t token, const char *data, size_t len) {
     size_t before = ln_buffer_len(b);
-    int rc = token.type != MPACK_TOKEN_STR || len > UINT8_MAX ? put_token(b, token)
-             : len < 32 ? put_common(b, 0xa0 | token.length, 0, 0)
-                        : put_common(b, 0xd9, len, 1);
+    int rc = put_token(b, token);
     if (rc == LN_OK)
         rc = ln_buffer_append(b, data, len);
     if (rc != LN_OK)
@@ -269,8 +267,19 @@ int ln_msgpack_put_float(struct ln_buffer *b, double value) {
 
 int ln_msgpack_put_str(struct ln_buffer *b, const char *data, size_t len) {
     assert(len <= UINT32_MAX);
-    return put_string(b, (mpack_token_t){.type = MPACK_TOKEN_STR, .length = (uint32_t)len}, data,
-                      len);
+    if (len > UINT8_MAX)
+        return put_string(b, mpack_pack_str((uint32_t)len), data, len);
+    char *space = NULL;
+    size_t head = len < 32 ? 1 : 2;
+    int rc = ln_buffer_reserve(b, head + len, &space);
+    if (rc != LN_OK)
+        return rc;
+    space[0] = (char)0xd9;
+    space[head - 1] = (char)(len < 32 ? 0xa0 | len : len);
+    if (len > 0)
+        memcpy(space + head, data, len);
+    ln_buffer_commit(b, head + len);
+    return LN_OK;
 }
 
 int ln_msgpack_put_bin(struct ln_buffer *b, const char *data, size_t len) {

@@ -18,6 +18,8 @@ M.ANY = 0
 ---@class lunode.node.dedup
 ---@field private records string
 ---@field private index string
+---@field private time integer?  of the last record; most share it with the one before
+---@field private stamp string  that time, packed
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.dedup" }
 
@@ -25,7 +27,7 @@ local metatable = { __index = methods, __name = "lunode.node.dedup" }
 ---@param index string  prefix of the index by time
 ---@return lunode.node.dedup
 function M.new(records, index)
-  return setmetatable({ records = records, index = index }, metatable)
+  return setmetatable({ records = records, index = index, time = nil, stamp = "" }, metatable)
 end
 
 ---Looks up a request. Raises if the record cannot be read.
@@ -52,8 +54,13 @@ end
 ---@param fingerprint integer
 ---@param result string
 function methods:remember(put, target, id, time, fingerprint, result)
+  if time ~= self.time then
+    self.stamp = TIME:pack(time)
+    self.time = time
+  end
+  local index_row = self.index .. self.stamp .. id
   put(target, self.records .. id, HEAD:pack(time, fingerprint) .. result)
-  put(target, self.index .. TIME:pack(time) .. id, "")
+  put(target, index_row, "")
 end
 
 ---Indexes a record that was copied from another shard.

@@ -226,6 +226,20 @@ describe("msgpack", function()
     end
   end)
 
+  it("gives a map the shortest head, also between other values", function()
+    for count, head in pairs {
+      [1] = "\x81", [15] = "\x8f", [16] = "\xde\0\x10", [33] = "\xde\0\x21", [65536] = "\xdf\0\1\0\0",
+    } do
+      local map, parts = {}, {}
+      for i = 1, count do
+        local key = ("%05d"):format(i)
+        map[key], parts[i] = true, "\xa5" .. key .. "\xc3"
+      end
+      local expected = "\x93\1\x81\xa1k" .. head .. table.concat(parts) .. "\2"
+      assert.is_true(expected == msgpack.encode { 1, { k = map }, 2 }, count)
+    end
+  end)
+
   it("reads keys of every type; of equal ones the last counts", function()
     local map = decode(unhex "85 c0 01 c2 02 ca3fc00000 03 d405aa 04 90 05")
     assert.equal(1, map[msgpack.null])

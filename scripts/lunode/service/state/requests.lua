@@ -87,12 +87,22 @@ local function recall(call, result)
   end
 end
 
+local last_user, last_owner = false, "" -- most calls are of the same user as the one before
+
+local function owner_of(user)
+  if user ~= last_user then
+    last_owner = OWNER:pack(hash.of(1, user))
+    last_user = user
+  end
+  return last_owner
+end
+
 -- The rare records of an idempotency key: one without an owner, from a member or client of format 1, or one of a crash.
 -- path/survey.lua knows whether there are any.
-local function find_rare(writer, ownerless, own, fingerprint)
+local function find_rare(writer, own, fingerprint)
   local expiries, now, result = writer.survey:latest(writer), writer.time, nil
   if not expiries or (expiries[OWNERLESS_LENGTH] or -1) >= now then
-    result = records:find(writer.pending, ownerless, fingerprint)
+    result = records:find(writer.pending, own:sub(1, OWNERLESS_LENGTH), fingerprint)
   end
   if result == nil and (not expiries or (expiries[CRASH_LENGTH] or -1) >= now) then
     result = records:find(writer.pending, own .. OWNER:pack(writer.machine.code_id), fingerprint)
@@ -109,7 +119,7 @@ function M.find(writer, call, key)
   local rows, request, name = writer.pending --[[@as lunode.service.pending]], call.request, call.name
   local prefix, id = key and prefix_of(keyed.slot(key)) or UNSHARDED, request.id --[[@as string]]
   local fingerprint = hash.of(0, name, call.packed) | 1 -- never dedup.ANY
-  local scoped = request.key and id .. OWNER:pack(hash.of(1, request.user)) or id
+  local scoped = request.key and id .. owner_of(request.user) or id
   if request.user == M.UNKNOWN_OWNER and not request.key then
     local row = rows:scan(prefix .. id, keyed.behind(prefix .. id))()
     scoped = row and row:sub(#prefix + 1) or id
@@ -123,7 +133,7 @@ function M.find(writer, call, key)
     result = records:find(rows, INHERITED .. scoped, fingerprint)
   end
   if result == nil and request.key then
-    result = find_rare(writer, prefix .. id, own, fingerprint)
+    result = find_rare(writer, own, fingerprint)
   end
   if result ~= nil then
     return recall(call, result)
