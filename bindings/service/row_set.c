@@ -7,7 +7,8 @@
 #include <xxhash.h>
 
 enum {
-    SHORT = 128, /* bytes; a longer key or value stays a Lua string, and is never copied */
+    SHORT_VALUE = 128, /* bytes; a longer one stays a Lua string, and is never copied */
+    SHORT_KEY = 48,    /* lower, because a scan needs each key as a string, too */
     MIN_BLOCK = 512,
     MAX_BLOCK = 8192,
     MIN_ROWS = 4,
@@ -221,9 +222,9 @@ static void make_string(lua_State *L, struct ln_bytes *bytes) {
 }
 
 static inline struct text keep(lua_State *L, struct ln_row_set *set, int index,
-                               struct ln_bytes bytes) {
+                               struct ln_bytes bytes, size_t max_short) {
     struct text text = {bytes.data, (uint32_t)bytes.len, 0};
-    if (bytes.len > SHORT)
+    if (bytes.len > max_short)
         text.anchor = anchor(L, set, index, bytes.index);
     else if (bytes.data)
         text.data = copy(set, bytes.data, bytes.len);
@@ -242,19 +243,19 @@ void ln_row_set_put(lua_State *L, struct ln_row_set *set, struct ln_bytes key,
     int index = lua_gettop(L);
     if (key.len > UINT32_MAX || value.len > UINT32_MAX)
         luaL_error(L, "a row must be smaller than 4 GiB");
-    if (value.len > SHORT)
+    if (value.len > SHORT_VALUE)
         make_string(L, &value);
-    if (key.len > SHORT || set->has_log)
+    if (key.len > SHORT_KEY || set->has_log)
         make_string(L, &key);
-    make_room(L, set, index, 2 * (size_t)SHORT + sizeof(struct undo));
+    make_room(L, set, index, SHORT_KEY + SHORT_VALUE + sizeof(struct undo));
     if (set->has_log && key.index)
         log_write(L, index, key.index);
 
     uint32_t hash = hash_of(key), *slot = slot_of(set, hash, key);
-    struct text kept = keep(L, set, index, value);
+    struct text kept = keep(L, set, index, value, SHORT_VALUE);
     if (*slot == 0) {
         set->rows[set->now.count] =
-            (struct row){keep(L, set, index, key), kept, hash, set->call, 0};
+            (struct row){keep(L, set, index, key, SHORT_KEY), kept, hash, set->call, 0};
         *slot = ++set->now.count;
         set->now.bytes += key.len + value.len;
         return;

@@ -33,6 +33,10 @@ local FIELDS = [[
       assert(not pcall(fill))
       return count
     end,
+    fill_and_scan = function(ctx, count)
+      for i = 1, count do ways.keys(ctx, i, ("x"):rep(110)) end
+      return ctx.store:scan()() ~= nil
+    end,
     read_back = function(ctx, size)
       local text = ("x"):rep(size)
       ctx.store:put("large", text)
@@ -81,6 +85,11 @@ describe("the memory limit of an operation", function()
   sim_it("counts no further copy of a long row that is read back", { seeds = 1 }, function(world)
     local cluster, name = start(world)
     assert.is_true((cluster:call(name, "read_back", LIMIT * 2 // 7)))
+  end)
+
+  sim_it("counts no further copy of long keys when they are scanned", { seeds = 1 }, function(world)
+    local cluster, name = start(world)
+    assert.is_true((cluster:call(name, "fill_and_scan", LIMIT // 300)))
   end)
 
   sim_it("leaves the earlier rows intact if the operation catches the error", { seeds = 1 }, function(world)

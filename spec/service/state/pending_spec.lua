@@ -11,7 +11,7 @@ local SEEDS = os.getenv "LUNODE_FULL" == "1" and 300 or 15
 
 local KEYS = {}
 for _, first in ipairs { "a", "b", "b\0", "c", "\x80", "\xfe" } do
-  for _, second in ipairs { "", "\0", "m", "\xff", ("m"):rep(127) } do
+  for _, second in ipairs { "", "\0", "m", "\xff", ("m"):rep(47) } do
     KEYS[#KEYS + 1] = first .. second
   end
 end
