@@ -14,7 +14,6 @@
 
 #include <errno.h>
 #include <poll.h>
-#include <pthread.h>
 #include <signal.h>
 #include <stdbool.h>
 #include <stdio.h>
@@ -123,15 +122,6 @@ static void on_tick(int signum) {
     if (dog.reason == NONE)
         dog.reason = BUDGET;
     set_hooks();
-}
-
-static void forget_timer(void) {
-    dog.has_timer = false;
-}
-
-/* A child process inherits no timer. */
-__attribute__((constructor)) static void forget_timer_in_children(void) {
-    (void)pthread_atfork(NULL, NULL, forget_timer);
 }
 
 static void make_timer(lua_State *L) {

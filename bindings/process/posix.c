@@ -323,29 +323,6 @@ static int call_spawn(lua_State *L) {
     return 1;
 }
 
-static int call_fork(lua_State *L) {
-    int fd = open(check_text(L, 1), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, DEFFILEMODE);
-    if (fd < 0)
-        return push_status(L, -errno);
-    (void)fflush(NULL); /* or both processes would write what is buffered */
-    pid_t pid = fork();
-    int rc = status_of(pid);
-    if (pid == 0) {
-        (void)dup2(fd, STDOUT_FILENO);
-        (void)dup2(fd, STDERR_FILENO);
-    }
-    (void)close(fd);
-    if (rc != LN_OK)
-        return ln_push_failure(L, rc, NULL);
-    lua_pushinteger(L, pid);
-    return 1;
-}
-
-static int call_exit(lua_State *L) {
-    (void)L;
-    _exit(0);
-}
-
 /* 0 and -1 would name our own group and every process. */
 static pid_t check_pid(lua_State *L) {
     lua_Integer pid = luaL_checkinteger(L, 1);
@@ -390,8 +367,6 @@ static const luaL_Reg functions[] = {
     {"user_name", call_user_name},
     {"setenv", call_setenv},
     {"spawn", call_spawn},
-    {"fork", call_fork},
-    {"exit", call_exit},
     {"wait", call_wait},
     {"kill", call_kill},
     {NULL, NULL},

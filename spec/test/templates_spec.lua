@@ -93,6 +93,16 @@ describe("a property that needs the simulator", function()
       assert(seen, "no member")]]), "the spec relies on", "0 passed, 0 failed, 1 skipped", { "--real" })
   end)
 
+  it("excuses no violated history, however the spec asserts it", function()
+    kit.fails(SPEC:format("sim_it", [[local seen = 0
+      world:always("records", function() seen = cluster:get "n1" and 1 or seen return true end)
+      world:run(0.1)
+      local h = require("lunode.sim.history").new { world = world }
+      h:ok(h:invoke("ann", "write", "x", 1))
+      h:ok(h:invoke("ann", "read", "x"), seen)
+      assert.is_true((h:check "register"))]]), "FAILED", "0 passed, 1 failed", { "--real" })
+  end)
+
   it("excuses no other failure", function()
     kit.fails(SPEC:format("sim_it", [[local seen
       world:always("records", function() seen = cluster:get "n1" or seen end)

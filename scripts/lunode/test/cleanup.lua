@@ -43,11 +43,6 @@ function M.begin_test()
   in_test = true
 end
 
----For a copy of the process: the original undoes what the test has opened so far.
-function M.forget_test()
-  test_jobs = {}
-end
-
 ---Raises what the jobs raised, all of it.
 function M.end_test()
   in_test = false

@@ -16,7 +16,6 @@ local cleanup = require "lunode.test.cleanup"
 local clients = require "lunode.sim.checks.clients"
 local code = require "lunode.sim.code"
 local collections = require "lunode.collections"
-local copy = require "lunode.test.seeds.copy"
 local decide = require "lunode.sim.history.decide"
 local diff = require "lunode.test.diff"
 local directed = require "lunode.test.seeds.directed"
@@ -585,16 +584,9 @@ local function run_plain_runs(self, name)
   end
 end
 
--- A sweep with --seeds may write its results in `setup` and `teardown`, which a second process would repeat.
-local function run_plain_runs_in_copy(self, name)
-  local failure = copy.run(function()
-    local ok, err = pcall(run_plain_runs, self, name)
-    return not (ok or is_pending(err)) and tostring(err) or nil
-  end)
-  body.extend()
-  if failure then
-    require("busted").fail(failure, 0)
-  end
+-- A sweep with --seeds may record each run, or write its results in `teardown`, so any further run needs its consent.
+local function is_exact_sweep(self)
+  return options_of_run.seeds and not (options_of_run.pedantic or self.options.leaks)
 end
 
 local function run_all(self, name)
@@ -619,11 +611,8 @@ local function run_all(self, name)
   end
   -- A second process repeats the file's `teardown`, so the leak run alone does not cause one.
   local has_more = self.features.explore or self.features.sockets and not self.options.streams
-  has_more = has_more and count_plain_runs(self, count) > 0
-  if has_more and run.seeds then
-    run_plain_runs_in_copy(self, name)
-  elseif has_more then
-    channel.emit { kind = "plain", name = name, features = self.features }
+  if has_more and count_plain_runs(self, count) > 0 then
+    channel.emit { kind = is_exact_sweep(self) and "omitted" or "plain", name = name, features = self.features }
   end
   for _, warning in ipairs(channel.is_open() and {} or self.tally:warnings("", name)) do -- under the busted command
     io.stderr:write(("\nwarning: %s: %s\n"):format(name, warning.text))

@@ -73,12 +73,13 @@ describe("a sim_it", function()
   it("gets one with three seeds and two with ten, unless its seeds are listed", function()
     local specs = spec("two", "seeds = 2", 99) .. spec("three", "seeds = 3", 99) .. spec("ten", "", 99)
       .. spec("listed", "seeds = { 1, 2, 3 }", 99) .. spec("directed", "world = { keep = {} }", 99)
-      .. 'sim_it("unexplored", function() end)'
+      .. 'sim_it("unexplored", {}, function() end)'
+    specs = specs:gsub('(sim_it%("%a+", {)', '%1 allow = { "" },')
     local out = kit.passes(specs, "6 passed")
     kit.has("three: 3 seeds, 1 plain run, ", out)
     kit.has("ten: 10 seeds, 2 plain runs, ", out)
     assert.equal(2, select(2, out:gsub("plain run", "")))
-    out = kit.passes(specs, "6 passed", { "--seeds", "3" })
+    out = kit.passes(specs, "6 passed", { "--seeds", "3", "--pedantic" })
     kit.has("ten: 3 seeds, 1 plain run, ", out)
     assert.equal(2, select(2, out:gsub("plain run", "")))
   end)
@@ -95,38 +96,17 @@ describe("a sim_it", function()
     assert.not_matches("runs: 1", out)
   end)
 
-  it("repeats no setup or teardown with --seeds, and leaves the collected results alone", function()
+  it("runs only the seeds of --seeds and says so, unless it has leaks = true", function()
     local out = kit.passes([[
-      local rows, file = {}, nil
-      setup(function() file = assert(io.open("results", "a")) file:write "seeds " end)
-      teardown(function() file:write("and ", table.concat(rows)):close() end)
-    ]] .. spec("a", "", 99, [[
-      table.insert(rows, world.seed)
-      file:write(world.seed, " ")
-      print "a run"]]), "1 passed", { "--seeds", "4" })
+      local file
+      setup(function() file = assert(io.open("results", "a")) end)
+      teardown(function() file:write("end"):close() end)
+    ]] .. spec("a", "", 99, "file:write(world.seed):flush()"), "1 passed", { "--seeds", "4" })
+    assert.equal("1234end", tmp.read(kit.dir .. "/results"))
+    kit.has("--seeds has left out", out)
+    out = kit.passes(spec("a", "leaks = true", 99), "1 passed", { "--seeds", "4" })
     kit.has("a: 4 seeds, 1 plain run, ", out)
-    assert.equal("seeds 1 2 3 4 and 1234", tmp.read(kit.dir .. "/results"))
-    assert.equal(4, select(2, out:gsub("a run", "")))
-  end)
-
-  it("cleans up once after each run with --seeds", function()
-    kit.passes(spec("a", "", 99, [[require("lunode.test.cleanup").add(function()
-      assert(io.open("undone", "a")):write(world.options.keep and "p" or world.seed):close()
-    end)]]), "1 passed", { "--seeds", "3" })
-    assert.equal("12p3", tmp.read(kit.dir .. "/undone"))
-  end)
-
-  it("shows the output and the whole report of a plain run that fails with --seeds", function()
-    local text = spec("a", "", 99, [[print(world.options.keep and "printed by the plain run" or "")
-      world:always("hit", function() return world.now < 9 or is_hit() end)]])
-    local out = kit.fails(text, "printed by the plain run", "0 passed, 1 failed", { "--seeds", "3" })
-    assert.not_matches("shrinking did not finish", out)
-  end)
-
-  it("ends a node that spins in a plain run with --seeds, and goes on with the next test", function()
-    local text = spec("a", "world = { budget = 0.2 }", 99, [[
-      world:node("c", function() while world.options.keep do end end)]]) .. 'it("b", function() end)'
-    kit.has("within one event", kit.passes(text, "2 passed", { "--seeds", "3" }))
+    assert.not_matches("left out", out)
   end)
 
   it("may need what an earlier test has prepared", function()
@@ -142,8 +122,8 @@ describe("a sim_it", function()
   end)
 
   it("finds a bug that needs one long partition, and replays it", function()
-    local text = spec("a", "", "(world.seed == 1 and 6 or 99)")
-    for _, words in ipairs { {}, { "--seeds", "11" }, { "--for", "1h", "--seeds", "1" } } do
+    local text = spec("a", 'allow = { "" }', "(world.seed == 1 and 6 or 99)")
+    for _, words in ipairs { {}, { "--seeds", "11", "--pedantic" }, { "--for", "1h", "--seeds", "1" } } do
       local _, out = kit.run(text, words)
       assert.matches("the peer is forgotten.*faults, 1 of the 1 that were drawn:\n[^\n]*a isolated", out)
       kit.has("--seed 1 --keep 1000701 ", out)

@@ -54,7 +54,9 @@ end
 function M.severity_of(failure)
   local world, causes = failure.world, failure.causes
   local err = world.failures[1]
-  if failure.late then
+  if world.is_real and decide.counts.violated > 0 then -- whatever has failed first: the run cannot be repeated
+    return "defect"
+  elseif failure.late then
     return "late"
   elseif err then
     local node, kind, run = world.by_name[err.node], world.verdicts:kind_of(err), world.net.stream_run

@@ -34,12 +34,13 @@ local LEAK = { field = "leak_runs", name = "the leak run of seed" }
 ---@field count integer  of tests
 ---@field seeds integer
 ---@field cpu number
+---@field has_omitted_runs boolean  a test has had fewer kinds of run than by default
 local methods = {}
 local metatable = { __index = methods }
 
 ---@return lunode.test.tally
 function M.new()
-  return setmetatable({ tests = {}, count = 0, seeds = 0, cpu = 0 }, metatable)
+  return setmetatable({ tests = {}, count = 0, seeds = 0, cpu = 0, has_omitted_runs = false }, metatable)
 end
 
 -- A warning keeps the text of its first run.
@@ -154,6 +155,9 @@ function methods:lines(is_search)
   end
   lines[#lines + 1] = not lists_all and ("%d simulated tests ran %d seeds"):format(self.count, self.seeds) or nil
   lines[#lines + 1] = is_search and ("searched %d seeds in %.1f CPU s"):format(self.seeds, self.cpu) or nil
+  if self.has_omitted_runs then
+    table.insert(lines, "--seeds has left out some of the default plain and stream runs; --pedantic keeps them")
+  end
   return lines
 end
 
