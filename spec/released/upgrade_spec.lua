@@ -1,4 +1,4 @@
--- Rolling upgrades from 0.9.0 and 0.6.0.
+-- Rolling upgrades from 0.10.0 and 0.6.0.
 
 local data = require "spec.support.data"
 local releases = require "spec.support.releases"
@@ -7,7 +7,7 @@ local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 local upgrade = require "spec.released.upgrade"
 
-local RELEASE = "7bbc7216"
+local RELEASE = "734f1e8c"
 
 upgrade.describe(RELEASE)
 
