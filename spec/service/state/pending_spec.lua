@@ -132,6 +132,22 @@ describe("pending rows", function()
     end
   end)
 
+  it("show a row in a long run of deleted ones after it is written again, and after a rollback", function()
+    local store <close> = assert(stores.open(nil, { engine = "memory" }))
+    local pending = pendings.new(store)
+    pending:begin()
+    for i = 10, 40 do
+      store:put("k" .. i, "stored")
+      pending:delete("k" .. i)
+    end
+    assert.is_nil(pending:scan("k", "l")())
+    pending:put("k30", "again")
+    assert.same({ "k30", "again" }, { pending:scan("k", "l")() })
+    pending:rollback()
+    pending:delete "k10"
+    assert.same({ "k11", "stored" }, { pending:scan("k", "l")() })
+  end)
+
   it("give their memory back after a rollback, and after they are applied", function()
     local store <close> = assert(stores.open(nil, { engine = "memory" }))
     local pending = pendings.new(store)

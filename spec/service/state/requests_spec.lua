@@ -1,4 +1,5 @@
 -- The expiry of a service's deduplication records, and the lookups for them.
+local hash = require "lunode.hash"
 local requests = require "lunode.service.state.requests"
 local stores = require "lunode.store"
 local surveys = require "lunode.service.path.survey"
@@ -49,6 +50,18 @@ end)
 
 describe("a new idempotency key", function()
   local CRASH = { code = "EHANDLER", message = "it crashed" }
+
+  it("is recorded under its owner, and a crash under the code too", function()
+    local store <close> = assert(stores.open(nil, { engine = "memory" }))
+    local writer = new_writer(store)
+    writer.executor.rejection = { code = "ENO", message = "no" }
+    for i, case in ipairs { { "ann" }, { "bob", writer.executor.rejection }, { "ann", CRASH, (">i8"):pack(1) } } do
+      local call = new_call("key " .. i)
+      call.request.user, call.err = case[1], case[2]
+      requests.remember(writer, requests.find(writer, call), call)
+      assert.is_string(store:get("\x40\0q" .. call.request.id .. (">i8"):pack(hash.of(1, case[1])) .. (case[3] or "")))
+    end
+  end)
 
   it("takes one lookup, and one more for each rare kind of record until the last of them has expired", function()
     local store <close> = assert(stores.open(nil, { engine = "memory" }))
