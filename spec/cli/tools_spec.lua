@@ -168,7 +168,7 @@ local TABLE = {
     { "keeps a write", function(self) return self:stopped():start("data"):call("get", "fruit") end, all = works "red" },
     { "of a custom node, on the directory", take_over "node", all = refused "belongs to a plain script, `lunode kv`",
       node = works(STARTED) },
-    { "of a service, on the directory", take_over "service", script = refused "belongs to a plain script",
+    { "of a service, on the directory", take_over "service", script = refused "that of a plain script",
       node = refused "belongs to a custom node", service = works(STARTED), kv = refused "not belong to a cluster" },
   },
   kv = {

@@ -285,9 +285,8 @@ local function open_rows(self, options)
   if bytes then
     ok, err, code, reason = recognize(self, options, bytes)
   elseif self.metadata.store:applied() > 0 or self.metadata.store:scan("", ("\xff"):rep(16))() then
-    return nil,
-      ("%s contains data that does not belong to a cluster; give the member an empty directory"):format(options.dir),
-      "EFOREIGN", "data"
+    return nil, ("%s contains data that does not belong to a cluster, such as that of a plain script or of standalone "
+      .. "kv; give the member an empty directory"):format(options.dir), "EFOREIGN", "data"
   else
     ok, err, code = store_repair.give_to_node(options.dir)
     if not ok then
