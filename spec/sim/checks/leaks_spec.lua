@@ -41,7 +41,7 @@ local function follower(on_close, options)
     local function follow()
       local is_up
       require("lunode.tcp_client").connect("peer", 7001, { %s
-        on_connect = function(_, err) is_up = not err end, on_close = function(conn) %s end })
+        on_connect = function(_, err) is_up = not err end, on_close = function(conn, err) %s end })
     end
     loop.timer(0.1, follow)]]):format(options or "read_timeout = 30,", on_close)
 end
@@ -106,6 +106,7 @@ describe("the leak run", function()
       flood = { follower "follow()", "n1 floods peer with reconnects" },
       eager = { follower "loop.timer(is_up and 0 or 1, follow)", "while peer reset each connection" },
       once = { follower "if is_up then loop.timer(1, follow) end", "n1 stops reconnecting to peer" },
+      polite = { follower("if err then loop.timer(1, follow) end", ""), "not after the peer has closed" },
       deaf = { follower("loop.timer(1, follow)", ""), "n1 keeps a half-open connection to peer" },
       placed = { follower("loop.timer(1, follow)", ""), "The connection is opened at placed.lua:6." },
       twice = { follower("loop.timer(1, follow) if is_up then loop.timer(2, follow) end", "keepalive = 10,"),

@@ -195,7 +195,14 @@ describe("stream runs find", function()
     local resumes = '%0 require("lunode.loop").timer(1, function() conn:resume() end)'
     is_silent(spec(script:gsub("conn:pause%(%)", resumes), parts), 4)
     is_silent(spec(script:gsub("conn:pause%(%)", 'error "full"'), parts), 4)
-    parts.options = "" -- the waiter is a leak, which then only warns
+    parts.options = "" -- the connections below are leaks, which then only warn
+    local drops = script:gsub("conn:pause%(%)", 'if line == "line 2" then conn:write "bye\\n" conn:close() end')
+    parts.faults = [[world:node("leaver", function()
+      require("lunode.loop").timer(0.1, function()
+        require("lunode.tcp_client").connect("n1", 7000, { on_read = function(conn) conn:close() end }):write "a\n"
+      end)
+    end)]]
+    is_silent(spec(drops:gsub("decoder", "on_end = function() end, %0"), parts), 4)
     parts.faults = [[world:node("waiter", function()
       require("lunode.tcp_client").connect("n1", 7000, {}):write "wait\nmore\n"
     end)]]

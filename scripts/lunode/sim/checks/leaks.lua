@@ -205,18 +205,21 @@ end
 
 -- ---------------------------------------------------------------- a peer that fails
 
--- Counts the working connections that a script has opened to a peer, or to any. Also returns the line of one.
-local function count_links(self, node, peer)
-  local count, place = 0, nil
+-- The working connections that a script has opened to a peer, or to any.
+local function list_links(self, node, peer)
+  local links = {}
   for _, socket in ipairs(self.world.net:host(node):list_sockets()) do
     local endpoint = self.outgoing[socket] and socket.calm and self.world.net.endpoints:find(socket)
     local is_wanted = endpoint and not endpoint.is_link and (not peer or socket.peer.host.node == peer)
     if is_wanted and not socket.peer.dead then
-      count = count + 1
-      place = place or endpoint.place
+      table.insert(links, socket)
     end
   end
-  return count, place
+  return links
+end
+
+local function count_links(self, node, peer)
+  return #list_links(self, node, peer)
 end
 
 -- Returns the node's attempts to connect to the peer during `fn`, which gets a function that counts them so far.
@@ -356,22 +359,43 @@ local function try_late_peer(pair)
   end
 end
 
+-- A script may need a connection only once. One that connects again after a reset needs it after a kill too.
+local function try_reset_instead(pair)
+  local world, node, peer = pair.world, pair.node, pair.peer
+  if not has_given_up(pair) then
+    return nil
+  end
+  world:restart(node)
+  await_link(pair)
+  run(world, OUTAGE, MAX_EVENTS)
+  local socket = list_links(pair.check, node, peer)[1]
+  if not socket then
+    return nil
+  end
+  socket:sever()
+  if await_link(pair) and node.state == "up" then
+    return ("%s stops reconnecting to %s: it connects again after a reset, but not after the peer has closed the "
+      .. "connection, as a killed process does"):format(node.name, peer.name)
+  end
+end
+
 local STEPS = { try_outage, try_short_outages, try_restarts, try_power_cut, try_resets, try_late_peer }
 
 local function find_bad_reconnect(self, node, peer)
-  local links, place = count_links(self, node, peer)
+  local links = count_links(self, node, peer)
   local pair = {
     check = self, world = self.world, node = node, peer = peer, links = links,
     other_links = count_links(self, node) - links,
   }
   run(self.world, OUTAGE, MAX_EVENTS) -- a pool may still be filling
-  pair.links = math.max(pair.links, (count_links(self, node, peer)))
+  pair.links = math.max(pair.links, count_links(self, node, peer))
   for _, step in ipairs(STEPS) do
     local finding = step(pair)
-    if finding then
-      return place and ("%s\nThe connection is opened at %s."):format(finding, place) or finding
-    elseif not await_link(pair) or node.state ~= "up" then -- it may connect only on demand, or exit
-      return nil
+    local is_back = not finding and await_link(pair)
+    if finding or node.state ~= "up" then -- it may exit
+      return finding
+    elseif not is_back then -- it may connect only on demand
+      return step == try_outage and try_reset_instead(pair) or nil
     end
   end
 end
@@ -413,8 +437,13 @@ local function find(self, records)
   end
   for _, node in ipairs(self.scripts) do
     for _, peer in ipairs(world.nodes) do
-      if not finding and peer ~= node and peer.source and count_links(self, node, peer) > 0 then
+      local link = not finding and peer ~= node and peer.source and list_links(self, node, peer)[1]
+      if link then
+        local place = world.net.endpoints:find(link).place
         finding = find_bad_reconnect(self, node, peer)
+        if finding and place then
+          finding = ("%s\nThe connection is opened at %s."):format(finding, place)
+        end
       end
     end
   end

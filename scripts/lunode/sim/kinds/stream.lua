@@ -187,7 +187,9 @@ local function has_paused_connection(node)
     if getmetatable(handle).__name == "lunode.conn" then
       local _, is_reading = handle:unread()
       local stats = handle:stats()
-      if not is_reading and stats.state == "open" and stats.bytes_written > 0 then -- so a write has returned false
+      local socket = node.loop.system.files[stats.fd]
+      local is_paused = stats.state == "open" and not is_reading and not (socket and socket.has_read_end)
+      if is_paused and stats.bytes_written > 0 then -- so a write has returned false
         return true
       end
     end
