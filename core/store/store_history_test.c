@@ -3,6 +3,7 @@
  *
  * LevelDB does not report the deleted and overwritten rows that its iterators pass. So the test
  * counts the writes to each key, and charges each move with the writes that lie in its way. */
+#include "clock.h"
 #include "gap_iter.h"
 #include "store_test.h"
 
@@ -44,6 +45,7 @@ static int number_of(const char *key, size_t klen) {
 static struct ln_engine_ops counting;
 static atomic_long writes[KEYS + 1]; /* a Fenwick tree, by key */
 static atomic_long steps;
+static int64_t step_time; /* nanoseconds that are added to each step */
 
 static void count_write(const char *key, size_t klen) {
     for (int i = number_of(key, klen) + 1; i <= KEYS; i += i & -i)
@@ -58,7 +60,11 @@ static long writes_before(int number) {
 }
 
 static void count_move(int from, int to) {
-    steps += 1 + labs(writes_before(to) - writes_before(from));
+    long passed = labs(writes_before(to) - writes_before(from));
+    int64_t end = ln_clock_nanoseconds(CLOCK_MONOTONIC) + passed * step_time;
+    while (ln_clock_nanoseconds(CLOCK_MONOTONIC) < end)
+        continue;
+    steps += 1 + passed;
 }
 
 static int position(struct ln_engine_iter *iter, int at_end) {
@@ -151,6 +157,7 @@ struct use {
     bool is_by_range;  /* rows are deleted with delete_range */
     bool is_large;     /* the range cache cannot hold the rows */
     bool is_logged;    /* entries and flushes; else commits */
+    bool keeps_rows;   /* rows are only listed, and then overwritten */
     int batch;
 };
 
@@ -210,7 +217,7 @@ static void take(struct run *run, int from, int to, int most) {
     assert_int_equal(rc, LN_OK);
     for (int i = 0; i < most && ln_scan_next(rows, NULL, &row) == LN_OK; i++) {
         last = number_of(row.key, row.klen);
-        if (!use->is_by_range)
+        if (!use->is_by_range && !use->keeps_rows)
             drop(run->store, key_of(last).text);
     }
     ln_scan_close(rows);
@@ -232,7 +239,7 @@ static void operate(struct run *run) {
     if (taken <= 0 || taken % use->batch != 0)
         return;
     if (!use->is_by_prefix)
-        take(run, 0, KEYS, use->batch);
+        take(run, 0, KEYS, use->keeps_rows ? KEYS : use->batch);
     for (int i = taken - use->batch; use->is_by_prefix && i < taken; i++)
         take(run, first_key(use, i), first_key(use, i) + SPACING, SPACING);
     end_entry(run);
@@ -283,10 +290,22 @@ static void ten_times_the_history_at_most_doubles_the_steps_of_an_operation(void
     assert_int_equal(failures, 0);
 }
 
+static void scans_do_not_pass_the_older_versions_of_overwritten_rows(void **state) {
+    (void)state;
+    struct use use = {.ids = REUSED, .is_large = true, .keeps_rows = true, .batch = 1};
+    step_time = 20000; /* a seek that passes nothing must not count as slow here */
+    ln_gap_iter_slow_move = 10 * step_time;
+    assert_true(keeps_its_cost(use));
+    use.is_reverse = true;
+    assert_true(keeps_its_cost(use));
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(
             ten_times_the_history_at_most_doubles_the_steps_of_an_operation, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(scans_do_not_pass_the_older_versions_of_overwritten_rows,
+                                        set_up, tear_down),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -52,6 +52,14 @@ static void seek_back(struct ln_engine_iter *iter, const char *key, size_t klen)
         iter->ops->iter_seek_before(iter, key, klen);
 }
 
+/* As iter_seek, but by way of the row just before key: a step passes that row's older versions. */
+static void seek_by_step(struct ln_engine_iter *iter, const char *key, size_t klen) {
+    bool follows_key = klen > 0 && key[klen - 1] == 0;
+    iter->ops->iter_seek(iter, key, klen - follows_key);
+    if (is_just_before(iter, key, klen))
+        iter->ops->iter_next(iter);
+}
+
 static void seek(struct ln_gap_iter *it, const char *key, size_t klen) {
     it->has_ended = it->reverse ? key && klen == 0 : !key;
     if (it->has_ended)
@@ -150,14 +158,14 @@ static void survey_around(const struct ln_gap_iter *it, const struct place *high
     survey(&ahead);
 }
 
-/* Repeats a slow move as a seek: a read from disk is fast the second time, and tombstones are not.
+/* Repeats a slow move: a read from disk is fast the second time, and tombstones are not.
  * False: the iterator is no longer where that move ended. */
 static bool probe(struct ln_gap_iter *it, const struct place *start) {
     struct place before, after;
     const struct place *low = start, *high = start;
     int64_t began = now();
     if (start->key) {
-        it->iter->ops->iter_seek(it->iter, start->key, start->len);
+        seek_by_step(it->iter, start->key, start->len);
         if (!reached(it, false, &after))
             return false;
         high = &after;

@@ -7,8 +7,8 @@ enum { DELETION_COST = 2 /* steps: over the row, and over its tombstone */ };
 
 struct ln_gap {
     struct ln_range range;
-    uint64_t splits; /* that it is still worth */
-    bool used;       /* since the clock's hand passed */
+    uint64_t cost; /* of passing it, and so the splits that it is still worth */
+    bool used;     /* since the clock's hand passed */
     char keys[];
 };
 
@@ -34,7 +34,7 @@ static size_t search(const struct ln_gaps *gaps, const char *key, size_t klen, b
 
 /* NULL if the range is empty, or cannot be kept. With `after`, it begins after the key `from`. */
 static struct ln_gap *gap_new(const char *from, size_t from_len, bool after, const char *to,
-                              size_t to_len, uint64_t splits) {
+                              size_t to_len, uint64_t cost) {
     to_len = to ? to_len : 0;
     if (from_len > LN_GAP_MAX_KEY || to_len > LN_GAP_MAX_KEY)
         return NULL;
@@ -46,7 +46,7 @@ static struct ln_gap *gap_new(const char *from, size_t from_len, bool after, con
     gap->keys[from_len] = 0;
     if (to)
         memcpy(end, to, to_len);
-    gap->splits = splits;
+    gap->cost = cost;
     gap->used = false;
     gap->range = (struct ln_range){
         .from = gap->keys, .from_len = from_len + after, .to = to ? end : NULL, .to_len = to_len};
@@ -123,17 +123,17 @@ bool ln_gaps_add(struct ln_gaps *gaps, const struct ln_range *range, uint64_t co
         low = range;
     if (compare(range->to, range->to_len, high->to, high->to_len) > 0)
         high = range;
-    uint64_t splits = 0;
+    uint64_t most = 0;
     for (size_t i = first; i < end; i++)
-        splits = gaps->list[i]->splits > splits ? gaps->list[i]->splits : splits;
+        most = gaps->list[i]->cost > most ? gaps->list[i]->cost : most;
     struct ln_gap *gap =
-        gap_new(low->from, low->from_len, false, high->to, high->to_len, splits + cost);
+        gap_new(low->from, low->from_len, false, high->to, high->to_len, most + cost);
     if (!gap)
         return false;
     gap->used = true;
     drop(gaps, first, end);
     insert(gaps, gap);
-    return first < end;
+    return first < end && (low == range || high == range);
 }
 
 void ln_gaps_extend(struct ln_gaps *gaps, const struct ln_range *range) {
@@ -151,12 +151,12 @@ static void cut(struct ln_gaps *gaps, const struct ln_range *r, bool inclusive, 
         return;
     const struct ln_gap *low = gaps->list[first], *high = gaps->list[end - 1];
     struct ln_gap *left = NULL, *right = NULL;
-    if (low->splits >= price)
+    if (low->cost >= price)
         left = gap_new(low->range.from, low->range.from_len, false, r->from, r->from_len,
-                       low->splits - price);
-    if (high->splits >= price && r->to)
+                       low->cost - price);
+    if (high->cost >= price && r->to)
         right = gap_new(r->to, r->to_len, inclusive, high->range.to, high->range.to_len,
-                        high->splits - price);
+                        high->cost - price);
     drop(gaps, first, end);
     insert(gaps, left);
     insert(gaps, right);
@@ -201,7 +201,7 @@ const struct ln_range *ln_gaps_find(struct ln_gaps *gaps, const char *key, size_
 }
 
 uint64_t ln_gaps_cost(const struct ln_range *gap) {
-    return ((const struct ln_gap *)gap)->splits;
+    return ((const struct ln_gap *)gap)->cost;
 }
 
 void ln_gaps_clear(struct ln_gaps *gaps) {

@@ -19,7 +19,7 @@ struct ln_gaps {
 
 /* The range has no rows; finding that out took `cost` steps. Each later split of the gap uses up
  * one of them, so a gap in which rows are written all the time does not stay a burden. True: it
- * has joined another gap. */
+ * has enlarged a known gap. */
 bool ln_gaps_add(struct ln_gaps *gaps, const struct ln_range *range, uint64_t cost);
 
 /* The range is deleted. The gaps that it touches grow by it, and join. */
