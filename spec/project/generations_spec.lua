@@ -51,6 +51,9 @@ local KINDS = {
   ]] },
   { "LuaSocket's sockets", [[
     local host, port = listen {}
+    require("lunode.socket").install { collect = true } -- for one of them only
+    assert(require("lunode.socket").tcp():connect(host, port))
+    require("lunode.socket").install { collect = false }
     return function()
       local socket = require("lunode.socket").tcp()
       return socket:connect(host, port) and socket

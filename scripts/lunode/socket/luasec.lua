@@ -2,6 +2,7 @@
 -- would restrict the connection and cannot be honoured is refused.
 
 local base64 = require "lunode.base64"
+local collections = require "lunode.collections"
 local tcp = require "lunode.socket.tcp"
 local tcp_client = require "lunode.tcp_client"
 
@@ -85,6 +86,7 @@ for name, method in pairs(tcp.methods) do -- into another table: the order does 
   methods[name] = name ~= "connect" and method or nil
 end
 local metatable = { __index = methods, __name = "lunode.socket.tls", __close = methods.close }
+local collectable_metatable = collections.merge({ __gc = tcp.finalize }, metatable)
 
 ---@param name string  sent to the server
 function methods:sni(name)
@@ -139,8 +141,7 @@ local function wrap(socket, params)
     return nil, err or "ssl.wrap needs a connected TCP object of lunode.socket"
   end
   object.context, object.server_name = context, ""
-  metatable.__gc = getmetatable(object).__gc
-  return (setmetatable(object, metatable))
+  return (setmetatable(object, getmetatable(object).__gc and collectable_metatable or metatable))
 end
 
 ---Puts the replacements into a module table: LuaSec's own, if a library already holds it, or an empty one.
