@@ -2,6 +2,7 @@
 #include "buffer.h"
 #include "decoder.h"
 
+#include "lazy_finalizer.h"
 #include "resp_names.h"
 #include "view.h"
 
@@ -19,9 +20,15 @@ struct decoder_box {
     struct ln_decoder *decoder; /* NULL: freed */
     struct ln_decoder_settings settings;
     struct ln_buffer in, out;
-    size_t taken; /* of what is in `in`: kept here, so that a raise does not lose it */
+    size_t taken;   /* of what is in `in`: kept here, so that a raise does not lose it */
+    size_t counted; /* its part of ln_lazy_bytes */
     bool closed;
 };
+
+static void count_input(struct decoder_box *box) {
+    ln_lazy_bytes += box->in.cap - box->counted;
+    box->counted = box->in.cap;
+}
 
 static void free_box(lua_State *L, struct decoder_box *box) {
     if (box->decoder)
@@ -29,6 +36,7 @@ static void free_box(lua_State *L, struct decoder_box *box) {
     box->decoder = NULL;
     ln_buffer_free(&box->in);
     ln_buffer_free(&box->out);
+    count_input(box);
 }
 
 static int decoder_gc(lua_State *L) {
@@ -181,6 +189,7 @@ static void drop_taken(struct decoder_box *box) {
     ln_buffer_consume(&box->in, box->taken);
     box->taken = 0;
     ln_buffer_trim(&box->in);
+    count_input(box);
 }
 
 static int decoder_feed(lua_State *L) {
@@ -191,6 +200,7 @@ static int decoder_feed(lua_State *L) {
     ln_views_end(); /* they may lie in what moves now */
     drop_taken(box);
     int rc = ln_buffer_append(&box->in, data, len);
+    count_input(box);
     if (rc != LN_OK)
         return luaL_error(L, "%s", ln_status_text(rc));
     return 0;

@@ -121,6 +121,23 @@ describe("an unreachable object that has been in use for long", function()
     assert.is_true(tonumber(peak) < 10, peak)
   end)
 
+  it("does not accumulate if it is a decoder, whose input is outside of the heap", function()
+    local peak = run [[
+      local decoders, input = require "lunode.decoder", ("x"):rep(200000)
+      local recent, alive, peak = {}, setmetatable({}, { __mode = "k" }), 0
+      for i = 1, 3000 do
+        local decoder, count = decoders.new { decoder = "line" }, 0
+        decoder:feed(input)
+        recent[i % 100 + 1], alive[decoder] = decoder, true
+        litter(20)
+        for _ in pairs(alive) do count = count + 1 end
+        peak = math.max(peak, count)
+      end
+      print(peak)
+    ]]
+    assert.is_true(tonumber(peak) < 1000, peak)
+  end)
+
   it("does not accumulate", function()
     local peak = run [[
       local recent, peak = {}, 0

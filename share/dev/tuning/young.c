@@ -126,7 +126,7 @@ static bool may_start_turn(const global_State *g) {
 
 static void start_turn(lua_State *L) {
     luaC_changemode(L, KGC_GEN);
-    young.first_size = gettotalbytes(G(L));
+    young.first_size = gettotalbytes(G(L)) + ln_lazy_bytes;
     young.allocated = 0;
     young.is_costly = false;
     schedule_minor(G(L));
@@ -136,7 +136,7 @@ static void start_turn(lua_State *L) {
  * other limits. */
 static bool is_turn_over(const global_State *g) {
     bool has_aged_finalizer = exceeds_urgent(g->finobjold1, g->finobjrold, 0);
-    bool has_grown = gettotalbytes(g) > young.first_size + MAX_GROWTH;
+    bool has_grown = gettotalbytes(g) + ln_lazy_bytes > young.first_size + MAX_GROWTH;
     return has_aged_finalizer || has_grown || young.is_costly || young.allocated > MAX_ALLOCATED;
 }
 
