@@ -76,6 +76,7 @@ end
 ---What any kind of node reports of its script.
 ---@class lunode.code_report
 ---@field running string?  names the code that runs; members with the same code have the same name for it
+---@field is_returning boolean?  a machine applies earlier entries with their release, and then runs the current one
 ---@field rollback string?  the name of what the release has replaced, or "unfinished" during another deploy
 ---@field rollback_obstacle string?  why a rollback to that release would be refused
 ---@field deploy "pending"|"rejected"|"stuck"|"mixed"|nil  the state of other code, or of the running code's data

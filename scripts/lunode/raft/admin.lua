@@ -292,6 +292,8 @@ local function state_of(own, peer, lag, leads)
     return "snapshot"
   elseif not own then
     return "unreachable"
+  elseif type(own.code) == "table" and own.code.is_returning then
+    return "catching up"
   elseif leads then
     return "ok"
   elseif not peer then

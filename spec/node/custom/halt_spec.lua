@@ -353,6 +353,52 @@ describe("stopped members with unsaved entries of a release that no longer start
     assert.same(before, values())
   end)
 
+  it("refuse a backup, which would lack those entries", function()
+    deploy_stopped { weight = 2 }
+    await_states(WAITING)
+    local refusal
+    local node = members[1].node
+    node.loop:call(run.runtimes[node].capture, function(_, err) refusal = err end)
+    world:run(1)
+    assert.matches("stop this member", refusal)
+  end)
+
+  it("count as healthy, and run leader_task, only once they are back on the new code", function()
+    for _, member in ipairs(members) do
+      member.env.OBJECTS_TO = nil
+    end
+    local started = {}
+    world:on_load(function(_, name, module)
+      if name == "lunode.node.custom.leader_task" then
+        local new = module.new
+        function module.new(...)
+          local leader = new(...)
+          local replace = leader.replace
+          function leader.replace(_, _, argument, code)
+            replace(leader, code and function() started[#started + 1] = code.release_name end, argument, code)
+          end
+          return leader
+        end
+      end
+    end)
+    local app = run:new_app { weight = 2 }
+    for _, member in ipairs(members) do
+      assert.equal(0, (run:deploy_on(member, app)))
+    end
+    for _, member in ipairs(members) do
+      world:restart(member.node)
+    end
+    world:run(0.1)
+    assert.equal(0, (lunode(nil, "cluster", "wait", "--data=/n1")))
+    local name = run.runtimes[members[1].node].releases.store.name
+    for _, member in ipairs(members) do
+      local runtime = run.runtimes[member.node]
+      assert.same({ name, name }, { runtime.releases:running(), runtime.driver:applied_release().name })
+    end
+    world:run(1)
+    assert.same({ name }, started)
+  end)
+
   it("serve no call with the old code, and fail no write, once that starts", function()
     for _, member in ipairs(members) do
       member.env.OBJECTS_TO = nil

@@ -70,8 +70,11 @@ function M.find(targets)
     local member = open(target)
     table.insert(member and members or others, member or target)
   end
+  if not members[1] then
+    return nil
+  end
   for i, target in ipairs(others) do
-    if not (members[1] and is_stopped(directory_of(target), members[1].deployer)) then
+    if not is_stopped(directory_of(target), members[1].deployer) then
       return nil
     end
     labels[i] = target.id

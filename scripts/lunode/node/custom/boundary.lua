@@ -47,6 +47,7 @@ local is_newer, name_of = stores.is_newer, stores.name_of
 ---@field package waiting { index: integer, name: string, cause: string, retry_at: number }?  for that release, after
 ---  that entry
 ---@field package fatal string?  the earlier release during whose `start` the last process has ended
+---@field package returns_by number  until then, the leader is expected to log the committed release
 ---@field package rebuild_at number  when it may ask for another snapshot
 ---@field package rebuilt integer?  the applied index at which it has asked for a snapshot
 ---@field package refused string?  the last release whose proposal this member has refused
@@ -367,6 +368,7 @@ end
 function methods:on_switch()
   local store = self.member.store
   if self.is_back and self.member:running() ~= store.name and is_newer(store, self.driver:config().release) then
+    self.returns_by = loop.now() + HOLD
     for _, port in ipairs(rpc_ports(self)) do
       port.suspension:begin(HOLD)
     end
@@ -524,6 +526,13 @@ function methods:is_behind()
   return will_apply and is_newer(driver:committed_config().release, wanted) and not self:has_right_code()
 end
 
+---Whether it is behind only for the moment. With a release that the others lack, it runs the earlier one for good.
+---@return boolean
+function methods:is_returning()
+  local is_logged = not is_newer(self.member.store, self.driver:config().release)
+  return self:is_behind() and (is_logged or loop.now() < self.returns_by)
+end
+
 ---Waits until the machine applies entries again, unless the committed release has failed too.
 ---@param seconds number  at most
 function methods:await_recovery(seconds)
@@ -562,7 +571,8 @@ function M.open(member)
   local self = setmetatable({
     member = member, replicated = replicated, driver = replicated.driver, is_back = false, is_blocked = false,
     version = 1, is_due = false, offered = 0, waiver = nil, rebuilt = nil, refused = nil, unlogged = nil,
-    waiting = nil, rebuild_at = 0, halt = halts.new(member.node), fatal = replicated.driver:note(STARTING),
+    waiting = nil, rebuild_at = 0, returns_by = 0, halt = halts.new(member.node),
+    fatal = replicated.driver:note(STARTING),
   }, metatable)
   self.driver:keep_note(STARTING, false)
   local health = self.driver:get_health()
