@@ -283,8 +283,6 @@ static void ten_times_the_history_at_most_doubles_the_steps_of_an_operation(void
                           .is_logged = bits & 16,
                           .batch = bits & 32 ? 10 : 1,
                           .ids = (enum ids)(bits / 64)};
-        if (use.is_by_range && use.is_large) /* either one keeps the range cache out */
-            continue;
         failures += !keeps_its_cost(use);
     }
     assert_int_equal(failures, 0);

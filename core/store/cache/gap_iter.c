@@ -134,22 +134,15 @@ static void survey(struct ln_gap_iter *it) {
     }
 }
 
-/* Moves to the row before `high`, which is a row's key or the end of all keys. */
-static void step_back_from(struct ln_engine_iter *iter, const struct place *high) {
-    if (high->key)
-        iter->ops->iter_prev(iter);
-    else
-        iter->ops->iter_last(iter);
-}
-
 /* A move has run into a known gap from outside. Deletions extend a gap only as far as it is known
  * what lies beyond the deleted row, so this finds out what lies on both sides. */
 static void survey_around(const struct ln_gap_iter *it, const struct place *high) {
     struct ln_gap_iter ahead = {.iter = it->iter, .gaps = it->gaps};
     struct ln_gap_iter behind = {.iter = it->iter, .gaps = it->gaps, .reverse = true};
     struct place low;
-    seek(&ahead, high->key, high->len);
-    step_back_from(it->iter, high);
+    if (!cross_gap(&behind, high, 0, &low))
+        return;
+    seek(&behind, low.key, low.len);
     if (!reached(&behind, true, &low))
         return;
     (void)add_gap(it->gaps, &low, high, 0);
@@ -171,7 +164,10 @@ static bool probe(struct ln_gap_iter *it, const struct place *start) {
         high = &after;
     }
     if (it->reverse) {
-        step_back_from(it->iter, high);
+        if (high->key)
+            step(it);
+        else
+            seek(it, NULL, 0);
         if (!reached(it, true, &before))
             return false;
         low = &before;

@@ -376,6 +376,12 @@ static void enlarge(struct ln_range_cache *c, struct ln_range_page *page, size_t
     insert(c, right);
 }
 
+/* A row is deleted, and reading the page again would pass both it and its tombstone. */
+static void earn_credit(struct ln_range_page *page) {
+    if (page->credit < MAX_CREDIT)
+        page->credit += 2;
+}
+
 static void after_deletion(struct ln_range_cache *c, struct ln_range_page *page) {
     if (page->size - page->slots > 4 * (page->live + SPARE_BYTES))
         consolidate(c, page, page->range);
@@ -391,10 +397,10 @@ void ln_range_cache_write(struct ln_range_cache *cache, const struct ln_overlay_
         drop(cache, page);
         return;
     }
-    if (!row->deleted)
+    if (row->deleted)
+        earn_credit(page);
+    else
         page->credit--;
-    else if (page->credit < MAX_CREDIT)
-        page->credit += 2; /* another read would pass the row and its tombstone */
     cache->version++;
     unsigned at = ln_range_page_search(page, key, row->klen, &found);
     if (found)
@@ -408,6 +414,58 @@ void ln_range_cache_write(struct ln_range_cache *cache, const struct ln_overlay_
             !ln_range_page_insert(page, ln_range_page_search(page, key, row->klen, NULL), row))
             drop(cache, page);
         evict(cache);
+    }
+}
+
+static struct ln_range_page *page_at_end(const struct ln_range_cache *c, const struct ln_range *r,
+                                         bool upper) {
+    if (upper)
+        return ln_range_cache_find(c, r->to, r->to_len, true, NULL);
+    return ln_range_cache_find(c, r->from, r->from_len, false, NULL);
+}
+
+/* Removes the rows of a range from the page at one of its ends, if that page reaches beyond the
+ * range. Returns the page, or NULL. */
+static const struct ln_range_page *trim(struct ln_range_cache *c, const struct ln_range *r,
+                                        bool upper) {
+    struct ln_range_page *page = page_at_end(c, r, upper);
+    if (!page)
+        return NULL;
+    bool below = ln_key_compare(page->range.from, page->range.from_len, r->from, r->from_len) < 0;
+    bool above = r->to && reaches(page, r->to, r->to_len, false);
+    if (!below && !above)
+        return NULL;
+    unsigned first = below ? ln_range_page_rank(page, r->from, r->from_len) : 0;
+    unsigned end = above ? ln_range_page_rank(page, r->to, r->to_len) : page->count;
+    while (end > first) {
+        ln_range_page_remove(page, --end);
+        earn_credit(page);
+    }
+    c->version++;
+    return page;
+}
+
+void ln_range_cache_delete(struct ln_range_cache *cache, const struct ln_range *deleted) {
+    struct ln_range range = *deleted;
+    range.from = range.from_len ? range.from : "";
+    if (range.to && ln_key_compare(range.from, range.from_len, range.to, range.to_len) >= 0)
+        return;
+    const struct ln_range_page *low = trim(cache, &range, false), *high = trim(cache, &range, true);
+    struct ln_range between = range;
+    if (low) {
+        between.from = low->range.to;
+        between.from_len = low->range.to_len;
+    }
+    if (high) {
+        between.to = high->range.from;
+        between.to_len = high->range.from_len;
+    }
+    if (!low || low != high)
+        ln_range_cache_forget(cache, &between);
+    for (int upper = 0; upper < 2; upper++) {
+        struct ln_range_page *page = page_at_end(cache, &range, upper);
+        if (page)
+            after_deletion(cache, page);
     }
 }
 

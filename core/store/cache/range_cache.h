@@ -67,6 +67,9 @@ void ln_range_cache_commit(struct ln_range_cache *cache, const struct ln_range *
 /* A row is written or deleted. REQUIRES: it does not lie in a page's memory. */
 void ln_range_cache_write(struct ln_range_cache *cache, const struct ln_overlay_row *row);
 
+/* The rows of a range are deleted. The pages that lie wholly within it are dropped. */
+void ln_range_cache_delete(struct ln_range_cache *cache, const struct ln_range *deleted);
+
 /* Drops the pages that overlap the range, or contain the key. */
 void ln_range_cache_forget(struct ln_range_cache *cache, const struct ln_range *range);
 void ln_range_cache_forget_key(struct ln_range_cache *cache, const char *key, size_t klen);

@@ -26,11 +26,9 @@ void ln_reader_write_failed(struct ln_reader *r, const char *key, size_t klen) {
     forget_key(r, key, klen);
 }
 
-void ln_reader_before_delete_range(struct ln_reader *r, const struct ln_range *range) {
-    forget_range(r, range);
-}
-
 void ln_reader_after_delete_range(struct ln_reader *r, const struct ln_range *range) {
+    ln_range_cache_delete(&r->caches.ranges, range);
+    ln_range_cache_delete(&r->caches.heads, range);
     ln_row_pool_drop_range(&r->caches.rows, range->from, range->from_len, range->to, range->to_len);
 }
 

@@ -34,8 +34,7 @@ static inline void ln_reader_after_write(struct ln_reader *r, uint64_t hash, con
 
 void ln_reader_write_failed(struct ln_reader *r, const char *key, size_t klen);
 
-/* A failure between these two needs no call. */
-void ln_reader_before_delete_range(struct ln_reader *r, const struct ln_range *range);
+/* A deletion of a range that fails changes nothing, and needs no call. */
 void ln_reader_after_delete_range(struct ln_reader *r, const struct ln_range *range);
 
 /* The writes since the mark of the active layer are about to be undone. */

@@ -154,7 +154,6 @@ int ln_writer_delete_range(struct ln_writer *w, const void *from, size_t from_le
     uint64_t digest = to ? next_digest(w, DELETE_RANGE, from, from_len, to, to_len)
                          : next_digest(w, DELETE_TO_END, from, from_len, "", 0);
     struct ln_range range = {.from = from, .from_len = from_len, .to = to, .to_len = to_len};
-    ln_reader_before_delete_range(w->reader, &range);
     rc = ln_overlay_delete_range(ln_writer_rows(w), from, from_len, to, to_len);
     if (rc == LN_OK)
         ln_reader_after_delete_range(w->reader, &range);
