@@ -169,6 +169,8 @@ struct run {
     int operations;
 };
 
+static const char LARGE[LN_RANGE_MAX_ROW + 1] = {[0 ... LN_RANGE_MAX_ROW - 1] = 'v'};
+
 static bool is_flushed;
 
 static void on_flushed(struct ln_store_flush *flush, int status, const struct ln_detail *detail,
@@ -230,10 +232,9 @@ static void take(struct run *run, int from, int to, int most) {
 }
 
 static void operate(struct run *run) {
-    static const char large[LN_RANGE_MAX_ROW + 1] = {[0 ... LN_RANGE_MAX_ROW - 1] = 'v'};
     const struct use *use = &run->use;
     put(run->store, key_of(first_key(use, run->operations++) + 1).text,
-        use->is_large ? large : "v");
+        use->is_large ? LARGE : "v");
     end_entry(run);
     int taken = run->operations - RESIDENTS;
     if (taken <= 0 || taken % use->batch != 0)
@@ -298,12 +299,40 @@ static void scans_do_not_pass_the_older_versions_of_overwritten_rows(void **stat
     assert_true(keeps_its_cost(use));
 }
 
+/* The rows are too large for the range cache, and too many for the store to know the gaps between
+ * all of them. */
+static void a_listing_passes_only_the_rows_that_were_deleted_since_the_last_one(void **state) {
+    (void)state;
+    enum { LIVE = 100, ROUNDS = 30 };
+    struct run run = {.use = {.keeps_rows = true}, .store = open_counting()};
+    long first = 0, last = 0;
+    step_time = 0;
+    ln_gap_iter_slow_move = 0;
+    for (int id = 0; id < LIVE * ROUNDS; id++) {
+        put(run.store, key_of(id * SPACING + 1).text, LARGE);
+        if (id >= LIVE)
+            drop_range(run.store, key_of((id - LIVE) * SPACING).text,
+                       key_of((id - LIVE) * SPACING + 2).text);
+        if (id % LIVE != 0)
+            continue;
+        commit(run.store);
+        long before = steps;
+        take(&run, 0, KEYS, KEYS);
+        last = steps - before;
+        if (id == LIVE * ROUNDS / 10)
+            first = last;
+    }
+    assert_in_range(last, 1, 2 * first);
+    ln_store_close(run.store);
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(
-            ten_times_the_history_at_most_doubles_the_steps_of_an_operation, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(scans_do_not_pass_the_older_versions_of_overwritten_rows,
-                                        set_up, tear_down),
+        TEST(ten_times_the_history_at_most_doubles_the_steps_of_an_operation),
+        TEST(scans_do_not_pass_the_older_versions_of_overwritten_rows),
+        TEST(a_listing_passes_only_the_rows_that_were_deleted_since_the_last_one),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
