@@ -1,5 +1,5 @@
-/* A set is an array of rows with a hash table of their positions. Short keys and values are copied
- * into blocks that only grow, so a rollback cuts the array and the blocks at a mark. */
+/* A set is a list of rows with a hash table of their positions. The rows and their short keys and
+ * values are in blocks that only grow, so a rollback cuts the list and the blocks at a mark. */
 #include "row_set.h"
 
 #define XXH_INLINE_ALL
@@ -32,11 +32,11 @@ struct row {
     unsigned is_in_history : 1;
 };
 
-/* The value that a row had at the mark. It is stored in a block, and so is not aligned. */
+/* The value that a row had at the mark. */
 struct undo {
-    const char *earlier;
+    const struct undo *earlier;
+    struct row *row;
     struct text value;
-    uint32_t position;
 };
 
 struct extent {
@@ -49,11 +49,11 @@ struct extent {
 struct ln_row_set {
     const void *tag;
     const struct ln_row_set *earlier;
-    struct row *rows;
+    struct row **rows;
     uint32_t *slots; /* twice the capacity: a row's position from 1 on, or 0 */
     uint32_t capacity;
     struct extent now, mark;
-    const char *undo; /* the last one since the mark */
+    const struct undo *undo; /* the last one since the mark */
     unsigned call : 31;
     unsigned has_log : 1;
 };
@@ -96,7 +96,7 @@ static uint32_t *slot_of(const struct ln_row_set *set, uint32_t hash, struct ln_
         uint32_t *slot = &set->slots[at & (2 * set->capacity - 1)];
         if (*slot == 0)
             return slot;
-        const struct row *row = &set->rows[*slot - 1];
+        const struct row *row = set->rows[*slot - 1];
         if (row->hash == hash && is_equal(row->key, key))
             return slot;
     }
@@ -109,19 +109,19 @@ static uint32_t *slot_of_row(const struct ln_row_set *set, const struct row *row
 /* Fills the slots in the order of the rows, so that emptying the last row's breaks no chain. */
 static void resize(lua_State *L, struct ln_row_set *set, int index, uint32_t capacity) {
     size_t slot_bytes = 2 * (size_t)capacity * sizeof *set->slots;
-    struct row *rows = lua_newuserdatauv(L, capacity * sizeof *rows + slot_bytes, 0);
+    struct row **rows = lua_newuserdatauv(L, capacity * sizeof(struct row *) + slot_bytes, 0);
     if (set->now.count > capacity) { /* a finalizer has written meanwhile */
         lua_pop(L, 1);
         return;
     }
     if (set->now.count > 0)
-        memcpy(rows, set->rows, set->now.count * sizeof *rows);
+        memcpy(rows, set->rows, set->now.count * sizeof(struct row *));
     set->rows = rows;
     set->slots = memset(rows + capacity, 0, slot_bytes);
     set->capacity = capacity;
     lua_setiuservalue(L, index, ROWS);
     for (uint32_t i = 0; i < set->now.count; i++)
-        *slot_of_row(set, &rows[i]) = i + 1;
+        *slot_of_row(set, rows[i]) = i + 1;
 }
 
 /* ---- reads */
@@ -141,7 +141,7 @@ bool ln_row_set_find(lua_State *L, const struct ln_row_set *set, struct ln_bytes
         uint32_t position = *slot_of(set, hash, key);
         if (position == 0)
             continue;
-        struct text text = set->rows[position - 1].value;
+        struct text text = set->rows[position - 1]->value;
         *value = bytes_of(text);
         if (text.anchor) {
             lua_pushvalue(L, -1);
@@ -164,12 +164,12 @@ size_t ln_row_set_count(const struct ln_row_set *set) {
 void ln_row_set_note_version(struct ln_row_set *set, struct ln_bytes key, struct ln_bytes value) {
     uint32_t position = *slot_of(set, hash_of(key), key);
     if (position > 0)
-        set->rows[position - 1].is_in_history = is_equal(set->rows[position - 1].value, value);
+        set->rows[position - 1]->is_in_history = is_equal(set->rows[position - 1]->value, value);
 }
 
 bool ln_row_set_at(const struct ln_row_set *set, size_t position, struct ln_bytes *key,
                    struct ln_bytes *value) {
-    const struct row *row = &set->rows[position];
+    const struct row *row = set->rows[position];
     *key = bytes_of(row->key);
     *value = bytes_of(row->value);
     return !row->is_in_history;
@@ -177,12 +177,16 @@ bool ln_row_set_at(const struct ln_row_set *set, size_t position, struct ln_byte
 
 /* ---- writes */
 
-/* Keeps a value alive as long as the set, or until a rollback. Runs no finalizer. */
-static uint32_t anchor(lua_State *L, struct ln_row_set *set, int index, int value) {
+static void set_anchor(lua_State *L, int index, uint32_t position, int value) {
     lua_getiuservalue(L, index, ANCHORS);
     lua_pushvalue(L, value);
-    lua_rawseti(L, -2, set->now.anchors + 1);
+    lua_rawseti(L, -2, position);
     lua_pop(L, 1);
+}
+
+/* Keeps a value alive as long as the set, or until a rollback. Runs no finalizer. */
+static uint32_t anchor(lua_State *L, struct ln_row_set *set, int index, int value) {
+    set_anchor(L, index, set->now.anchors + 1, value);
     return ++set->now.anchors;
 }
 
@@ -207,11 +211,17 @@ static void make_room(lua_State *L, struct ln_row_set *set, int index, size_t by
     }
 }
 
-static const char *copy(struct ln_row_set *set, const void *data, size_t len) {
-    const char *start = memcpy(set->now.next, data, len);
-    set->now.next += len;
-    set->now.free -= len;
+/* Structs fill the last block from its start and bytes from its end, so neither needs padding. */
+static void *copy_struct(struct ln_row_set *set, const void *data, size_t size) {
+    void *start = memcpy(set->now.next, data, size);
+    set->now.next += size;
+    set->now.free -= size;
     return start;
+}
+
+static const char *copy_bytes(struct ln_row_set *set, struct ln_bytes bytes) {
+    set->now.free -= bytes.len;
+    return memcpy(set->now.next + set->now.free, bytes.data, bytes.len);
 }
 
 static void make_string(lua_State *L, struct ln_bytes *bytes) {
@@ -227,7 +237,7 @@ static inline struct text keep(lua_State *L, struct ln_row_set *set, int index,
     if (bytes.len > max_short)
         text.anchor = anchor(L, set, index, bytes.index);
     else if (bytes.data)
-        text.data = copy(set, bytes.data, bytes.len);
+        text.data = copy_bytes(set, bytes);
     return text;
 }
 
@@ -236,6 +246,19 @@ static void log_write(lua_State *L, int index, int key) {
     lua_pushvalue(L, key);
     lua_rawseti(L, -2, (lua_Integer)lua_rawlen(L, -2) + 1);
     lua_pop(L, 1);
+}
+
+/* Keeps a value in the place of one that no rollback needs, if it can. */
+static struct text keep_instead(lua_State *L, struct ln_row_set *set, int index, struct text old,
+                                struct ln_bytes value) {
+    if (old.anchor && value.len > SHORT_VALUE) {
+        set_anchor(L, index, old.anchor, value.index);
+        return (struct text){value.data, (uint32_t)value.len, old.anchor};
+    }
+    if (!old.anchor && old.data && value.data && value.len <= old.len)
+        return (struct text){memcpy((char *)old.data, value.data, value.len), (uint32_t)value.len,
+                             0};
+    return keep(L, set, index, value, SHORT_VALUE);
 }
 
 void ln_row_set_put(lua_State *L, struct ln_row_set *set, struct ln_bytes key,
@@ -247,23 +270,29 @@ void ln_row_set_put(lua_State *L, struct ln_row_set *set, struct ln_bytes key,
         make_string(L, &value);
     if (key.len > SHORT_KEY || set->has_log)
         make_string(L, &key);
-    make_room(L, set, index, SHORT_KEY + SHORT_VALUE + sizeof(struct undo));
-    if (set->has_log && key.index)
+    make_room(L, set, index, SHORT_KEY + SHORT_VALUE + sizeof(struct row));
+    bool is_logged = set->has_log && key.index; /* then the key is a string in any case */
+    if (is_logged)
         log_write(L, index, key.index);
 
     uint32_t hash = hash_of(key), *slot = slot_of(set, hash, key);
-    struct text kept = keep(L, set, index, value, SHORT_VALUE);
     if (*slot == 0) {
-        set->rows[set->now.count] =
-            (struct row){keep(L, set, index, key, SHORT_KEY), kept, hash, set->call, 0};
+        struct row row = {.hash = hash, .call = set->call};
+        row.key = keep(L, set, index, key, is_logged ? 0 : SHORT_KEY);
+        row.value = keep(L, set, index, value, SHORT_VALUE);
+        set->rows[set->now.count] = copy_struct(set, &row, sizeof row);
         *slot = ++set->now.count;
         set->now.bytes += key.len + value.len;
         return;
     }
-    struct row *row = &set->rows[*slot - 1];
-    if (row->call != set->call) {
-        struct undo undo = {set->undo, row->value, *slot - 1};
-        set->undo = copy(set, &undo, sizeof undo);
+    struct row *row = set->rows[*slot - 1];
+    struct text kept;
+    if (row->call == set->call) {
+        kept = keep_instead(L, set, index, row->value, value);
+    } else {
+        kept = keep(L, set, index, value, SHORT_VALUE);
+        struct undo undo = {set->undo, row, row->value};
+        set->undo = copy_struct(set, &undo, sizeof undo);
         row->call = set->call;
     }
     set->now.bytes = set->now.bytes - row->value.len + value.len;
@@ -314,14 +343,10 @@ static int set_rollback(lua_State *L) {
     struct ln_row_set *set = check_set(L, 1);
     int index = lua_gettop(L);
     bool has_changed = set->undo || set->now.count > set->mark.count;
-    while (set->undo) {
-        struct undo undo;
-        memcpy(&undo, set->undo, sizeof undo);
-        set->rows[undo.position].value = undo.value;
-        set->undo = undo.earlier;
-    }
+    for (; set->undo; set->undo = set->undo->earlier)
+        set->undo->row->value = set->undo->value;
     while (set->now.count > set->mark.count)
-        *slot_of_row(set, &set->rows[--set->now.count]) = 0;
+        *slot_of_row(set, set->rows[--set->now.count]) = 0;
     lua_getiuservalue(L, index, ANCHORS);
     while (set->now.anchors > set->mark.anchors) {
         lua_pushnil(L);
@@ -342,23 +367,25 @@ static int set_size(lua_State *L) {
     return 2;
 }
 
-/* add_keys(set, list): returns the list. */
-static int set_add_keys(lua_State *L) {
-    enum { LIST = 2, SET };
-    luaL_checktype(L, LIST, LUA_TTABLE);
-    const struct ln_row_set *set = check_set(L, LIST);
-    lua_Integer length = (lua_Integer)lua_rawlen(L, LIST);
-    for (uint32_t i = 0; i < set->now.count; i++) {
-        struct text key = set->rows[i].key;
-        if (key.anchor) {
-            lua_pushvalue(L, SET);
-            replace_with_anchored(L, key.anchor);
-        } else {
-            lua_pushlstring(L, key.data, key.len);
-        }
-        lua_rawseti(L, LIST, ++length);
+/* key_at(set, position): counts from the first row of the earliest set. nil after the last one. */
+static int set_key_at(lua_State *L) {
+    lua_Integer position = luaL_checkinteger(L, 2), before = 0;
+    const struct ln_row_set *set = check_set(L, 2);
+    for (const struct ln_row_set *other = set->earlier; other; other = other->earlier)
+        before += other->now.count;
+    if (position < 1 || position > before + set->now.count)
+        return 0;
+    while (position <= before && set->earlier) {
+        set = set->earlier;
+        before -= set->now.count;
+        lua_getiuservalue(L, -1, EARLIER);
+        lua_remove(L, -2);
     }
-    lua_settop(L, LIST);
+    struct text key = set->rows[position - before - 1]->key;
+    if (key.anchor)
+        replace_with_anchored(L, key.anchor);
+    else
+        lua_pushlstring(L, key.data, key.len);
     return 1;
 }
 
@@ -403,7 +430,7 @@ void ln_row_set_add_functions(lua_State *L) {
     static const luaL_Reg functions[] = {
         {"new_set", set_new},   {"put", ln_pending_put},    {"find", set_find},
         {"begin", set_begin},   {"rollback", set_rollback}, {"size", set_size},
-        {"unlink", set_unlink}, {"add_keys", set_add_keys}, {"log_writes", set_log_writes},
+        {"unlink", set_unlink}, {"key_at", set_key_at},     {"log_writes", set_log_writes},
         {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);

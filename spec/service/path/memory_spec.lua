@@ -7,6 +7,7 @@ local LIMIT = 1 << 20
 local BEFORE = [[
   local ways = {}
   function ways.values(ctx, i, text) ctx.store:put("k" .. i, text .. i) end
+  function ways.overwrites(ctx, i, text) ctx.store:put("k", text .. i % 10) end
   function ways.keys(ctx, i, text) ctx.store:put(text .. i, true) end
   function ways.deletions(ctx, i, text) ctx.store:delete(text .. i) end
   function ways.expiring(ctx, i, text) ctx.store:put("k" .. i, text .. i, 3600) end
@@ -80,6 +81,13 @@ describe("the memory limit of an operation", function()
     local cluster, name = start(world)
     local _, err = cluster:call(name, "fill", "deletions", LIMIT // 24, 0)
     assert.matches("--operation-memory", err.message, 1, true)
+  end)
+
+  sim_it("counts only the last value of a row that is overwritten", { seeds = 1 }, function(world)
+    local cluster, name = start(world)
+    for _, size in ipairs { 100, 10000 } do
+      assert.is_true((cluster:call(name, "fill", "overwrites", 2 * LIMIT // size, size)))
+    end
   end)
 
   sim_it("counts no further copy of a long row that is read back", { seeds = 1 }, function(world)

@@ -8,6 +8,8 @@ local gaps = require "lunode.service.state.gaps"
 local key_index = require "lunode.service.state.key_index"
 local native = require "lunode.service.writes" --[[@as table<string, function>]]
 
+local key_at = native.key_at
+
 local M = {}
 
 ---The rows of one write set.
@@ -20,8 +22,8 @@ local M = {}
 ---@field private sealed lunode.service.row_set[]  oldest first
 ---@field private sealed_rows integer
 ---@field private index lunode.service.key_index?  built by the first scan
----@field package added string[]?  the writes since the index was built; `indexed` of them are in it
----@field private indexed integer
+---@field package added string[]?  the writes since the index was started
+---@field private indexed integer  the rows that are in the index, counted as in `keys`
 ---@field private deleted lunode.service.gaps?  valid with the index; knows of the first `filled` writes
 ---@field private filled integer
 local methods = {}
@@ -65,10 +67,10 @@ end
 ---@return string[]
 function methods:keys()
   local keys = {}
-  for _, set in ipairs(self.sealed) do
-    native.add_keys(set, keys)
+  for i = 1, self:count() do
+    keys[i] = key_at(self, i)
   end
-  return native.add_keys(self, keys)
+  return keys
 end
 
 ---Marks the point to which `rollback` returns.
@@ -115,15 +117,16 @@ end
 ---@return lunode.service.key_index
 function methods:sorted()
   if not self.index then
-    local added = self:keys()
+    local added = {}
     native.log_writes(self, added)
-    self.deleted, self.filled = gaps.new(), #added
+    self.deleted, self.filled = gaps.new(), 0
     self.added, self.indexed, self.index = added, 0, key_index.new()
   end
-  local added = self.added --[[@as string[] ]]
-  for i = self.indexed + 1, #added do
-    self.index:insert(added[i])
-    self.indexed = i
+  local key = key_at(self, self.indexed + 1)
+  while key do
+    self.index:insert(key)
+    self.indexed = self.indexed + 1
+    key = key_at(self, self.indexed + 1)
   end
   return self.index
 end
