@@ -92,13 +92,14 @@ function methods:older(store, before, from)
   return walk(self, store:scan(from or self.index, self.index .. TIME:pack(before)))
 end
 
----Iterates over the records with a time from `since` on, newest first.
+---Iterates over the records, newest first.
 ---@param store lunode.store_handle
----@param since integer
+---@param from? string  as for `older`
 ---@param past? string  an index row to continue below
 ---@return fun(): string?, string?, integer?  as for `older`
-function methods:newer(store, since, past)
-  local from, to = self.index .. TIME:pack(since), past or self.index .. "\x80"
+function methods:newest_first(store, from, past)
+  from = from or self.index
+  local to = past or self.index .. "\x80"
   return walk(self, store:scan(from, to > from and to or from, { reverse = true }))
 end
 

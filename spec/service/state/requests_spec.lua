@@ -63,7 +63,7 @@ describe("a new idempotency key", function()
     end
   end)
 
-  it("takes one lookup, and one more for each rare kind of record until the last of them has expired", function()
+  it("takes one lookup, and one more for each rare kind of record until the last of them is deleted", function()
     local store <close> = assert(stores.open(nil, { engine = "memory" }))
     requests.convert(store, requests.NO_SLOT, requests.id_of("pay", "old"), "\1", 0)
     local writer, lookups = new_writer(store), {}
@@ -71,11 +71,25 @@ describe("a new idempotency key", function()
     writer.time = 1000
     execute(writer, "last crash", CRASH)
     writer = new_writer(store)
-    for i, time in ipairs { 1000, 11000, 11001, requests.KEY_WINDOW * 1000, requests.KEY_WINDOW * 1000 + 1 } do
+    writer.key_window = 1e6
+    for i, time in ipairs { 1000, 11000, 12001, requests.KEY_WINDOW * 1000 + 2 } do
       writer.time = time
-      lookups[i] = execute(writer, "key " .. i)
+      requests.convert(store, 0, "later " .. i, "\1", time - 1 - requests.KEY_WINDOW * 1000) -- the sweep ends here
+      lookups[2 * i - 1] = execute(writer, "before the sweep " .. i)
+      writer.cursors.records = requests.sweep(writer.pending, time, writer.cursors.records, false)
+      lookups[2 * i] = execute(writer, "after the sweep " .. i)
     end
-    assert.same({ 3, 3, 2, 2, 1 }, lookups)
+    assert.same({ 3, 3, 3, 3, 3, 2, 2, 1 }, lookups)
+  end)
+
+  it("gets the failure of an expired crash, so that the sweep deletes no newer record of it", function()
+    local store <close> = assert(stores.open(nil, { engine = "memory" }))
+    local first = new_writer(store)
+    execute(first, "k", CRASH)
+    for _, writer in ipairs { first, new_writer(store) } do
+      writer.time = 10001
+      assert.is_nil(requests.find(writer, new_call "k"))
+    end
   end)
 
   it("takes three lookups only until a new leader has surveyed the records, a few with each call", function()

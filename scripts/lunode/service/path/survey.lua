@@ -10,12 +10,11 @@ local requests = require "lunode.service.state.requests"
 local M = {}
 
 local STEP = buggify.value("service surveyed records", 128, 2) -- index rows that are read together
-local ROWS_PER_CALL = 2 -- they cost less than the lookups that the call might have saved
 local COMPLETE = ""
 
 ---@class lunode.service.survey
 ---@field private expiries table<integer, integer>  the latest one by the length of the row, which tells the kind
----@field private credit integer  index rows that may be read
+---@field private credit integer  index rows that may be read: one for each question, which costs less than a lookup
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.survey" }
 
@@ -35,9 +34,9 @@ function methods:note(row, expiry)
 end
 
 -- Reads backwards, so that new records do not prolong the survey.
-local function step(self, store, past, now)
+local function step(self, store, cursors)
   local count = 0
-  for index_row, row, expiry in requests.unexpired(store, now, past) do
+  for index_row, row, expiry in requests.latest_first(store, cursors.records, cursors.survey) do
     self:note(row, expiry)
     count = count + 1
     if count == STEP then
@@ -47,19 +46,25 @@ local function step(self, store, past, now)
   return COMPLETE
 end
 
----Continues the survey. For a job of the writer.
+---Whether there may be records of a kind, and continues the survey. For a job of the writer. An expired record counts
+---until it is deleted: if it were written again before that, the sweep would delete the new one.
 ---@param writer lunode.service.writer
----@return table<integer, integer>? expiries  no record of a length expires later; nil: that is not known yet
-function methods:latest(writer)
+---@param length integer  of their rows
+---@return boolean
+function methods:may_have(writer, length)
   local cursors = writer.cursors
   if cursors.survey ~= COMPLETE then
-    self.credit = self.credit + ROWS_PER_CALL
+    self.credit = self.credit + 1
     if self.credit >= STEP or not cursors.survey then
       self.credit = 0
-      cursors.survey = step(self, writer.machine.store, cursors.survey, writer.time)
+      cursors.survey = step(self, writer.machine.store, cursors)
     end
   end
-  return cursors.survey == COMPLETE and self.expiries or nil
+  local expiry = self.expiries[length]
+  if expiry and expiry < writer.time and requests.is_swept(cursors.records, expiry) then
+    self.expiries[length] = nil
+  end
+  return cursors.survey ~= COMPLETE or self.expiries[length] ~= nil
 end
 
 return M

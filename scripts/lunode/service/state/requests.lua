@@ -34,7 +34,8 @@ M.UNKNOWN_OWNER = ""
 
 local FLOOR_ROW, TIME, RECORD, OWNER = "g", ">i8", ">I2c1", ">i8"
 local NEVER = math.maxinteger
-local records = dedup.new("", "o")
+local INDEX = "o"
+local records = dedup.new("", INDEX)
 local SWEPT = buggify.value("service swept records", 1000, 2) -- records that one sweep deletes
 
 local function prefix_of(slot)
@@ -97,19 +98,6 @@ local function owner_of(user)
   return last_owner
 end
 
--- The rare records of an idempotency key: one without an owner, from a member or client of format 1, or one of a crash.
--- path/survey.lua knows whether there are any.
-local function find_rare(writer, own, fingerprint)
-  local expiries, now, result = writer.survey:latest(writer), writer.time, nil
-  if not expiries or (expiries[OWNERLESS_LENGTH] or -1) >= now then
-    result = records:find(writer.pending, own:sub(1, OWNERLESS_LENGTH), fingerprint)
-  end
-  if result == nil and (not expiries or (expiries[CRASH_LENGTH] or -1) >= now) then
-    result = records:find(writer.pending, own .. OWNER:pack(writer.machine.code_id), fingerprint)
-  end
-  return result
-end
-
 ---Looks up a call that has an id. If it must not be executed, its outcome is set.
 ---@param writer lunode.service.writer
 ---@param call lunode.service.call
@@ -132,8 +120,11 @@ function M.find(writer, call, key)
   if result == nil and key then
     result = records:find(rows, INHERITED .. scoped, fingerprint)
   end
-  if result == nil and request.key then
-    result = find_rare(writer, own, fingerprint)
+  if result == nil and request.key and writer.survey:may_have(writer, OWNERLESS_LENGTH) then -- of format 1
+    result = records:find(rows, prefix .. id, fingerprint)
+  end
+  if result == nil and request.key and writer.survey:may_have(writer, CRASH_LENGTH) then
+    result = records:find(rows, own .. OWNER:pack(writer.machine.code_id), fingerprint)
   end
   if result ~= nil then
     return recall(call, result)
@@ -232,13 +223,21 @@ function M.adopt(store, row, value)
   end
 end
 
----Iterates over the index of the records that have not expired, from the latest expiry on.
+---Iterates over the index of the records, from the latest expiry on.
 ---@param store lunode.store_handle
----@param now integer
+---@param from string?  what the last sweep returned
 ---@param past string?  an index row to continue below
 ---@return fun(): string?, string?, integer?  the index row, the record's row, and its expiry
-function M.unexpired(store, now, past)
-  return records:newer(store, now, past)
+function M.latest_first(store, from, past)
+  return records:newest_first(store, from, past)
+end
+
+---Whether all records up to an expiry are deleted.
+---@param from string?  what the last sweep returned
+---@param expiry integer
+---@return boolean
+function M.is_swept(from, expiry)
+  return from ~= nil and TIME:unpack(from, #INDEX + 1) > expiry
 end
 
 ---Deletes expired records.
