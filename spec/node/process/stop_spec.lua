@@ -139,16 +139,22 @@ for _, kind in ipairs(KINDS) do
       return seen
     end
 
-    it("does not wait for a stray timer", function()
-      node:require("lunode.loop").timer(0.5, function() end, 0.5)
-      assert.is_true(stop() < 0.5)
+    it("runs a timer that is due soon, and ends with that", function()
+      node:require("lunode.loop").timer(1, function() node:require("lunode.logger").info "saved" end)
+      assert.near(1, stop(), 0.3)
+      assert.matches("saved", node:output "stderr")
       assert.not_matches("warn", node:output "stderr")
+    end)
+
+    it("does not give the grace period to a stray timer", function()
+      node:require("lunode.loop").timer(0.5, function() end, 0.5)
+      assert.equal(3, stop() // 1)
     end)
 
     it("waits three seconds for a stray listener", function()
       assert(node:require("lunode.tcp_server").listen("0.0.0.0", 90, {}))
       assert.equal(3, stop() // 1)
-      assert.matches("exiting although connections are still open", node:output "stderr")
+      assert.matches("exiting although timers or connections are still open", node:output "stderr")
     end)
 
     it("lets a handler of task.listen answer, and ends with that", function()
