@@ -224,9 +224,11 @@ function M.open(options)
   local guard, reason
   guard, err, code, reason = (options.accept or accept_standalone)(self.store, options.dir, accept_standalone)
   if guard and options.for_node then
-    err, code = select(2, store_repair.give_to_node(options.dir))
+    local is_given
+    is_given, err, code = store_repair.give_to_node(options.dir)
+    guard = is_given and guard
   end
-  if guard and not err then
+  if guard then
     self.log, err, code = guarded_log.open(options.dir .. "/log",
       { segment_size = options.segment, create = guard ~= "expected" }, guard)
   end

@@ -167,6 +167,10 @@ describe("a directory that a script has prepared for a node", function()
       assert.truthy(next(rows))
       prepare("copied", rows)
       serve "copied"
+      if name == "a service" then -- the directory's own store has only the member's identity
+        prepare("identity", rows_in "empty")
+        serve "identity"
+      end
     end)
 
     it("is refused by " .. name .. ", and stays a script's, if it has the script's rows or log", function()
@@ -235,10 +239,13 @@ describe("a running script", function()
 
   it("is damaged if its backup says so", function()
     start [[
-      db = store.open "data"
-      local function backup() error { code = "ECORRUPT", message = "a bad block" } end
-      repl.listen("data/console.sock", {}, { methods = { backup = backup } })]]
-    assert.matches("a bad block", fails("check", "data"))
+      for _, code in ipairs { "ECORRUPT", "EIO" } do
+        _G[code] = store.open(code)
+        local function backup() error { code = code, message = "a bad block" } end
+        repl.listen(code .. "/console.sock", {}, { methods = { backup = backup } })
+      end]]
+    assert.matches("a bad block", fails("check", "ECORRUPT"))
+    assert.matches("a bad block", fails("check", "EIO"))
   end)
 
   it("with two stores is backed up from the one that has the console", function()

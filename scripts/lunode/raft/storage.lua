@@ -284,14 +284,17 @@ local function open_rows(self, options)
   local ok, err, code, reason
   if bytes then
     ok, err, code, reason = recognize(self, options, bytes)
+    if not ok then
+      return nil, err, code, reason
+    end
   elseif self.metadata.store:applied() > 0 or self.metadata.store:scan("", ("\xff"):rep(16))() then
     return nil, ("%s contains data that does not belong to a cluster, such as that of a plain script or of standalone "
       .. "kv; give the member an empty directory"):format(options.dir), "EFOREIGN", "data"
-  else
-    ok, err, code = store_repair.give_to_node(options.dir)
-    if not ok then
-      return nil, err, code, "files"
-    end
+  end
+  ok, err, code = store_repair.give_to_node(options.dir)
+  if not ok then
+    return nil, err, code, "files"
+  elseif not bytes then
     ok, err, code = found(self, options)
   end
   if not ok then
