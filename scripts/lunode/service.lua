@@ -329,8 +329,8 @@ function M.define(definition)
   return service
 end
 
----Lets the rest of the script's top level, and the modules that it requires, use `io` and the functions of `os` that
----block. `serve` and effects always can, and operations never.
+---Lets the script and its modules use `io`, and the functions of `os` that block, whenever no operation is running.
+---Call it at the script's top level, before the libraries that need them.
 function M.allow_io()
   globals.allow_io()
 end

@@ -13,9 +13,9 @@ local DIFFERENCES = {
     places = { "node beside", "simulation beside" },
     text = "In a custom node's script and the modules beside it, `_ENV` is not `_G`, and new globals are not in `_G`",
     reason = "Those globals end with their version, and `_G` outlives a reload" },
-  { names = { "^a global changed by load", "^raw _ENV in another" }, places = { "service beside" },
+  { names = { "^a global changed by load", "^raw _ENV in another", "^io" }, places = { "service beside" },
     text = "A service's script and the modules beside it have a copy of the globals, which other code cannot change. "
-      .. "They lack `os.exit`, and while an operation runs, also `io` and the functions of `os` that block",
+      .. "They lack `io` and most of `os`. After `service.allow_io()`, `io` works outside of operations",
     reason = "An operation must not block its member, or keep state outside of the store" },
   { names = { "^an undeclared global" }, places = { "node", "service", "worker", "simulation" },
     text = "A strict `_G` refuses no assignment, except in kv",

@@ -23,7 +23,7 @@ return require("lunode.service").define { name = "s", read = { get = function() 
     print(io.type(io.stdin), select(2, pcall(os.exit)))
   end }]]
 
-sim_it("a service has files whenever no operation is running", { seeds = 1 }, function(world)
+sim_it("with allow_io, a service has files whenever no operation is running", { seeds = 1 }, function(world)
   service.simulate(world, tmp.write(tmp.dir() .. "/s.lua", SCRIPT), 1)
   world:run(3)
   for _, line in ipairs { "at first: os.tmpname is not available, false", "top level: true, true",
@@ -34,22 +34,29 @@ sim_it("a service has files whenever no operation is running", { seeds = 1 }, fu
 end)
 
 local PROBING = [[
-local has_io = pcall(io.open, "missing")
-local function log(text)
-  if has_io then
-    assert(io.open("app.log", "a")):write(text):close()
-  else
-    print(text)
+local function logger()
+  local has_io
+  return function(text)
+    if has_io == nil then
+      has_io = pcall(io.write, "")
+    end
+    return (has_io and io.write or print)(text)
   end
 end
-return require("lunode.service").define { name = "s", read = { get = function() log "logged" end },
+local early, late = logger(), logger()
+early "loaded"
+return require("lunode.service").define { name = "s",
+  read = { get = function()
+    early "one"
+    late "two"
+  end },
   serve = function(self)
+    late "serving"
     self:call "get"
-    print("serve", (pcall(io.open, "missing")))
   end }]]
 
-sim_it("a service that tries io while it loads learns what its operations have", { seeds = 1 }, function(world)
+sim_it("a service that tries io once learns what its operations have", { seeds = 1 }, function(world)
   service.simulate(world, tmp.write(tmp.dir() .. "/s.lua", PROBING), 1)
   world:run(3)
-  assert.matches("logged\nserve\ttrue", world:get("n1"):output())
+  assert.matches("^loaded\n.*serving\none\ntwo\n", world:get("n1"):output())
 end)
