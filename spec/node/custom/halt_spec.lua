@@ -418,3 +418,43 @@ describe("stopped members with unsaved entries of a release that no longer start
     run:check()
   end)
 end)
+
+describe("a deploy to killed members with another `apply`", function()
+  local PORT = "self:bind { on_message = function() self.state.heard = true end } "
+  local PEERS = "self.peers:serve {} "
+
+  local function files_with(weight, statement)
+    local files = apps.files(run.kind, run:new_app { weight = weight })
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("self:serve", statement .. "%0", 1)
+    return files
+  end
+
+  local function deploy_stopped(files)
+    for _, member in ipairs(members) do
+      assert.equal(0, (run.cluster:command_on(member, { "deploy", apps.SCRIPT, "/" .. member.id }, files)))
+    end
+    run:start_all()
+  end
+
+  it("can add and remove ports, which a reload cannot", function()
+    start()
+    assert.equal(0, (on_all(files_with(1, ""), "deploy", apps.SCRIPT)))
+    for weight, statement in ipairs { PORT .. PEERS, PEERS } do
+      world:run(2)
+      run:write()
+      local before = values()
+      run:cut_power()
+      deploy_stopped(files_with(1 + weight, statement))
+      assert.equal(0, (lunode(nil, "cluster", "wait", "--data=/n1")))
+      assert.same(before, values())
+      local node = run.runtimes[members[1].node].releases.node
+      node.self.state.heard = nil
+      run:on_each(function(member)
+        local socket = assert(run.client:require("lunode.udp").bind("0.0.0.0", 0, { on_message = print }))
+        socket:send("x", member.node.address, 7000)
+      end, { members[1] })
+      world:run(1)
+      assert.equal(weight == 1 or nil, node.self.state.heard)
+    end
+  end)
+end)

@@ -37,15 +37,15 @@ function M.pass_on(fn)
   end
 end
 
----Gives a callback the release of the caller. A term of leadership has no successor on its member that could take over
----what the callback starts, so it stays the owner.
+---Gives a callback the release of the caller. With `cancel_timers`, a term of leadership also stays the owner of what
+---the callback starts.
 ---@param owner lunode.node.resources?  of the caller
 ---@param fn any  a value other than a function is returned as it is
 ---@return any
 function M.keep(owner, fn)
   if not (owner and owner.release_name and type(fn) == "function") then
     return fn
-  elseif owner.term_of then
+  elseif owner.term_of and owner.term_of.cancel_timers then
     return owner:bind(fn)
   end
   local release, versions = M.current() or owner.release_name, owner.versions

@@ -240,7 +240,7 @@ local function at_time(set, fn, time, on_time)
       .. "more than once; give self:replicate `cancel_timers = true`, or false to keep the timer",
       blame.definition(on_time))
   end
-  return fn(time, origins.keep(code or set, on_time))
+  return fn(time, origins.keep(set, on_time))
 end
 
 local function defer(set, fn, deferred)
