@@ -289,11 +289,16 @@ static void ten_times_the_history_at_most_doubles_the_steps_of_an_operation(void
     assert_int_equal(failures, 0);
 }
 
+/* For tests in which a move that passes few rows must not count as slow. */
+static void slow_down_steps(void) {
+    step_time = 20000;
+    ln_gap_iter_slow_move = 10 * step_time;
+}
+
 static void scans_do_not_pass_the_older_versions_of_overwritten_rows(void **state) {
     (void)state;
     struct use use = {.ids = REUSED, .is_large = true, .keeps_rows = true, .batch = 1};
-    step_time = 20000; /* a seek that passes nothing must not count as slow here */
-    ln_gap_iter_slow_move = 10 * step_time;
+    slow_down_steps();
     assert_true(keeps_its_cost(use));
     use.is_reverse = true;
     assert_true(keeps_its_cost(use));
@@ -306,8 +311,7 @@ static void a_listing_passes_only_the_rows_that_were_deleted_since_the_last_one(
     enum { LIVE = 100, ROUNDS = 30 };
     struct run run = {.use = {.keeps_rows = true}, .store = open_counting()};
     long first = 0, last = 0;
-    step_time = 0;
-    ln_gap_iter_slow_move = 0;
+    slow_down_steps();
     for (int id = 0; id < LIVE * ROUNDS; id++) {
         put(run.store, key_of(id * SPACING + 1).text, LARGE);
         if (id >= LIVE)
