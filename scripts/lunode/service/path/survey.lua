@@ -52,19 +52,19 @@ end
 ---@param length integer  of their rows
 ---@return boolean
 function methods:may_have(writer, length)
-  local cursors = writer.cursors
+  local cursors, expiry = writer.cursors, self.expiries[length]
   if cursors.survey ~= COMPLETE then
     self.credit = self.credit + 1
     if self.credit >= STEP or not cursors.survey then
       self.credit = 0
       cursors.survey = step(self, writer.machine.store, cursors)
     end
-  end
-  local expiry = self.expiries[length]
-  if expiry and expiry < writer.time and requests.is_swept(cursors.records, expiry) then
+    return cursors.survey ~= COMPLETE or self.expiries[length] ~= nil
+  elseif expiry and expiry < writer.time and requests.is_swept(cursors.records, expiry) then
     self.expiries[length] = nil
+    return false
   end
-  return cursors.survey ~= COMPLETE or self.expiries[length] ~= nil
+  return expiry ~= nil
 end
 
 return M

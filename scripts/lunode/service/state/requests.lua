@@ -107,18 +107,18 @@ function M.find(writer, call, key)
   local rows, request, name = writer.pending --[[@as lunode.service.pending]], call.request, call.name
   local prefix, id = key and prefix_of(keyed.slot(key)) or UNSHARDED, request.id --[[@as string]]
   local fingerprint = hash.of(0, name, call.packed) | 1 -- never dedup.ANY
-  local scoped = request.key and id .. owner_of(request.user) or id
+  local owner = request.key and owner_of(request.user) or ""
   if request.user == M.UNKNOWN_OWNER and not request.key then
     local row = rows:scan(prefix .. id, keyed.behind(prefix .. id))()
-    scoped = row and row:sub(#prefix + 1) or id
+    owner = row and row:sub(#prefix + #id + 1) or ""
   end
-  local own = prefix .. scoped
+  local own = prefix .. id .. owner
   local result = records:find(rows, own, fingerprint)
   if result == nil and key then -- from before the service was sharded
-    result = records:find(rows, UNSHARDED .. scoped, fingerprint)
+    result = records:find(rows, UNSHARDED .. id .. owner, fingerprint)
   end
   if result == nil and key then
-    result = records:find(rows, INHERITED .. scoped, fingerprint)
+    result = records:find(rows, INHERITED .. id .. owner, fingerprint)
   end
   if result == nil and request.key and writer.survey:may_have(writer, OWNERLESS_LENGTH) then -- of format 1
     result = records:find(rows, prefix .. id, fingerprint)
@@ -148,7 +148,9 @@ function M.remember(writer, record, call)
   if is_keyed and err and err ~= writer.executor.rejection then
     row = row .. OWNER:pack(writer.machine.code_id)
   end
-  writer.survey:note(row, expiry)
+  if #row == OWNERLESS_LENGTH or #row == CRASH_LENGTH then
+    writer.survey:note(row, expiry)
+  end
   records:remember(rows.put, rows, row, expiry, record.fingerprint,
     err and M.FAILED .. msgpack.encode { err.code, err.message, err.data } or call.bytes or msgpack.encode(call.value))
   call.mark = not is_keyed and now or nil

@@ -93,8 +93,9 @@ local function fault_of(selector, asked, args)
   selector = args.is_prefix and asked.name == M.WATCH and open_ended(selector) or selector
   for i = 1, asked.keys and #asked.keys or 0 do
     local at = asked.keys[i]
-    local key = type(args[at]) == "number" and tostring(args[at]) or args[at]
-    if type(key) ~= "string" or not check.may_use(selector, key, true, asked.category == "write") then
+    local kind = type(args[at])
+    local key = kind == "string" and args[at] or kind == "number" and tostring(args[at])
+    if not key or not check.may_use(selector, key, true, asked.category == "write") then
       return "key", at
     end
   end
