@@ -44,7 +44,17 @@ struct ln_bytes ln_handler_encode(lua_State *L, char room[LN_SHORT_TEXT], int va
  * `converts`, a migration in progress applies. */
 size_t ln_handler_read(lua_State *L, int op, struct ln_bytes row, bool converts);
 
-void ln_handler_write(lua_State *L, int op, struct ln_bytes row, struct ln_bytes value);
+/* Where writes go: to rows:put, or without Lua strings to a set if that is all the method does. */
+struct ln_target {
+    struct ln_row_set *set;
+    int index; /* of the set; or of the method, which follows the rows */
+};
+
+/* The target is valid while the values that this pushes are on the stack. */
+struct ln_target ln_handler_push_target(lua_State *L, int op);
+
+void ln_handler_write(lua_State *L, struct ln_target target, struct ln_bytes row,
+                      struct ln_bytes value);
 
 /* A Lua function (hooks): returns the functions of tables.c. */
 int ln_handler_bind_tables(lua_State *L);

@@ -261,9 +261,8 @@ static struct text keep_instead(lua_State *L, struct ln_row_set *set, int index,
     return keep(L, set, index, value, SHORT_VALUE);
 }
 
-void ln_row_set_put(lua_State *L, struct ln_row_set *set, struct ln_bytes key,
-                    struct ln_bytes value) {
-    int index = lua_gettop(L);
+static void put(lua_State *L, struct ln_row_set *set, int index, struct ln_bytes key,
+                struct ln_bytes value) {
     if (key.len > UINT32_MAX || value.len > UINT32_MAX)
         luaL_error(L, "a row must be smaller than 4 GiB");
     if (value.len > SHORT_VALUE)
@@ -299,6 +298,13 @@ void ln_row_set_put(lua_State *L, struct ln_row_set *set, struct ln_bytes key,
     row->value = kept;
 }
 
+void ln_row_set_put(lua_State *L, struct ln_row_set *set, int index, struct ln_bytes key,
+                    struct ln_bytes value) {
+    int top = lua_gettop(L);
+    put(L, set, index, key, value);
+    lua_settop(L, top);
+}
+
 /* ---- Lua functions. The first argument is a set, or pending rows for their open set. */
 
 /* Leaves the set on top of the stack, after so many arguments. */
@@ -314,7 +320,7 @@ static struct ln_row_set *check_set(lua_State *L, int arguments) {
 int ln_pending_put(lua_State *L) {
     luaL_checktype(L, 2, LUA_TSTRING);
     struct ln_row_set *set = check_set(L, 3);
-    ln_row_set_put(L, set, ln_to_bytes(L, 2), ln_to_bytes(L, 3));
+    put(L, set, lua_gettop(L), ln_to_bytes(L, 2), ln_to_bytes(L, 3));
     return 0;
 }
 

@@ -44,15 +44,14 @@ struct ln_row_set *ln_row_set_test(lua_State *L, int index);
  * returns NULL, and pushes nothing. */
 struct ln_row_set *ln_row_set_push_open(lua_State *L, int pending);
 
-/* The functions below that take a Lua state REQUIRE that the set is on top of the stack. */
-
 /* False: neither the set nor an earlier one has the row. A long value is also pushed. A short one
- * is valid until a rollback, or until its set is collected. */
+ * is valid until a rollback, or until its set is collected. REQUIRES: the set is on top of the
+ * stack. */
 bool ln_row_set_find(lua_State *L, const struct ln_row_set *set, struct ln_bytes key,
                      struct ln_bytes *value);
 
-/* Raises if memory is short. May leave values on the stack. */
-void ln_row_set_put(lua_State *L, struct ln_row_set *set, struct ln_bytes key,
+/* `index` is that of the set on the stack. Raises if memory is short. */
+void ln_row_set_put(lua_State *L, struct ln_row_set *set, int index, struct ln_bytes key,
                     struct ln_bytes value);
 
 /* The method `put` of pending rows, as a Lua function. */

@@ -208,7 +208,7 @@ static struct change add_changed_entries(lua_State *L, luaL_Buffer *entries, int
 }
 
 /* All entries are checked before the first is written, so a refusal changes nothing. */
-static void write_entries(lua_State *L, int count) {
+static void write_entries(lua_State *L, struct ln_target target, int count) {
     char room[LN_SHORT_TEXT];
     struct change changes[MAX_INDEXES];
     struct ln_bytes id = ln_handler_encode(L, room, ID);
@@ -228,7 +228,7 @@ static void write_entries(lua_State *L, int count) {
             lua_settop(L, top);
         }
         if (change.after < change.end)
-            ln_handler_write(L, OP, entry_at(&entries, change.after, change.end), id);
+            ln_handler_write(L, target, entry_at(&entries, change.after, change.end), id);
     }
 }
 
@@ -255,13 +255,14 @@ static int tables_write(lua_State *L) {
     struct ln_bytes record = is_kept ? encode_record(L, record_room) : (struct ln_bytes){0};
     struct ln_bytes row = row_of(L, row_room, PREFIX, ID);
     ln_handler_spend(L, (1 + count) * LN_GET_STEPS);
+    struct ln_target target = ln_handler_push_target(L, OP);
     if (count > 0)
-        write_entries(L, (int)count);
+        write_entries(L, target, (int)count);
     if (is_kept && ln_handler_is_changing_schema(L)) {
         ln_push_bytes(L, row);
         CALL_HOOK(L, note_write, 0, OP, lua_gettop(L));
     }
-    ln_handler_write(L, OP, row, record);
+    ln_handler_write(L, target, row, record);
     if (is_kept)
         set_id(L, NEW, ID);
     lua_pushvalue(L, NEW);

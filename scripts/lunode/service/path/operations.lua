@@ -14,6 +14,7 @@ local users = require "lunode.service.state.users"
 
 local M = {}
 
+local BATCH, LEASE, DELIVER = sessions.BATCH, sessions.LEASE, keyed.DELIVER
 local SPOILED = errors.definite("EINVAL", "the operation has to run again, and MessagePack cannot encode its arguments")
 
 ---Why a member without code refuses calls.
@@ -62,7 +63,7 @@ end
 ---@param writer lunode.service.writer
 ---@return "parked"?  the call waits, and is no part of the batch
 function M.write(call, writer)
-  local record
+  local name, record = call.name, nil
   if call.is_repeated then -- the handler may have changed its arguments
     call.value, call.bytes, call.err, call.mark = nil, nil, nil, nil
     call.args = call.packed and machines.arguments(call.packed) or call.args
@@ -74,11 +75,11 @@ function M.write(call, writer)
   if refusal then
     call.refusal = refusal
     return
-  elseif call.name == sessions.BATCH then
+  elseif name == BATCH then
     return sessions.run(call, writer)
-  elseif call.name == sessions.LEASE then
+  elseif name == LEASE then
     return sessions.change(call, writer)
-  elseif call.name == keyed.DELIVER then
+  elseif name == DELIVER then
     call.bytes = sends.receive(writer, key, call.args)
     return
   elseif call.request.id then
@@ -89,10 +90,10 @@ function M.write(call, writer)
     writer.executor.op.is_early = false
   end
   local definition = machine.code.definition
-  local handler = definition.write[call.name] or builtin(writer, call.name)
-    or call.request.caller == access.CONSOLE and definition.deferrable[call.name]
+  local handler = definition.write[name] or builtin(writer, name)
+    or call.request.caller == access.CONSOLE and definition.deferrable[name]
   if not handler then
-    call.refusal = removed(call.name)
+    call.refusal = removed(name)
     return
   end
   local value, bytes, err = writer:execute(handler, call.args, key)
