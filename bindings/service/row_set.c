@@ -258,7 +258,12 @@ static struct text keep_instead(lua_State *L, struct ln_row_set *set, int index,
     if (!old.anchor && old.data && value.data && value.len <= old.len)
         return (struct text){memcpy((char *)old.data, value.data, value.len), (uint32_t)value.len,
                              0};
-    return keep(L, set, index, value, SHORT_VALUE);
+    struct text kept = keep(L, set, index, value, SHORT_VALUE);
+    if (old.anchor) {
+        lua_pushboolean(L, 0);
+        set_anchor(L, index, old.anchor, lua_gettop(L));
+    }
+    return kept;
 }
 
 static void put(lua_State *L, struct ln_row_set *set, int index, struct ln_bytes key,

@@ -8,6 +8,7 @@ local BEFORE = [[
   local ways = {}
   function ways.values(ctx, i, text) ctx.store:put("k" .. i, text .. i) end
   function ways.overwrites(ctx, i, text) ctx.store:put("k", text .. i % 10) end
+  function ways.temporary(ctx, _, text) ctx.store:put("k", text) ctx.store:delete "k" end
   function ways.keys(ctx, i, text) ctx.store:put(text .. i, true) end
   function ways.deletions(ctx, i, text) ctx.store:delete(text .. i) end
   function ways.expiring(ctx, i, text) ctx.store:put("k" .. i, text .. i, 3600) end
@@ -88,6 +89,7 @@ describe("the memory limit of an operation", function()
     for _, size in ipairs { 100, 10000 } do
       assert.is_true((cluster:call(name, "fill", "overwrites", 2 * LIMIT // size, size)))
     end
+    assert.is_true((cluster:call(name, "fill", "temporary", 200, 10000)))
   end)
 
   sim_it("counts no further copy of a long row that is read back", { seeds = 1 }, function(world)
