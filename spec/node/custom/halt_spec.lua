@@ -426,6 +426,7 @@ describe("a deploy to killed members with another `apply`", function()
   local function files_with(weight, statement)
     local files = apps.files(run.kind, run:new_app { weight = weight })
     files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("self:serve", statement .. "%0", 1)
+      :gsub("start =", 'settings = { extra = { type = "port", default = 7100 } }, %0', 1)
     return files
   end
 
@@ -456,5 +457,123 @@ describe("a deploy to killed members with another `apply`", function()
       world:run(1)
       assert.equal(weight == 1 or nil, node.self.state.heard)
     end
+  end)
+
+  describe("hides the new `start` from the old release:", function()
+    local before
+
+    local function guard(schema)
+      return ('assert((self.store:get "schema" or 1) <= %d, "too new") self.store:put("schema", %d) '):format(schema,
+        schema)
+    end
+
+    local function kill_with(old, kind)
+      start(kind)
+      assert.equal(0, (on_all(files_with(1, ""), "deploy", apps.SCRIPT)))
+      run:stop()
+      deploy_stopped(files_with(1, old))
+      world:run(5)
+      run:write()
+      before = values()
+      run:cut_power()
+    end
+
+    local function replace(old, new, kind, options)
+      kill_with(old, kind)
+      local files = files_with(2, new)
+      files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("machine.forward =", (options or "") .. "%0")
+      deploy_stopped(files)
+    end
+
+    local function assert_serving(key, expected)
+      local code, output = lunode(nil, "cluster", "wait", "--timeout=10", "--data=/n1")
+      assert.equal(0, code, output)
+      assert.same(before, values())
+      world:run(1)
+      for _, member in ipairs(members) do
+        local runtime = run.runtimes[member.node]
+        assert.equal(expected, runtime.releases.node.store:get(key))
+        assert.is_nil(runtime.driver:note "earlier rows")
+      end
+    end
+
+    it("a guard against downgrades passes", function()
+      local timer = 'require("lunode.loop").timer(0, function() self.store:put("t", 1) end) '
+      replace(guard(1), guard(2) .. timer, "store machine")
+      assert_serving("schema", 2)
+    end)
+
+    it("until the new release is withdrawn, and the old `start` gets the stored rows", function()
+      kill_with 'self.store:put("found", self.store:get "schema" or 1) '
+      local name = run.runtimes[members[1].node].releases.store.name
+      local files = files_with(2, guard(2))
+      assert.equal(0, (run.cluster:command_on(members[1], { "deploy", apps.SCRIPT, "/n1" }, files)))
+      for i = 2, 3 do
+        members[i].env.OBJECTS_TO = tostring(run.last)
+        world:restart(members[i].node)
+      end
+      world:run(3)
+      world:restart(members[1].node)
+      world:run(3)
+      local releases = run.runtimes[members[1].node].releases
+      assert.is_true(releases.boundary.is_back)
+      assert.equal(1, releases.node.store:get "found")
+      assert.equal(0, (on_all(nil, "deploy", "--rollback", "--to=" .. name)))
+      world:run(1)
+      assert.equal(2, releases.node.store:get "found")
+    end)
+
+    it("a migration runs once", function()
+      replace('self.store:put("schema", 1) self.store:put("ttl", self.store:get "ttl" or 5) ', [[
+        if self.store:get "schema" < 2 then
+          self.store:put("ttl", self.store:get "ttl" * 1000)
+          self.store:put("schema", 2)
+          self.store:sync()
+        end ]])
+      assert_serving("ttl", 5000)
+    end)
+
+    it("its scans find the earlier rows, also after its `start`", function()
+      replace([[
+        local function list(options)
+          local text = ""
+          for key, value in self.store:scan("b", "f", options) do text = text .. key .. value end
+          return text
+        end
+        if not self.store:get "a" then
+          for key in ("abcef"):gmatch "." do self.store:put(key, 1) end
+        end
+        assert(list() == "b1c1e1" and list { reverse = true, limit = 2 } == "e1c1")
+        require("lunode.loop").defer(function() self.store:put("seen", list()) end) ]], [[
+        for key in ("abf"):gmatch "." do self.store:delete(key) end
+        for key in ("de"):gmatch "." do self.store:put(key, 2) end
+        if not self.store:get "ran" then self.store:delete "seen" end
+        self.store:put("ran", true) ]])
+      assert_serving("seen", "b1c1e1")
+    end)
+
+    it("also after a restart of members that wait for it", function()
+      kill_with(guard(1) .. 'assert(not os.getenv "BROKEN") ')
+      for _, member in ipairs(members) do
+        member.env.BROKEN = "yes"
+      end
+      deploy_stopped(files_with(2, guard(2)))
+      await_states "no code, no code, no code"
+      run:cut_power()
+      for _, member in ipairs(members) do
+        member.env.BROKEN = nil
+      end
+      run:start_all()
+      assert_serving("schema", 2)
+    end)
+
+    it("the options of the machine and of a port can change", function()
+      local listen = 'self:listen("extra", { on_read = print, max_connections = %d }) '
+      replace(PEERS .. listen:format(5), listen:format(6), nil, "machine.log_keep = 7 machine.on_role = type ")
+      assert_serving("schema", nil)
+      for _, member in ipairs(members) do
+        assert.not_matches("attempt to call", member.node:output "stderr")
+      end
+    end)
   end)
 end)

@@ -33,7 +33,11 @@ end
 ---@return any
 function methods:get(key)
   local row = row_of(self, key, "get")
-  local bytes, err = self[STORAGE].handle:get(row)
+  local storage = self[STORAGE]
+  local bytes, err = storage.earlier and storage.earlier:get(row), nil
+  if bytes == nil then
+    bytes, err = storage.handle:get(row)
+  end
   if bytes then
     return (decode(bytes))
   end
@@ -73,7 +77,11 @@ local function walk(self, from, to, options)
         suggest.non_number(options.limit)), 3)
     end
   end
-  local step = self[STORAGE].handle:scan(from, to, { reverse = options and options.reverse })
+  local storage, is_reverse = self[STORAGE], options and options.reverse
+  local step = storage.handle:scan(from, to, { reverse = is_reverse })
+  if storage.earlier then
+    step = storage.earlier:scan(step, from, to, is_reverse)
+  end
   return function()
     if left > 0 then
       left = left - 1
