@@ -559,6 +559,8 @@ describe("a deploy to killed members with another `apply`", function()
       end
       deploy_stopped(files_with(2, guard(2)))
       await_states "no code, no code, no code"
+      local stored = run.runtimes[members[1].node].driver:note "earlier rows"
+      assert.equal("\x81\xa7rschema\xa1\x01", stored) -- later releases must read this format
       run:cut_power()
       for _, member in ipairs(members) do
         member.env.BROKEN = nil

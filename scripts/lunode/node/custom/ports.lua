@@ -27,7 +27,7 @@ local metatable = { __index = methods, __name = "lunode.node.custom.port" }
 
 local ALWAYS = { on_connect = true, on_close = true, on_writable = true } -- a listener has them, given or not
 
-local function ignore() end
+local ignore = function() end ---@type function
 
 ---The part of a port's options that a reload cannot change, as text.
 ---@param given table
