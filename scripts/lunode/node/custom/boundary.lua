@@ -482,18 +482,8 @@ local function has_stalled_trial(self)
     and name_of(self.member:latest()) ~= staged.name
 end
 
-local function release_earlier_rows(self)
-  local member = self.member
-  local earlier = member.node.storage.earlier
-  local may_return = member.store.has_boundary and is_newer(member.store, self.driver:applied_release())
-  if earlier and not (may_return or earlier:are_shown()) then
-    earlier:close(self.driver)
-  end
-end
-
 ---To be called several times a second.
 function methods:tick()
-  release_earlier_rows(self)
   if has_stalled_trial(self) or self.is_back or self:problem() then
     schedule(self)
   end
@@ -509,12 +499,9 @@ function methods:follow()
   if self.halt:is_active() then
     skip_failed(self)
   end
-  local is_withdrawn = self.is_back and member:running() == member.store.name -- the later release
-  self.is_back = self.is_back and not is_withdrawn
-  local is_on_trial, earlier = member.staged and member.staged.undo, member.node.storage.earlier
-  if is_withdrawn and earlier and earlier:are_shown() then
-    err = member:switch(member.store.current)
-  elseif self.is_back and not (is_on_trial or is_newer(member.store, needed(self))) then
+  self.is_back = self.is_back and member:running() ~= member.store.name
+  local is_on_trial = member.staged and member.staged.undo
+  if self.is_back and not (is_on_trial or is_newer(member.store, needed(self))) then
     err = return_to_committed(self)
   elseif has_stalled_trial(self) then
     err = member:undo_trial()
@@ -593,10 +580,6 @@ function M.open(member)
   health:watch("apply", function() return not describe_wait(self) and self.halt:problem() end)
   replicated.code:set_skipped(self.halt.skipped)
   replicated.boundary = self
-  release_earlier_rows(self)
-  if member.node.storage.earlier then
-    member.node.storage.earlier:keep(self.driver)
-  end
   return self
 end
 

@@ -27,8 +27,6 @@ local metatable = { __index = methods, __name = "lunode.node.custom.port" }
 
 local ALWAYS = { on_connect = true, on_close = true, on_writable = true } -- a listener has them, given or not
 
-local ignore = function() end ---@type function
-
 ---The part of a port's options that a reload cannot change, as text.
 ---@param given table
 ---@return string
@@ -50,24 +48,8 @@ function M.forward(holder)
   local options = {}
   for name, value in pairs(holder.callbacks) do -- into another table: the order does not show
     options[name] = type(value) == "function" and function(...)
-      return (holder.callbacks[name] or ignore)(...) -- an earlier release may lack it
+      return holder.callbacks[name](...)
     end or value
-  end
-  return options
-end
-
-local function close_connection(conn)
-  conn:close()
-end
-
----Callbacks that serve no client, for an earlier release whose own do not fit the options of a port.
----@param port lunode.node.custom.port
----@return table
-function M.refusing(port)
-  local options = {}
-  for name, value in pairs(port.callbacks) do -- into another table: the order does not show
-    local is_input = port.conns and (name == "on_read" or name == "on_message")
-    options[name] = is_input and close_connection or name:find "^on_" and ignore or value
   end
   return options
 end

@@ -36,7 +36,6 @@ local REMEDY = "self.store has no second copy: to continue with an empty one, mo
 ---@field handle lunode.store_handle
 ---@field replica lunode.replica
 ---@field health lunode.raft.health
----@field earlier lunode.node.custom.earlier_rows?  while the member may need an earlier release
 ---@field package options lunode.node.custom.options
 ---@field package name string  the node's
 ---@field package path string
@@ -89,8 +88,6 @@ end
 function methods:write(row, bytes)
   if not self.is_open and self.replica.refusal and row ~= format.MEMBERS then -- never in the middle of a batch
     error(self.replica.refusal, 3)
-  elseif self.earlier and row ~= format.MEMBERS and self.earlier:write(row, bytes) then
-    return
   elseif bytes then
     self.handle:put(row, bytes)
   else

@@ -33,11 +33,7 @@ end
 ---@return any
 function methods:get(key)
   local row = row_of(self, key, "get")
-  local storage = self[STORAGE]
-  local bytes, err = storage.earlier and storage.earlier:get(row), nil
-  if bytes == nil then
-    bytes, err = storage.handle:get(row)
-  end
+  local bytes, err = self[STORAGE].handle:get(row)
   if bytes then
     return (decode(bytes))
   end
@@ -77,11 +73,7 @@ local function walk(self, from, to, options)
         suggest.non_number(options.limit)), 3)
     end
   end
-  local storage, is_reverse = self[STORAGE], options and options.reverse
-  local step = storage.handle:scan(from, to, { reverse = is_reverse })
-  if storage.earlier then
-    step = storage.earlier:scan(step, from, to, is_reverse)
-  end
+  local step = self[STORAGE].handle:scan(from, to, { reverse = options and options.reverse })
   return function()
     if left > 0 then
       left = left - 1
