@@ -15,6 +15,7 @@ local SAMPLE, STRIDE = 6, 5 -- cases in CI; the stride gives them disks, links a
 local GRACE, WINDOW, MIN_RUN, MARGIN = 25, 6, 12, 0.1 -- seconds
 local TRAFFIC = clusters.RATE * clusters.SIZE -- bytes a second that two clients write
 local KINDS, SERVICES = { "service", "machine", "kv", "shards" }, { "service", "shards" }
+local RUNS_OLD_LUA = { machine = true, kv = true } -- a service of 0.9.0 calls internal bindings that have changed
 
 local function between(low, high) return low + (high - low) * math.random() end
 local function pick(list) return list[math.random(#list)] end
@@ -92,7 +93,8 @@ local function draw(number)
   local case = { seed = number, fault = fault, kind = pick(fault.kinds or KINDS), size = pick { 3, 3, 5 } }
   case.role = fault.is_control and "leader" or fault.role or pick { "leader", "leader", "follower" }
   case.severity = fault.range and between(table.unpack(fault.range)) or 0
-  if math.random(3) == 1 then -- the first member is the slow one. A majority without it must be upgraded
+  if math.random(3) == 1 and RUNS_OLD_LUA[case.kind] then
+    -- The first member is the slow one. A majority without it must be upgraded.
     if case.size == 5 or fault.is_control then
       case.old = 2
     elseif not fault.needs_report then
