@@ -1,5 +1,6 @@
 -- What `lunode run` gives a plain script, in the simulator and in a real process.
 
+local real = require "spec.support.real"
 local tmp = require "lunode.test.tmp"
 
 local SCRIPT = [[
@@ -35,5 +36,5 @@ describe("a plain script with a console and a log", function()
     runs(world)
     assert.equal("", world:get("n1"):output "stderr")
   end)
-  real_it("runs in a real process", runs)
+  real.it("runs in a real process", runs)
 end)
