@@ -18,7 +18,7 @@ enum {
     DRAFT_BYTES = (MIN_ROWS + 1) * LN_RANGE_MAX_ROW,
     SPARE_BYTES = 96,
     SEEK_CREDIT = 32, /* a seek in the engine costs as much as so many writes to a page */
-    MAX_CREDIT = 1 << 16,
+    MAX_GARBAGE = 1 << 16,
     ADMISSION = 8, /* a full cache takes one page in so many */
 };
 
@@ -218,8 +218,7 @@ struct ln_range_page *ln_range_cache_find(const struct ln_range_cache *cache, co
 
 void ln_range_cache_hit(struct ln_range_page *page) {
     page->is_recent = true;
-    if (page->credit < page->count + SEEK_CREDIT)
-        page->credit = page->count + SEEK_CREDIT;
+    page->credit = page->count + page->garbage + SEEK_CREDIT;
 }
 
 int ln_range_cache_get(const struct ln_range_cache *cache, const char *key, size_t klen,
@@ -284,6 +283,7 @@ static struct ln_range_page *rebuild(const struct ln_range *range,
     for (size_t i = 0; page && i < count; i++) {
         const struct ln_range_page *old = slices[i].page;
         page->credit = old->credit > page->credit ? old->credit : page->credit;
+        page->garbage = old->garbage > page->garbage ? old->garbage : page->garbage;
         page->is_recent |= old->is_recent;
     }
     return page;
@@ -377,9 +377,9 @@ static void enlarge(struct ln_range_cache *c, struct ln_range_page *page, size_t
 }
 
 /* A row is deleted, and reading the page again would pass both it and its tombstone. */
-static void earn_credit(struct ln_range_page *page) {
-    if (page->credit < MAX_CREDIT)
-        page->credit += 2;
+static void count_deletion(struct ln_range_page *page) {
+    if (page->garbage < MAX_GARBAGE)
+        page->garbage += 2;
 }
 
 static void after_deletion(struct ln_range_cache *c, struct ln_range_page *page) {
@@ -398,7 +398,7 @@ void ln_range_cache_write(struct ln_range_cache *cache, const struct ln_overlay_
         return;
     }
     if (row->deleted)
-        earn_credit(page);
+        count_deletion(page);
     else
         page->credit--;
     cache->version++;
@@ -439,7 +439,7 @@ static const struct ln_range_page *trim(struct ln_range_cache *c, const struct l
     unsigned end = above ? ln_range_page_rank(page, r->to, r->to_len) : page->count;
     while (end > first) {
         ln_range_page_remove(page, --end);
-        earn_credit(page);
+        count_deletion(page);
     }
     c->version++;
     return page;

@@ -19,7 +19,8 @@ struct ln_range_page {
     unsigned live;         /* bytes of the rows and their slots */
     unsigned size;         /* of `bytes` */
     unsigned slots, heap;  /* private: where the slots and the rows begin */
-    unsigned credit;       /* the cache's, and so are the flags */
+    unsigned credit;       /* the cache's, and so is the rest: writes until the page is dropped */
+    unsigned garbage;      /* deleted rows and tombstones that reading it again would pass */
     bool is_recent;
     char bytes[];
 };
