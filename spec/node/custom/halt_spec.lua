@@ -343,9 +343,15 @@ describe("stopped members with unsaved entries of a release that no longer start
     end
   end)
 
-  it("do not wait if the new release has a higher `version`", function()
+  -- The old `start` would find the data that the new one has migrated.
+  it("do not start it if the new release has a higher `version`", function()
     deploy_stopped { weight = 1, version = 2 }
     assert.same(before, values())
+    world:run(1)
+    for _, member in ipairs(members) do
+      assert.is_nil(run.runtimes[member.node].code().deploy)
+      assert.not_matches("an objection", member.node:output "stderr")
+    end
   end)
 
   it("do not wait after a deploy with --no-hold, which warns", function()

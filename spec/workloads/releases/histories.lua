@@ -343,7 +343,11 @@ local function deploy_to_stopped(run)
     run:stop { run.cluster.members[1], run.cluster.members[2] }
   end
   run:cut_power()
-  assert(run:deploy_stopped(run:new_app { weight = 3 }) == 0, "a deploy to a stopped member fails")
+  local app = run:new_app { weight = 3 }
+  if run.random:chance(0.3) then -- a higher version keeps the results of the earlier entries by itself
+    app.version, app.weight = app.version + 1, run.model:newest().weight
+  end
+  assert(run:deploy_stopped(app) == 0, "a deploy to a stopped member fails")
   run:start_all()
   for _ = 1, 8 do
     run:start_calls()

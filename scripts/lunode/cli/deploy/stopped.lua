@@ -114,9 +114,9 @@ end
 local function explain_boundary(machine, name)
   local logged = machine.config.release
   if logged and logged.name ~= name and logged.name ~= releases.FILES then
-    print(("%s first applies its unsaved entries with %s, if it has any and that has another `apply`; the old `start` "
-      .. "then runs after the new one, and if it fails, the member waits for a snapshot of another member (see also "
-      .. "--no-hold)"):format(machine.label, messages.label(logged.name)))
+    print(("%s first applies its unsaved entries with %s, unless the new release has the same `apply` or a higher "
+      .. "`version`; the old `start` then runs after the new one, and if it fails, the member waits for a snapshot of "
+      .. "another member (see also --no-hold)"):format(machine.label, messages.label(logged.name)))
   end
 end
 

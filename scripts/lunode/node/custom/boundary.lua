@@ -396,10 +396,10 @@ local function waive(self, wanted, is_same)
   return self.is_back and return_to_committed(self) or nil
 end
 
--- The log names no code for the plain files, and an `apply` with a higher version must follow `entry.version`.
-local function may_replace(self, wanted)
+-- Such an `apply` must follow `entry.version`, so it gives the earlier commands their earlier results.
+local function has_higher_version(self, wanted)
   local _, version = self.replicated.history:find(name_of(wanted))
-  return name_of(wanted) == releases.FILES or self.replicated:version() > math.max(self.version, version or 0)
+  return self.replicated:version() > math.max(self.version, version or 0)
 end
 
 local function wait_for(self, name, cause, began)
@@ -409,13 +409,15 @@ local function wait_for(self, name, cause, began)
 end
 
 -- The member has committed a later release than the one that the next command needs. A deploy to stopped members
--- usually replaces code that does harm, so that is started only if its results could differ.
+-- often replaces code that does harm, or migrates its data, so that is started only if its results could differ.
 local function finish_earlier(self, wanted)
   local driver, store, name, waiting = self.driver, self.member.store, name_of(wanted), self.waiting
   local fingerprint = self.replicated.history:find(store.name)
   local is_same = fingerprints.has_same_apply(self.replicated.history:find(name), fingerprint)
   if is_same and store.is_forward and not fingerprints.sees_lines(fingerprint) then
     return waive(self, wanted, true)
+  elseif store.is_forward and not self.is_back and has_higher_version(self, wanted) then
+    return waive(self, wanted)
   elseif waiting and waiting.index == driver.applied and loop.now() < waiting.retry_at then
     return await_snapshot(self, wanted)
   end
@@ -429,7 +431,7 @@ local function finish_earlier(self, wanted)
     return err or nil
   elseif is_same then
     return waive(self, wanted, not fingerprints.sees_lines(fingerprint))
-  elseif not may_replace(self, wanted) then
+  elseif name ~= releases.FILES and not has_higher_version(self, wanted) then -- the log names no code for plain files
     return wait_for(self, name, cause, began)
   end
   if driver:config().release then -- a restored cluster has none
