@@ -7,6 +7,9 @@
 /* The number of a signal such as "TERM", or -1. */
 int ln_signal_number(const char *name);
 
+/* supervisor.hide_signal of lunode.meta.lua. */
+int ln_hide_signal(lua_State *L);
+
 /* lunode.probe's timer_origin. */
 int ln_timer_origin(lua_State *L);
 

@@ -3,6 +3,7 @@
 #include "common.h"
 #include "error_stream.h"
 #include "loop_activity.h"
+#include "loop_module.h"
 #include "lua_loop.h"
 
 #include <dirent.h>
@@ -90,15 +91,11 @@ static int supervisor_activity(lua_State *L) {
 }
 
 static const luaL_Reg functions[] = {
-    {"notify", supervisor_notify},
-    {"log", supervisor_log},
-    {"use_json", supervisor_use_json},
-    {"log_errors_with", supervisor_log_errors_with},
-    {"activity", supervisor_activity},
-    {"dropped", supervisor_dropped},
-    {"open_files", supervisor_open_files},
-    {"set_urgent", supervisor_set_urgent},
-    {NULL, NULL},
+    {"notify", supervisor_notify},         {"log", supervisor_log},
+    {"use_json", supervisor_use_json},     {"log_errors_with", supervisor_log_errors_with},
+    {"activity", supervisor_activity},     {"dropped", supervisor_dropped},
+    {"hide_signal", ln_hide_signal},       {"open_files", supervisor_open_files},
+    {"set_urgent", supervisor_set_urgent}, {NULL, NULL},
 };
 
 int luaopen_lunode_supervisor(lua_State *L) {

@@ -74,6 +74,12 @@ describe("under systemd", function()
       assert.equal(143, script:wait())
     end)
 
+    it("finds only its own handles", function()
+      local script = start 'loop.signal("HUP", print) print(#loop.handles())'
+      assert.equal(0, script:wait())
+      assert.equal("1\n", script:stdout())
+    end)
+
     it("survives a reload in its main chunk", function()
       local script = start(RAISE .. 'loop.timer(0, function() end)')
       assert.equal(0, script:wait())

@@ -60,21 +60,23 @@ end
 -- ---------------------------------------------------------------- plain scripts
 
 local function on_script_hangup()
-  local handlers = 0
   for _, handle in ipairs(loop.handles()) do
     if getmetatable(handle).__name == "lunode.signal" and (handle --[[@as lunode.signal]]):name() == "HUP" then
-      handlers = handlers + 1
+      return
     end
   end
-  if handlers == 1 then -- the script has none of its own
-    logger.warn "SIGHUP: a plain script is not read again; restart it, or handle the signal with loop.signal"
-  end
+  logger.warn "SIGHUP: a plain script is not read again; restart it, or handle the signal with loop.signal"
 end
 
 ---Keeps a plain script running when the manager asks for a reload: systemd would take its end for a clean exit.
 ---@return lunode.signal?  nil without a manager, where SIGHUP means that the terminal has gone
 function M.survive_reloads()
-  return M.is_present() and loop.signal("HUP", on_script_hangup) or nil
+  if not M.is_present() then
+    return nil
+  end
+  local handler = loop.signal("HUP", on_script_hangup)
+  supervisor.hide_signal(handler)
+  return handler
 end
 
 return M
