@@ -154,10 +154,12 @@ static void on_io(struct ln_io *io, uint32_t events);
 /* Listens to the socket again unless there is a reason not to. Where it cannot be had, nothing else
  * may ever bring us back here. */
 static void take_up(struct ln_tcp_server *server) {
-    if (server->fd < 0 || !has_room(server) || ln_timer_active(&server->pause) ||
-        ln_io_active(&server->io))
+    if (server->fd < 0 || !has_room(server) || ln_timer_active(&server->pause))
         return;
-    if (ln_io_start(server->loop, &server->io, server->fd, EPOLLIN, on_io) != LN_OK)
+    int rc = ln_io_active(&server->io)
+                 ? ln_io_set(&server->io, EPOLLIN)
+                 : ln_io_start(server->loop, &server->io, server->fd, EPOLLIN, on_io);
+    if (rc != LN_OK)
         (void)ln_timer_start(server->loop, &server->pause, ACCEPT_PAUSE, 0, on_pause_over);
 }
 
@@ -333,10 +335,12 @@ static bool is_shortage(int error) {
 static void on_io(struct ln_io *io, uint32_t events) {
     struct ln_tcp_server *server = LN_OWNER(struct ln_tcp_server, io, io);
     int failures = 0;
-    (void)events;
     for (int i = 0; i < ACCEPTS_PER_TURN && server->fd >= 0; i++) {
         if (!has_room(server)) {
-            ln_io_stop(&server->io);
+            if (events & EPOLLHUP) /* destroyed: epoll would report it again at once */
+                ln_io_stop(&server->io);
+            else /* it keeps the loop alive */
+                (void)ln_io_set(&server->io, 0);
             return;
         }
         if (files_are_short(server)) {

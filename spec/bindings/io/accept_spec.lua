@@ -36,3 +36,20 @@ it("a listener logs once that the process has no descriptors, and accepts again 
   local warning = ("warn\tcannot accept connections on 127.0.0.1:%d: [^\n]*open files[^\n]*ulimit[^\n]*"):format(port)
   assert.matches("^listening[^\n]*\n" .. warning .. "\naccepted\n$", script:stdout())
 end)
+
+it("a listener at max_connections keeps the loop alive, although its paused client has left", function()
+  local script = tmp.write(tmp.dir() .. "/full.lua", [[
+    local loop, has_left = require "lunode.loop", false
+    assert(require("lunode.tcp_server").listen(arg[1], nil, {
+      max_connections = 1, on_read = print, on_connect = function(conn) conn:pause() end,
+    }))
+    require("lunode.tcp_client").connect(arg[1], nil, {
+      on_connect = function(conn) conn:write "job" conn:abort() end,
+      on_close = function() has_left = true end,
+    })
+    repeat loop.step(1) until has_left
+    loop.step()
+    print(loop.step())
+    os.exit(0)]])
+  assert.same({ 0, "true\n", "" }, { lunode.run { "run", script, "unix:" .. tmp.dir() .. "/s" } })
+end)
