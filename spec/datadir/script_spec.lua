@@ -237,6 +237,13 @@ describe("a running script", function()
     assert.matches("not shown .*does not support backups", fails("dump", "other"))
   end)
 
+  it("is not taken for damaged if there is no place for a copy", function()
+    start 'db = store.open "data" repl.listen "data/console.sock"'
+    local code, output = lunode.run { "check", "data", cwd = home, env = { TMPDIR = home .. "/missing" } }
+    assert.equal(0, code)
+    assert.matches("not checked: .*temporary directory", output)
+  end)
+
   it("is damaged if its backup says so", function()
     start [[
       for _, code in ipairs { "ECORRUPT", "EIO" } do
