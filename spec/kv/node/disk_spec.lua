@@ -171,7 +171,7 @@ describe("a full disk", function()
 
   -- A load balancer sends no writes to a node that is not ready. The simulated log notices free space without a retry.
   it("is no longer reported once there is space, even if no client writes", function()
-    local disk = small_disk "100m"
+    local disk = small_disk "200m" -- a flush may fail too, and needs space beside the log's next segment
     local node = lunode.kv { dir = disk .. "/data" }
     local client, value, count = node:client(), ("x"):rep(500000), 0
     local function logs(text)
