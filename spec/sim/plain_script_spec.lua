@@ -35,6 +35,8 @@ describe("a plain script with a console and a log", function()
   sim_it("has nothing on its simulated standard error", { seeds = 1 }, function(world)
     runs(world)
     assert.equal("", world:get("n1"):output "stderr")
+    assert.not_matches("alarms", world:trace()) -- golden files have that
+    assert.matches("log warn: 2 alarms", world:trace { kinds = { "log" } })
   end)
   real.it("runs in a real process", runs)
 end)

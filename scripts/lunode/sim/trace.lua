@@ -12,6 +12,9 @@ local suggest = require "lunode.options.suggest"
 
 local hash_of = hash.of
 
+-- The log of a plain script is for people. Specs compare hashes and transcripts, which must not depend on it.
+local LOG = "log"
+
 local M = {}
 
 local FIELDS = 10 -- of a message's record
@@ -70,8 +73,10 @@ function methods:add(record)
   local count, limit = self.count + 1, self.limit
   self.count = count
   local nodes = record.nodes
-  self.hash = hash_of(self.hash, record.t, record.kind, record.node, record.text, record.id, record.from, record.to,
-    record.conn, record.bytes, record.data, record.fault, record.phase, nodes and table.concat(nodes, " "))
+  if record.kind ~= LOG then
+    self.hash = hash_of(self.hash, record.t, record.kind, record.node, record.text, record.id, record.from, record.to,
+      record.conn, record.bytes, record.data, record.fault, record.phase, nodes and table.concat(nodes, " "))
+  end
   if limit > 0 then
     self.ring[(count - 1) % limit + 1] = record
   end
@@ -273,15 +278,16 @@ end
 ---The transcript: a line a record, in columns: virtual time, node, event.
 ---`last`: only so many; `nodes`: only of these, and of the world; `kinds`: only these.
 ---@param options? {last: integer?, nodes: string[]?, kinds: string[]?}
+---@param has_log? boolean  also without `kinds`
 ---@return string  lines; where records were left out, the first one says so
-function methods:format(options)
+function methods:format(options, has_log)
   options = options or {}
   suggest.check("world:trace", options, { "kinds", "last", "nodes" }, 2)
   local nodes = options.nodes and collections.set_of(fields.list("world:trace: nodes", options.nodes, 2) or {})
   local kinds = options.kinds and collections.set_of(fields.list("world:trace: kinds", options.kinds, 2) or {})
   local wanted = {}
   for _, record in ipairs(self:records()) do
-    if is_wanted(record, nodes, kinds) then
+    if is_wanted(record, nodes, kinds) and (record.kind ~= LOG or kinds or has_log) then
       wanted[#wanted + 1] = record
     end
   end

@@ -377,7 +377,7 @@ local function show(result, name)
   local run = options_of_run
   if run.trace then
     print(("transcript of seed %d:"):format(result.seed))
-    print((result.world:trace():gsub("\n+$", "")))
+    print((result.world.log:format(nil, true):gsub("\n+$", "")))
   end
   if run.trace_html and (result.failed or not run.share) then
     local html = require "lunode.sim.html"

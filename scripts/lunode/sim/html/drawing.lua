@@ -192,7 +192,7 @@ function labelOf(r) {
   switch (r.k) {
     case "send": return r.x ? line(r.x) : r.d ? gist(r.d) : "";
     case "deliver": case "lost": return "";
-    case "print": case "stderr": case "invoke": case "ok": case "failed": return line(r.x || "");
+    case "print": case "stderr": case "log": case "invoke": case "ok": case "failed": return line(r.x || "");
     case "unknown": return line(r.x || "") + " (unknown)";
     case "connect": return "connect → " + line(r.x || "");
     case "accept": return "accept ← " + line(r.x || "");
@@ -205,7 +205,7 @@ function colorOf(r) {
     case "send": case "deliver": return colors.message;
     case "lost": case "error": case "crash": case "kill": case "reset": case "refused": case "stderr":
       return colors.lost;
-    case "print": case "ok": return colors.print;
+    case "print": case "log": case "ok": return colors.print;
     case "pause": case "resume": case "clock": case "unknown": return colors.slow;
     case "boot": case "exit": case "invoke": return colors.ink;
     default: return colors.faint;

@@ -110,8 +110,8 @@ faults.forEach((f, i) => {
 
 // ---- what is shown, and where
 
-const GROUPS = { messages: ["send", "deliver", "lost"], output: ["print", "stderr"], connections: ["connect", "accept",
-  "close", "refused", "reset", "timeout"], operations: ["invoke", ...DONE] };
+const GROUPS = { messages: ["send", "deliver", "lost"], output: ["print", "stderr", "log"],
+  connections: ["connect", "accept", "close", "refused", "reset", "timeout"], operations: ["invoke", ...DONE] };
 const ALL_GROUPS = ["messages", "output", "operations", "connections", "events"];
 function groupOf(kind) {
   for (const g in GROUPS) if (GROUPS[g].includes(kind)) return g;

@@ -24,8 +24,7 @@ function M.remember(node, text, is_error)
 end
 
 local function take_line(node, kind, line)
-  local stream = kind == "log" and "stderr" or kind -- as under `lunode run`
-  node.world:record { t = node.loop:time(), node = node.name, kind = stream, text = line }
+  node.world:record { t = node.loop:time(), node = node.name, kind = kind, text = line }
   if node.world.plans.activity then
     node.world.plans.activity(node, "log", node.loop:time(), line)
   end
