@@ -279,6 +279,15 @@ describe("a timer of wall_clock.at in leader_task", function()
     assert.equal(1, state.runs)
   end)
 
+  it("stays by default, as does a timer that the callback of a listener has set", function()
+    start(nil, 'if not state.is_set then state.is_set = true require("lunode.udp").bind("127.0.0.1", 9, { '
+      .. 'on_message = function() loop.timer(20, function() state.runs = 1 end) end }):send("x", "127.0.0.1", 9) end')
+    local state = cluster:get(leader()).state
+    transfer()
+    world:run(20)
+    assert.equal(1, state.runs)
+  end)
+
   it("ends with the task if `cancel_timers` is true, so a job that each run sets is not repeated", function()
     start(true, "every_second()")
     assert(cluster:reload())

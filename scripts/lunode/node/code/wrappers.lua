@@ -79,7 +79,7 @@ end
 
 local function listen_on_port(set, prefix, fn, host, port, first, second)
   local is_unix = tostring(host):find "^unix:"
-  if set.term_of then -- a version's listeners need no binding: see `find` in ownership.lua
+  if set.term_of and set.term_of.cancel_timers then -- a version needs no binding: see `find` in ownership.lua
     first = bind_callbacks(set, first)
   end
   return listen(set, is_unix and host or ("%s%s:%s"):format(prefix, host, port), close, first, function(is_spare)
