@@ -200,22 +200,42 @@ describe("the fingerprint of a release", function()
     assert.equal(fingerprint_of(files), fingerprint_of(files, 60000))
   end)
 
-  it("has no first half if `apply` reaches something that cannot be compared", function()
+  it("has no first half if `apply` reaches something that cannot be described", function()
     for _, value in ipairs {
-      "require", "load", "_ENV", "io.open", "io.stdout", 'require("lunode.file").read', "coroutine.create(print)",
-      '("x"):gmatch "x"', "{ [{}] = 1 }", 'require("lunode.task").handler(print)', '{ ("x"):rep(60000):byte(1, -1) }',
-      'require("lunode.msgpack").ext(1, "")',
+      "coroutine.create(print)", "coroutine.wrap(print)", "{ [{}] = 1 }", '{ ("x"):rep(60000):byte(1, -1) }',
     } do
       local result = fingerprint_of(machine("local value = " .. value, "function() return value end"))
       assert.matches("^%- %x+$", result, value)
-      assert.is_false(fingerprints.has_same_apply(result, result))
+      assert.is_false(fingerprints.looks_the_same(result, result))
     end
   end)
 
-  it("has no first half if `apply` requires a module of the script, or one that reads files", function()
-    for _, call in ipairs { 'require "rules"', 'require "lunode.file"', 'require("lunode.json" .. x)' } do
-      assert.matches("^%-", fingerprint_of(machine("", ("function(x) return %s end"):format(call))), call)
+  it("only looks the same if `apply` reaches something whose effect cannot be seen", function()
+    for _, value in ipairs {
+      "require", "load", "io.open", "io.stdout", 'require("lunode.file").read', '("x"):gmatch "x"',
+      'require("lunode.task").handler(print)', 'require("lunode.msgpack").ext(1, "")',
+    } do
+      local files = machine("local value = " .. value, "function() return value, 7 end")
+      local result = fingerprint_of(files)
+      assert.is_false(fingerprints.has_same_apply(result, result), value)
+      assert.is_true(fingerprints.looks_the_same(result, fingerprint_of(files)), value)
+      assert.is_false(fingerprints.looks_the_same(result, fingerprint_of(edit(files, "script", "7", "8"))), value)
     end
+    for _, call in ipairs { "_ENV", 'require "lunode.file"', 'require("lunode.json" .. x)' } do
+      local result = fingerprint_of(machine("", ("function(x) return %s end"):format(call)))
+      assert.is_false(fingerprints.has_same_apply(result, result), call)
+    end
+  end)
+
+  it("looks different after a change of a module that `apply` requires, or of its fields", function()
+    local files = machine('require("rates").fee = 3 local other = 5', "function(name) return require(name).fee end")
+    files.rates, files.late = "return {}", "return { fee = 4 }"
+    local function looks_the_same(...)
+      return fingerprints.looks_the_same(fingerprint_of(files), fingerprint_of(edit(files, ...)))
+    end
+    assert.is_false(looks_the_same("script", "3", "6"))
+    assert.is_false(looks_the_same("late", "4", "6"))
+    assert.is_true(looks_the_same("script", "5", "6"))
   end)
 
   it("tells whether `apply` can see the lines in its error messages", function()

@@ -442,6 +442,93 @@ describe("a deploy to killed members with another `apply`", function()
     run:start_all()
   end
 
+  local function replace_killed(old, new)
+    start()
+    assert.equal(0, (on_all(old(), "deploy", apps.SCRIPT)))
+    world:run(2)
+    run:write()
+    local before = values()
+    run:cut_power()
+    deploy_stopped(new())
+    assert.equal(0, (lunode(nil, "cluster", "wait", "--timeout=10", "--data=/n1")))
+    assert.same(before, values())
+  end
+
+  local function edited(weight, from, to)
+    return function()
+      local files = files_with(weight, "")
+      files[apps.SCRIPT] = files[apps.SCRIPT]:gsub(from, to)
+      return files
+    end
+  end
+
+  local function assert_no_old_start()
+    for _, member in ipairs(members) do
+      assert.not_matches("deploy: starting", member.node:output "stderr")
+    end
+  end
+
+  it("can change the options of the machine, which a reload cannot", function()
+    local option = "machine.forward ="
+    replace_killed(edited(1, option, "%0"), edited(2, option, "machine.log_keep = 7 machine.on_role = type %0"))
+    for _, member in ipairs(members) do
+      assert.not_matches("attempt to call", member.node:output "stderr")
+    end
+  end)
+
+  it("does not start the old release if that `apply` looks the same", function()
+    local files
+    replace_killed(function()
+      files = edited(1, "touch = function%(%)", '%0 io.stderr:write "touched" ')()
+      return files
+    end, function()
+      files[apps.SCRIPT] = "-- another release\n" .. files[apps.SCRIPT]
+      return files
+    end)
+    assert_no_old_start()
+  end)
+
+  it("does not start a release that has last run under 0.10.0, which stored no fingerprints", function()
+    start()
+    assert.equal(0, (on_all(files_with(1, ""), "deploy", apps.SCRIPT)))
+    world:run(2)
+    run:write()
+    local before = values()
+    for _, member in ipairs(members) do
+      local driver = run.runtimes[member.node].driver
+      member.node.loop:call(driver.keep_note, driver, "fingerprints", false)
+      member.node.loop:call(driver.sync_notes, driver)
+    end
+    run:cut_power()
+    deploy_stopped(files_with(1, ""))
+    assert.equal(0, (lunode(nil, "cluster", "wait", "--timeout=10", "--data=/n1")))
+    assert.same(before, values())
+    assert_no_old_start()
+  end)
+
+  -- The command cannot see the version, because `start` reads the store first.
+  it("is undone by the earlier files if its `version` is too low for the log", function()
+    local function with_version(version)
+      local files = apps.files(run.kind, run:new_app { weight = 1, version = version })
+      files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("machine.version =", 'if self.store:get "a" then return end %0')
+      return files
+    end
+    start()
+    local high = with_version(2)
+    assert.equal(0, (on_all(high, "deploy", apps.SCRIPT)))
+    world:run(2)
+    run:write()
+    run:cut_power()
+    deploy_stopped(with_version(1))
+    for _ = 1, 40 do
+      run:start_calls()
+      world:run(0.1)
+    end
+    local code, output = on_all(high, "deploy", apps.SCRIPT)
+    assert.equal(0, code, output)
+    await_states "ok, ok, ok"
+  end)
+
   it("can add and remove ports, which a reload cannot", function()
     start()
     assert.equal(0, (on_all(files_with(1, ""), "deploy", apps.SCRIPT)))

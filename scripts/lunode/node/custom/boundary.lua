@@ -399,7 +399,23 @@ end
 -- Such an `apply` must follow `entry.version`, so it gives the earlier commands their earlier results.
 local function has_higher_version(self, wanted)
   local _, version = self.replicated.history:find(name_of(wanted))
-  return self.replicated:version() > math.max(self.version, version or 0)
+  return self.replicated:version() > (version or self.version)
+end
+
+-- A deploy to stopped members often replaces code that does harm, or migrates its data. So that code is not started
+-- again without a sign that its results could differ. There can be none if it has last run under 0.10.0.
+local function is_spared(self, wanted)
+  local history, store = self.replicated.history, self.member.store
+  if not store.is_forward then
+    return false
+  end
+  local earlier, fingerprint = history:find(name_of(wanted)), history:find(store.name)
+  if wanted and not earlier and history.is_incomplete then
+    return true
+  elseif fingerprints.looks_the_same(earlier, fingerprint) and not fingerprints.sees_lines(fingerprint) then
+    return true
+  end
+  return not self.is_back and has_higher_version(self, wanted)
 end
 
 local function wait_for(self, name, cause, began)
@@ -408,16 +424,13 @@ local function wait_for(self, name, cause, began)
   self.fatal = nil
 end
 
--- The member has committed a later release than the one that the next command needs. A deploy to stopped members
--- often replaces code that does harm, or migrates its data, so that is started only if its results could differ.
+-- The member has committed a later release than the one that the next command needs.
 local function finish_earlier(self, wanted)
   local driver, store, name, waiting = self.driver, self.member.store, name_of(wanted), self.waiting
-  local fingerprint = self.replicated.history:find(store.name)
-  local is_same = fingerprints.has_same_apply(self.replicated.history:find(name), fingerprint)
-  if is_same and store.is_forward and not fingerprints.sees_lines(fingerprint) then
-    return waive(self, wanted, true)
-  elseif store.is_forward and not self.is_back and has_higher_version(self, wanted) then
-    return waive(self, wanted)
+  local earlier, fingerprint = self.replicated.history:find(name), self.replicated.history:find(store.name)
+  local is_same = fingerprints.has_same_apply(earlier, fingerprint) and not fingerprints.sees_lines(fingerprint)
+  if is_spared(self, wanted) then
+    return waive(self, wanted, is_same)
   elseif waiting and waiting.index == driver.applied and loop.now() < waiting.retry_at then
     return await_snapshot(self, wanted)
   end
@@ -429,8 +442,8 @@ local function finish_earlier(self, wanted)
   local err = self.is_back and return_to_committed(self) -- from a still earlier release
   if err or not waiting and self.rebuilt ~= driver.applied and ask_for_snapshot(self, wanted) then
     return err or nil
-  elseif is_same then
-    return waive(self, wanted, not fingerprints.sees_lines(fingerprint))
+  elseif fingerprints.looks_the_same(earlier, fingerprint) then
+    return waive(self, wanted, is_same)
   elseif name ~= releases.FILES and not has_higher_version(self, wanted) then -- the log names no code for plain files
     return wait_for(self, name, cause, began)
   end

@@ -1,10 +1,10 @@
 -- Compares the releases of a state machine by two hashes (docs/internals/deploys.md).
 --
---   fingerprint = machine ["+"] " " rest     16 hexadecimal digits each, or "-" for a half that cannot be compared
+--   fingerprint = ["?"] machine ["+"] " " rest   16 hexadecimal digits each, or "-" for a half that cannot be compared
 --
 -- `machine` covers `apply`, `restore` and `attach` with all that they reach, and `version`. `rest` covers all files of
 -- the release, without the body of `apply`. "+" marks a machine that can read the line numbers in its error messages.
--- Another definition of a half needs another FORMAT.
+-- "?" marks one that reaches values whose contents cannot be seen. Another definition of a half needs another FORMAT.
 
 -- luacheck: read globals debug.getupvalue
 
@@ -18,7 +18,7 @@ local text_file = require "lunode.text_file"
 local M = {}
 
 local FORMAT, UNKNOWN = "1", "-"
-local LARGE = 10000 -- fields; a table that `restore` fills beyond this is only data, and too slow to copy
+local LARGE = 10000 -- fields; a larger table is too slow to copy. If `restore` has filled it, it is only data
 
 ---Tells a machine's data from its code. The data are in the variables and fields that `restore` or `attach` change, and
 ---only their initial values count.
@@ -60,6 +60,17 @@ local function hash_of(ok, description)
   return ok and crypto.hex(crypto.sha256(FORMAT .. description)):sub(1, 16) or UNKNOWN
 end
 
+-- `substitutes` has what counts in place of a file, by the file's text.
+local function describe_files(groups, substitutes)
+  local parts = {}
+  for _, files in ipairs(groups) do
+    for _, path in ipairs(sorted.keys(files)) do
+      parts[#parts + 1] = ("s4"):pack(path) .. crypto.sha256(substitutes[files[path]] or files[path])
+    end
+  end
+  return table.concat(parts)
+end
+
 -- ---------------------------------------------------------------- the machine
 
 local function describe_machine(self, contents)
@@ -67,7 +78,10 @@ local function describe_machine(self, contents)
   local is_table_machine = not (machine.restore or machine.attach)
   local state = is_table_machine and machine.state or nil
   return reach.describe(self.roots, self.code, state, function(holder)
-    known[holder] = known[holder] or contents(holder)
+    if not known[holder] then
+      assert(self.initial[holder] or not is_large(holder), "it reaches too many values")
+      known[holder] = contents(holder)
+    end
     return known[holder]
   end)
 end
@@ -96,6 +110,18 @@ local function without_data(self, holder)
     end
   end
   return result
+end
+
+local function machine_half(self)
+  local ok, description, gaps = pcall(describe_machine, self, function(holder) return without_data(self, holder) end)
+  if not ok then
+    return UNKNOWN
+  end
+  local release = assert(self.code.release)
+  if gaps.may_load then
+    description = description .. describe_files({ release.modules, release.files }, { [release.text] = "" })
+  end
+  return (gaps.is_partial and "?" or "") .. hash_of(true, description) .. (gaps.sees_lines and "+" or "")
 end
 
 -- ---------------------------------------------------------------- the rest
@@ -177,14 +203,8 @@ local function describe_rest(code, fn)
     local may_name = other ~= text and (other == release.text or other:find(name, 1, true)) -- most need no compiling
     assert(not (may_name and is_named_inside(compile(other), apply, name, other == release.text and code.start_info)))
   end
-  local parts = {}
-  for _, files in ipairs { { [""] = release.text }, release.modules, release.files } do
-    for _, path in ipairs(sorted.keys(files)) do
-      local contents = files[path] == text and bytecode.canonical(chunk, apply) or files[path]
-      parts[#parts + 1] = ("s4"):pack(path) .. crypto.sha256(contents)
-    end
-  end
-  return table.concat(parts)
+  local groups = { { [""] = release.text }, release.modules, release.files }
+  return describe_files(groups, { [text] = bytecode.canonical(chunk, apply) })
 end
 
 -- ---------------------------------------------------------------- the interface
@@ -205,8 +225,8 @@ end
 
 ---The machine has got the state.
 function methods:note_restored()
-  for holder, initial in next, self.initial do -- into another table
-    if is_large(initial) or not is_large(holder) then
+  for holder in next, self.initial do -- into another table
+    if not is_large(holder) then
       self.restored[holder] = copy(holder)
     end
   end
@@ -218,9 +238,7 @@ end
 function methods:finish(version)
   add_roots(self)
   table.insert(self.roots, version)
-  local ok, machine, sees_lines = pcall(describe_machine, self, function(holder) return without_data(self, holder) end)
-  local rest = hash_of(pcall(describe_rest, self.code, self.machine.apply))
-  return hash_of(ok, machine) .. (sees_lines and "+ " or " ") .. rest
+  return machine_half(self) .. " " .. hash_of(pcall(describe_rest, self.code, self.machine.apply))
 end
 
 local function is_shared(pattern, one, other)
@@ -234,6 +252,14 @@ end
 ---@return boolean
 function M.has_same_apply(one, other)
   return is_shared("^%x+", one, other)
+end
+
+---Whether the two `apply` agree in all that can be seen of them.
+---@param one string?  a fingerprint
+---@param other string?
+---@return boolean
+function M.looks_the_same(one, other)
+  return is_shared("^%??%x+", one, other)
 end
 
 ---Whether the same `apply` may still compute other results on other lines.

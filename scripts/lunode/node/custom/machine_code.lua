@@ -56,6 +56,12 @@ function M.version_error(version, needed)
   end
 end
 
+---@param driver lunode.raft.driver
+---@return boolean  whether any code has started on its directory; a restored one has no such record
+function M.has_run(driver)
+  return driver:note(NOTE) ~= nil
+end
+
 ---REQUIRES: the driver has applied no entry yet, and `switch` is called before it does.
 ---@param driver lunode.raft.driver
 ---@param id string  of the code that starts

@@ -48,7 +48,10 @@ function M.forward(holder)
   local options = {}
   for name, value in pairs(holder.callbacks) do -- into another table: the order does not show
     options[name] = type(value) == "function" and function(...)
-      return holder.callbacks[name](...)
+      local callback = holder.callbacks[name]
+      if callback then -- the machine of an earlier release may lack it
+        return callback(...)
+      end
     end or value
   end
   return options

@@ -1,6 +1,6 @@
 -- Describes what some functions of a script can reach: their bytecode, and the values of the upvalues, globals and
--- fields that they use, recursively. Equal descriptions mean equal behavior. It calls none of the script's code, and
--- raises an error if it cannot tell what a value leads to, as with `require` or an object of a C module.
+-- fields that they use, recursively. It calls none of the script's code. Equal descriptions mean equal behavior,
+-- unless they are partial: it cannot tell what some values lead to, such as `require` or an object of a C module.
 
 -- luacheck: read globals _G debug.getmetatable
 
@@ -32,11 +32,17 @@ local CATCHERS = { " pcall", " xpcall", " coroutine.resume", " debug.traceback" 
 ---Returns the fields of a table, or the upvalues of a function by their numbers.
 ---@alias lunode.node.custom.contents fun(holder: table|function): table
 
----@class lunode.node.custom.walk
+---What a description lacks.
+---@class lunode.node.custom.gaps
+---@field sees_lines boolean  the functions can read error messages, which have line numbers
+---@field is_partial boolean
+---@field may_load boolean  they reach a function that may get code or data from the release's other files
+
+---@class lunode.node.custom.walk: lunode.node.custom.gaps
 ---@field contents lunode.node.custom.contents
 ---@field names table<function, string>  of the libraries' functions
 ---@field require function?  the script's own
----@field sees_lines boolean
+---@field modules table<string, any>  that the script has loaded with that
 ---@field state table?
 ---@field parts string[]
 ---@field numbers table<any, integer>  of the tables and functions, so that it shows which of them are the same
@@ -158,9 +164,21 @@ local function visit_path(walk, value, path, at)
   end
 end
 
+local function visit_unknown_function(walk, fn)
+  walk.is_partial, walk.may_load = true, true
+  if rawequal(fn, walk.require) then -- the script may have changed a module after loading it
+    visit(walk, walk.modules)
+  elseif debug.getinfo(fn, "S").what == "C" then -- that of `coroutine.wrap` runs the script's code
+    visit(walk, walk.contents(fn))
+  end
+end
+
 local function visit_function(walk, fn)
+  local names = walk.names[fn]
   if not is_script(fn) then
-    local names = assert(walk.names[fn], "it reaches a function whose effect is unknown")
+    if not names then
+      return visit_unknown_function(walk, fn)
+    end
     for _, catcher in ipairs(CATCHERS) do
       walk.sees_lines = walk.sees_lines or names:find(catcher, 1, true) ~= nil
     end
@@ -202,8 +220,10 @@ function visit(walk, value)
     return add(walk, literal(value))
   elseif opaque_name(walk, value) then
     return add(walk, opaque_name(walk, value))
+  elseif kind == "userdata" or metafield(value, "__name") == "lunode.node.store" then
+    walk.is_partial = true
+    return add(walk, tostring(metafield(value, "__name")))
   end
-  assert(kind ~= "userdata", "it reaches an object whose contents are unknown")
   add_identity(walk, value)
   if walk.is_visited[value] then
     return
@@ -252,12 +272,12 @@ end
 ---@param state table?  is data, so its contents do not count
 ---@param contents lunode.node.custom.contents
 ---@return string description
----@return boolean sees_lines  the functions can read error messages, whose line numbers the description lacks
+---@return lunode.node.custom.gaps
 function M.describe(roots, script, state, contents)
   ---@type lunode.node.custom.walk
   local walk = {
-    contents = contents, names = name_functions(script.loader), require = script.own_require,
-    state = state, parts = {}, numbers = {}, is_visited = {}, sees_lines = false,
+    contents = contents, names = name_functions(script.loader), require = script.own_require, modules = script.modules,
+    state = state, parts = {}, numbers = {}, is_visited = {}, sees_lines = false, is_partial = false, may_load = false,
   }
   for _, root in ipairs(roots) do
     visit(walk, root)
@@ -269,7 +289,7 @@ function M.describe(roots, script, state, contents)
       visit(walk, operators[name])
     end
   end
-  return table.concat(walk.parts), walk.sees_lines
+  return table.concat(walk.parts), walk
 end
 
 ---The upvalues of a function that it uses, each with the constant keys that follow.

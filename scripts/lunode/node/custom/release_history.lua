@@ -1,6 +1,7 @@
 -- The fingerprints and versions of the releases that have run on a member. They are stored, because a release that no
 -- longer starts cannot be compared in any other way.
 
+local machine_code = require "lunode.node.custom.machine_code"
 local msgpack = require "lunode.msgpack"
 
 local M = {}
@@ -9,6 +10,7 @@ local NOTE = "fingerprints" -- {{name, fingerprint, version}, …}, the most rec
 local MAX_RELEASES = 32
 
 ---@class lunode.node.custom.release_history
+---@field is_incomplete boolean  code has run before this process without leaving a record, as under lunode 0.10.0
 ---@field private driver lunode.raft.driver
 ---@field private list [string, string, integer][]
 local methods = {}
@@ -18,7 +20,10 @@ local metatable = { __index = methods, __name = "lunode.node.custom.release_hist
 ---@return lunode.node.custom.release_history
 function M.new(driver)
   local note = driver:note(NOTE)
-  return setmetatable({ driver = driver, list = note and msgpack.decode(note) or {} }, metatable)
+  return setmetatable({
+    driver = driver, list = note and msgpack.decode(note) or {},
+    is_incomplete = not note and machine_code.has_run(driver),
+  }, metatable)
 end
 
 ---@param name string  of a release that has started
