@@ -488,6 +488,17 @@ describe("a deploy to killed members with another `apply`", function()
     assert_no_old_start()
   end)
 
+  it("tries the old release first if the same `apply` can read line numbers, but does not wait for it", function()
+    local files = edited(1, "touch = function%(%)", "%0 pcall(error) ")
+    replace_killed(files, function()
+      for _, member in ipairs(members) do
+        member.env.OBJECTS_TO = tostring(run.last)
+      end
+      return files()
+    end)
+    assert.matches("deploy: starting", members[1].node:output "stderr" .. members[2].node:output "stderr")
+  end)
+
   it("does not start a release that has last run under 0.10.0, which stored no fingerprints", function()
     start()
     assert.equal(0, (on_all(files_with(1, ""), "deploy", apps.SCRIPT)))
