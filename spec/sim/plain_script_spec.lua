@@ -36,6 +36,8 @@ describe("a plain script with a console and a log", function()
     runs(world)
     assert.equal("", world:get("n1"):output "stderr")
     assert.not_matches("alarms", world:trace()) -- golden files have that
+    local _, lines = world:trace():gsub("\n", "")
+    assert.matches(("^… %d earlier"):format(lines - 1), world:trace { last = 1 })
     assert.matches("log warn: 2 alarms", world:trace { kinds = { "log" } })
   end)
   real.it("runs in a real process", runs)

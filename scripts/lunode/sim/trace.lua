@@ -39,6 +39,7 @@ local FIELDS = 10 -- of a message's record
 ---@class lunode.sim.trace
 ---@field limit integer   how many records are kept
 ---@field count integer   how many there were
+---@field logged integer  how many of them had the kind LOG
 ---@field hash integer
 ---@field shows_unread boolean?  `records` sets `is_unread`
 ---@field private unread table<string, integer>  bytes, by connection and receiver
@@ -51,6 +52,7 @@ local metatable = { __index = methods, __name = "lunode.sim.trace" }
 function M.new(limit)
   return setmetatable({
     limit = limit, count = 0, hash = 0, ring = {}, messages = {}, next_message = 0, subscribers = nil, unread = {},
+    logged = 0,
   }, metatable)
 end
 
@@ -73,7 +75,9 @@ function methods:add(record)
   local count, limit = self.count + 1, self.limit
   self.count = count
   local nodes = record.nodes
-  if record.kind ~= LOG then
+  if record.kind == LOG then
+    self.logged = self.logged + 1
+  else
     self.hash = hash_of(self.hash, record.t, record.kind, record.node, record.text, record.id, record.from, record.to,
       record.conn, record.bytes, record.data, record.fault, record.phase, nodes and table.concat(nodes, " "))
   end
@@ -285,16 +289,17 @@ function methods:format(options, has_log)
   suggest.check("world:trace", options, { "kinds", "last", "nodes" }, 2)
   local nodes = options.nodes and collections.set_of(fields.list("world:trace: nodes", options.nodes, 2) or {})
   local kinds = options.kinds and collections.set_of(fields.list("world:trace: kinds", options.kinds, 2) or {})
-  local wanted = {}
+  local wanted, shows_log = {}, has_log or kinds and kinds[LOG]
   for _, record in ipairs(self:records()) do
-    if is_wanted(record, nodes, kinds) and (record.kind ~= LOG or kinds or has_log) then
+    if is_wanted(record, nodes, kinds) and (shows_log or record.kind ~= LOG) then
       wanted[#wanted + 1] = record
     end
   end
   local first = options.last and math.max(1, #wanted - options.last + 1) or 1
   local lines = M.lines(wanted, first, #wanted)
   if first > 1 or self.count > self.limit then
-    table.insert(lines, 1, ("… %d earlier records"):format(self.count - (#wanted - first + 1)))
+    local count = shows_log and self.count or self.count - self.logged
+    table.insert(lines, 1, ("… %d earlier records"):format(count - (#wanted - first + 1)))
   end
   lines[#lines + 1] = ""
   return table.concat(lines, "\n")
