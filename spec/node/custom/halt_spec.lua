@@ -442,8 +442,8 @@ describe("a deploy to killed members with another `apply`", function()
     run:start_all()
   end
 
-  local function replace_killed(old, new)
-    start()
+  local function replace_killed(old, new, kind)
+    start(kind)
     assert.equal(0, (on_all(old(), "deploy", apps.SCRIPT)))
     world:run(2)
     run:write()
@@ -476,27 +476,32 @@ describe("a deploy to killed members with another `apply`", function()
     end
   end)
 
+  it("can differ in whether a store has `restore`", function()
+    local option = "machine.forward ="
+    replace_killed(edited(1, option, "%0"), edited(2, option, "machine.restore = error %0"), "store machine")
+  end)
+
+  it("does not take a member that has run only plain files for one of 0.10.0", function()
+    start()
+    run:write()
+    run:stop()
+    run:start_all()
+    run:write()
+    local history = run.runtimes[members[1].node].releases.node.replicated.history
+    history:begin { is_forward = true, kept = { { name = "missed" } } }
+    assert.is_nil(history:find "missed")
+  end)
+
   it("does not start the old release if that `apply` looks the same", function()
     local files
     replace_killed(function()
-      files = edited(1, "touch = function%(%)", '%0 io.stderr:write "touched" ')()
+      files = edited(1, "touch = function%(%)", '%0 pcall(io.stderr.write, io.stderr, "touched") ')()
       return files
     end, function()
       files[apps.SCRIPT] = "-- another release\n" .. files[apps.SCRIPT]
       return files
     end)
     assert_no_old_start()
-  end)
-
-  it("tries the old release first if the same `apply` can read line numbers, but does not wait for it", function()
-    local files = edited(1, "touch = function%(%)", "%0 pcall(error) ")
-    replace_killed(files, function()
-      for _, member in ipairs(members) do
-        member.env.OBJECTS_TO = tostring(run.last)
-      end
-      return files()
-    end)
-    assert.matches("deploy: starting", members[1].node:output "stderr" .. members[2].node:output "stderr")
   end)
 
   it("does not start a release that has last run under 0.10.0, which stored no fingerprints", function()
@@ -512,9 +517,24 @@ describe("a deploy to killed members with another `apply`", function()
     end
     run:cut_power()
     deploy_stopped(files_with(1, ""))
+    world:run(0.5) -- too short for an election, so the next processes must know it too
+    run:cut_power()
+    run:start_all()
     assert.equal(0, (lunode(nil, "cluster", "wait", "--timeout=10", "--data=/n1")))
     assert.same(before, values())
     assert_no_old_start()
+  end)
+
+  it("warns if `start` does not get to its `version` without the member's rows", function()
+    start()
+    local files = apps.files(run.kind, run:new_app { weight = 1, version = 2 })
+    assert.equal(0, (on_all(files, "deploy", apps.SCRIPT)))
+    world:run(2)
+    run:write()
+    run:stop()
+    files = edited(1, "machine.version =", 'assert(self.store:get "schema" == 1) %0')()
+    assert.matches("warning: [^\n]*only with `version` 2 or higher",
+      select(2, run.cluster:command_on(members[1], { "deploy", apps.SCRIPT, "/n1" }, files)))
   end)
 
   -- The command cannot see the version, because `start` reads the store first.

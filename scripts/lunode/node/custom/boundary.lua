@@ -402,34 +402,20 @@ local function has_higher_version(self, wanted)
   return self.replicated:version() > (version or self.version)
 end
 
--- A deploy to stopped members often replaces code that does harm, or migrates its data. So that code is not started
--- again without a sign that its results could differ. There can be none if it has last run under 0.10.0.
-local function is_spared(self, wanted)
-  local history, store = self.replicated.history, self.member.store
-  if not store.is_forward then
-    return false
-  end
-  local earlier, fingerprint = history:find(name_of(wanted)), history:find(store.name)
-  if wanted and not earlier and history.is_incomplete then
-    return true
-  elseif fingerprints.looks_the_same(earlier, fingerprint) and not fingerprints.sees_lines(fingerprint) then
-    return true
-  end
-  return not self.is_back and has_higher_version(self, wanted)
-end
-
 local function wait_for(self, name, cause, began)
   local retry_at = self.fatal == name and loop.now() + AFTER_EXIT or halts.next_attempt(began)
   self.waiting = { index = self.driver.applied, name = name, cause = cause, retry_at = retry_at }
   self.fatal = nil
 end
 
--- The member has committed a later release than the one that the next command needs.
+-- The member has committed a later release than the one that the next command needs. A deploy to stopped members
+-- often replaces code that does harm, or migrates its data, so that is started only on a sign that its results differ.
 local function finish_earlier(self, wanted)
   local driver, store, name, waiting = self.driver, self.member.store, name_of(wanted), self.waiting
   local earlier, fingerprint = self.replicated.history:find(name), self.replicated.history:find(store.name)
   local is_same = fingerprints.has_same_apply(earlier, fingerprint) and not fingerprints.sees_lines(fingerprint)
-  if is_spared(self, wanted) then
+  local looks_the_same = fingerprints.looks_the_same(earlier, fingerprint)
+  if store.is_forward and (looks_the_same or not self.is_back and has_higher_version(self, wanted)) then
     return waive(self, wanted, is_same)
   elseif waiting and waiting.index == driver.applied and loop.now() < waiting.retry_at then
     return await_snapshot(self, wanted)
@@ -442,7 +428,7 @@ local function finish_earlier(self, wanted)
   local err = self.is_back and return_to_committed(self) -- from a still earlier release
   if err or not waiting and self.rebuilt ~= driver.applied and ask_for_snapshot(self, wanted) then
     return err or nil
-  elseif fingerprints.looks_the_same(earlier, fingerprint) then
+  elseif looks_the_same then
     return waive(self, wanted, is_same)
   elseif name ~= releases.FILES and not has_higher_version(self, wanted) then -- the log names no code for plain files
     return wait_for(self, name, cause, began)
@@ -590,6 +576,7 @@ function M.open(member)
     fatal = replicated.driver:note(STARTING),
   }, metatable)
   self.driver:keep_note(STARTING, false)
+  replicated.history:begin(member.store)
   local health = self.driver:get_health()
   health:watch("waiting", function() return describe_wait(self) end)
   health:watch("apply", function() return not describe_wait(self) and self.halt:problem() end)

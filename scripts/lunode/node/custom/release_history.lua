@@ -10,7 +10,7 @@ local NOTE = "fingerprints" -- {{name, fingerprint, version}, …}, the most rec
 local MAX_RELEASES = 32
 
 ---@class lunode.node.custom.release_history
----@field is_incomplete boolean  code has run before this process without leaving a record, as under lunode 0.10.0
+---@field private is_upgraded boolean  the previous process was of lunode 0.10.0 or earlier, which kept no such list
 ---@field private driver lunode.raft.driver
 ---@field private list [string, string, integer][]
 local methods = {}
@@ -22,8 +22,22 @@ function M.new(driver)
   local note = driver:note(NOTE)
   return setmetatable({
     driver = driver, list = note and msgpack.decode(note) or {},
-    is_incomplete = not note and machine_code.has_run(driver),
+    is_upgraded = not note and machine_code.has_run(driver),
   }, metatable)
+end
+
+---To be called when a process has started. If the member has got a deploy while it was stopped for the upgrade, the
+---earlier releases cannot be compared. They get the version 0, so the new one takes their entries, as in 0.10.0.
+---@param store lunode.node.release_store
+function methods:begin(store)
+  for _, release in ipairs(self.is_upgraded and store.is_forward and store.kept or {}) do
+    if not self:find(release.name) then
+      self:add(release.name, "", 0)
+    end
+  end
+  if not self.driver:note(NOTE) then -- it runs plain files, and its next start must not look like an upgrade
+    self.driver:keep_note(NOTE, msgpack.encode(self.list))
+  end
 end
 
 ---@param name string  of a release that has started
