@@ -527,7 +527,7 @@ function methods:is_behind()
   return will_apply and is_newer(driver:committed_config().release, wanted) and not self:has_right_code()
 end
 
----Whether it is behind only for the moment. With a release that the others lack, it runs the earlier one for good.
+---Whether it is behind only temporarily. With a release that the others lack, it keeps running the earlier one.
 ---@return boolean
 function methods:is_returning()
   local is_logged = not is_newer(self.member.store, self.driver:config().release)

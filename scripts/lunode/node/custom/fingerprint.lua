@@ -121,7 +121,9 @@ local function machine_half(self)
   if gaps.may_load then
     description = description .. describe_files({ release.modules, release.files }, { [release.text] = "" })
   end
-  return (gaps.is_partial and "?" or "") .. hash_of(true, description) .. (gaps.sees_lines and "+" or "")
+  local prefix = gaps.is_partial and "?" or ""
+  local suffix = gaps.sees_lines and "+" or ""
+  return prefix .. hash_of(true, description) .. suffix
 end
 
 -- ---------------------------------------------------------------- the rest

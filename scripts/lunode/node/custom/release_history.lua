@@ -30,9 +30,11 @@ end
 ---earlier releases cannot be compared. They get the version 0, so the new one takes their entries, as in 0.10.0.
 ---@param store lunode.node.release_store
 function methods:begin(store)
-  for _, release in ipairs(self.is_upgraded and store.is_forward and store.kept or {}) do
-    if not self:find(release.name) then
-      self:add(release.name, "", 0)
+  if self.is_upgraded and store.is_forward then
+    for _, release in ipairs(store.kept) do
+      if not self:find(release.name) then
+        self:add(release.name, "", 0)
+      end
     end
   end
   if not self.driver:note(NOTE) then -- it runs plain files, and its next start must not look like an upgrade

@@ -68,8 +68,10 @@ function M.severity_of(failure)
     return kind == "mistake" and "defect" or "server"
   elseif causes.history then
     return "defect"
+  elseif causes.invariant or causes.progress or decide.counts.violated > 0 then
+    return "property"
   end
-  return (causes.invariant or causes.progress or decide.counts.violated > 0) and "property" or "spec"
+  return "spec"
 end
 
 -- The values in the message of a real run differ from the simulator's, so only the line is compared.
