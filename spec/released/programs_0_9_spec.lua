@@ -1,11 +1,9 @@
 -- The programs of 0.9.0 pass unedited with this binary.
 local programs = require "spec.released.programs"
-local tier = require "spec.support.tier"
 
-local SLOW_GUIDES = "docs/testing_guide docs/cluster_guide docs/service_guide docs/repl_tutorial "
-
-local FILES = (tier.is_full and SLOW_GUIDES or "") .. [[
-  docs/guide docs/readme docs/rpc_guide docs/guide_clients
+local FILES = [[
+  docs/guide docs/readme docs/testing_guide docs/cluster_guide docs/rpc_guide docs/service_guide docs/repl_tutorial
+  docs/guide_clients
   examples/beanstalkd examples/broker examples/cluster examples/contacts examples/dynamo examples/elastic_cache
   examples/events examples/examples examples/flags examples/gossip examples/jobs examples/machines examples/nats
   examples/orders examples/primary_backup examples/relay examples/replicated_counter examples/replicated_log

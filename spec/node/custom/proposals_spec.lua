@@ -155,7 +155,7 @@ describe("a proposal of a release with the same `apply`, or with no other change
     assert.equal(0, (finish(begin_deploy(files))))
   end
 
-  for _, kind in ipairs { "table machine", "snapshot machine", "store machine" } do
+  for _, kind in ipairs { "store machine", "table machine", tier.is_full and "snapshot machine" or nil } do
     it("is applied after a rollback, and after two deploys: " .. kind, function()
       start(kind)
       run.keeps_apply = true
@@ -210,7 +210,7 @@ describe("a proposal of a machine with check_proposals = false", function()
     assert.equal(0, code, output)
   end
 
-  for _, kind in ipairs { "table machine", "snapshot machine", "store machine" } do
+  for _, kind in ipairs { "store machine", "table machine", tier.is_full and "snapshot machine" or nil } do
     it("is applied after a rollback, and after two deploys: " .. kind, function()
       start(kind)
       deploy_unchecked()
