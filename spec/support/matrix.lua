@@ -273,6 +273,11 @@ local function prefixed(head, words)
   return table.move(words, 1, #words, #head + 1, head)
 end
 
+-- With RESP3, a script's array ends at its first null, so the unspecified order of equal elements decides its length.
+local function is_sort_with_get(words)
+  return table.concat(words, " "):upper():find "^SORT.* GET " ~= nil
+end
+
 -- A form returns one command in a wrapper, or nothing if it cannot wrap that command.
 local function scripted(name, code)
   return function(self, words, cell, _, step)
@@ -281,6 +286,8 @@ local function scripted(name, code)
     if name:find "_RO$" and (#step > 1 and self.is_data[called] == "write" or called == "PFCOUNT") then
       return nil
     elseif called == "XINFO" and cell.protocol == 3 then -- the fields added since Redis 7.0 reorder a script's map
+      return nil
+    elseif cell.protocol == 3 and is_sort_with_get(words) then
       return nil
     end
     local head = prefixed({ name, code, tostring(#words.keys), inner = words }, words.keys)
