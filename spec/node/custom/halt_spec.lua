@@ -425,6 +425,48 @@ describe("stopped members with unsaved entries of a release that no longer start
   end)
 end)
 
+-- The new `apply` gives an entry of version 1 the result of the second release, so it is wrong for those of the first.
+describe("a member that has missed a deploy, and gets a higher `version` while it is stopped", function()
+  local function miss_deploy(kind, last_write)
+    start(kind)
+    run:deploy(run:new_app { weight = 1 }, QUIET)
+    world:run(2)
+    run:stop { members[3] }
+    run:ask("get", { members[1], members[2] })
+    for i = 1, 2 do -- otherwise the member gets a snapshot at once
+      run.runtimes[members[i].node].releases.node.replicated.cut_log_at_release = function() end
+    end
+    assert(call(members[1], "append", "b", last_write))
+    run:deploy(run:new_app { weight = 2 }, QUIET)
+    run:cut_power()
+    local app = run:new_app { weight = 2, version = 2 }
+    for _, member in ipairs(members) do
+      assert.equal(0, (run:deploy_on(member, app)))
+    end
+  end
+
+  local function check_value()
+    local value = run:ask("get", { members[3] })[members[3]]
+    assert.equal("+", value:match "x(%+*)$")
+    assert.not_matches("deploy: starting release", members[3].node:output "stderr")
+  end
+
+  for _, kind in ipairs(KINDS) do
+    it("gets the results of the first release without starting it: " .. kind, function()
+      miss_deploy(kind, "x")
+      run:start_all()
+      check_value()
+    end)
+  end
+
+  it("does so too if a new leader sends the entry of the missed deploy in a later message", function()
+    miss_deploy("table machine", ("x"):rep(300 << 10))
+    world:restart(members[1].node)
+    world:restart(members[3].node)
+    check_value()
+  end)
+end)
+
 describe("a deploy to killed members with another `apply`", function()
   local PORT = "self:bind { on_message = function() self.state.heard = true end } "
   local PEERS = "self.peers:serve {} "

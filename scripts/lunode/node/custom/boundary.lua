@@ -402,6 +402,23 @@ local function has_higher_version(self, wanted)
   return self.replicated:version() > (version or self.version)
 end
 
+-- `entry.version` cannot tell the releases of one version apart, so such an `apply` has the results of only the last.
+local function is_last_of_version(self, wanted)
+  local history, name = self.replicated.history, name_of(wanted)
+  local fingerprint, version = history:find(name)
+  local later = self.driver:release_after(generation_of(wanted))
+  while later and later.has_boundary and later.name ~= self.member.store.name do
+    local later_fingerprint, later_version = history:find(later.name)
+    if (later_version or 0) > (version or self.version) then
+      return true
+    elseif later.name ~= name and not fingerprints.looks_the_same(fingerprint, later_fingerprint) then
+      return false
+    end
+    later = self.driver:release_after(later.generation)
+  end
+  return true
+end
+
 local function wait_for(self, name, cause, began)
   local retry_at = self.fatal == name and loop.now() + AFTER_EXIT or halts.next_attempt(began)
   self.waiting = { index = self.driver.applied, name = name, cause = cause, retry_at = retry_at }
@@ -415,13 +432,15 @@ local function finish_earlier(self, wanted)
   local earlier, fingerprint = self.replicated.history:find(name), self.replicated.history:find(store.name)
   local is_same = fingerprints.has_same_apply(earlier, fingerprint) and not fingerprints.sees_lines(fingerprint)
   local looks_the_same = fingerprints.looks_the_same(earlier, fingerprint)
-  if store.is_forward and (looks_the_same or not self.is_back and has_higher_version(self, wanted)) then
+  local must_not_start = store.is_forward and not self.is_back and has_higher_version(self, wanted)
+  local is_last = is_last_of_version(self, wanted)
+  if store.is_forward and looks_the_same or must_not_start and is_last then
     return waive(self, wanted, is_same)
   elseif waiting and waiting.index == driver.applied and loop.now() < waiting.retry_at then
     return await_snapshot(self, wanted)
   end
   local began = loop.clock()
-  local cause = switch_back(self, wanted)
+  local cause = must_not_start and "it must not start after a higher `version`" or switch_back(self, wanted)
   if not cause then
     return logger.info("deploy: %s runs until its entries are applied", messages.label(name))
   end
@@ -430,8 +449,8 @@ local function finish_earlier(self, wanted)
     return err or nil
   elseif looks_the_same then
     return waive(self, wanted, is_same)
-  elseif name ~= releases.FILES and not has_higher_version(self, wanted) then -- the log names no code for plain files
-    return wait_for(self, name, cause, began)
+  elseif name ~= releases.FILES and not (is_last and has_higher_version(self, wanted)) then
+    return wait_for(self, name, cause, began) -- but not for plain files, whose code the log does not name
   end
   if driver:config().release then -- a restored cluster has none
     logger.warn("deploy: the entries after %d belong to %s, but %s applies them, because %s", driver.applied,
@@ -450,13 +469,15 @@ local function skip_failed(self)
 end
 
 -- The leader has cut its log at the boundary, or is about to, so a member that lacks that entry may get a snapshot.
+-- A new leader may not know yet that the entry is committed.
 local function expects_snapshot(self, logged)
   local driver = self.driver
   local commit = driver:commit_index()
   if commit < self.offered or driver:holds_writes() then
     return true
   end
-  return commit < driver:reported_commit() and not is_newer(driver:committed_config().release, logged)
+  local lacks_entries = commit < driver:reported_commit() or not driver:has_entry_of_term()
+  return lacks_entries and not is_newer(driver:committed_config().release, logged)
 end
 
 local function unblock(self)
