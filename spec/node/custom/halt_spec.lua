@@ -425,19 +425,21 @@ describe("stopped members with unsaved entries of a release that no longer start
   end)
 end)
 
--- The new `apply` gives an entry of version 1 the result of the second release, so it is wrong for those of the first.
-describe("a member that has missed a deploy, and gets a higher `version` while it is stopped", function()
-  local function miss_deploy(kind, last_write)
+describe("a member that has missed a deploy, and gets one with `version` 2 while it is stopped", function()
+  local function write(text)
+    assert(call(members[1], "append", "b", text))
+  end
+
+  local function leave_behind(kind)
     start(kind)
     run:deploy(run:new_app { weight = 1 }, QUIET)
     world:run(2)
     run:stop { members[3] }
     run:ask("get", { members[1], members[2] })
-    for i = 1, 2 do -- otherwise the member gets a snapshot at once
-      run.runtimes[members[i].node].releases.node.replicated.cut_log_at_release = function() end
-    end
-    assert(call(members[1], "append", "b", last_write))
-    run:deploy(run:new_app { weight = 2 }, QUIET)
+    run.keeps_log = true
+  end
+
+  local function deploy_stopped()
     run:cut_power()
     local app = run:new_app { weight = 2, version = 2 }
     for _, member in ipairs(members) do
@@ -445,25 +447,42 @@ describe("a member that has missed a deploy, and gets a higher `version` while i
     end
   end
 
-  local function check_value()
+  local function check_last_write()
     local value = run:ask("get", { members[3] })[members[3]]
     assert.equal("+", value:match "x(%+*)$")
     assert.not_matches("deploy: starting release", members[3].node:output "stderr")
   end
 
+  -- The new `apply` gives entries of version 1 the results of the missed release, so it is wrong for the one before.
   for _, kind in ipairs(KINDS) do
-    it("gets the results of the first release without starting it: " .. kind, function()
-      miss_deploy(kind, "x")
+    it("gets the results of the release before the missed one, without starting it: " .. kind, function()
+      leave_behind(kind)
+      write "x"
+      run:deploy(run:new_app { weight = 2 }, QUIET)
+      deploy_stopped()
       run:start_all()
-      check_value()
+      check_last_write()
     end)
   end
 
   it("does so too if a new leader sends the entry of the missed deploy in a later message", function()
-    miss_deploy("table machine", ("x"):rep(300 << 10))
+    leave_behind()
+    write(("x"):rep(300 << 10))
+    run:deploy(run:new_app { weight = 2 }, QUIET)
+    deploy_stopped()
     world:restart(members[1].node)
     world:restart(members[3].node)
-    check_value()
+    check_last_write()
+  end)
+
+  -- Its entries have the version 1, because a member was absent.
+  it("gets the results of the missed release if that has `version` 2 as well", function()
+    leave_behind()
+    run:deploy(run:new_app { weight = 1, version = 2 }, QUIET)
+    write "x"
+    deploy_stopped()
+    run:start_all()
+    check_last_write()
   end)
 end)
 

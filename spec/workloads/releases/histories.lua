@@ -472,6 +472,7 @@ local SEQUELS = {
 ---@field is_total boolean?  it fails on all members, and ends the command (default: the seed chooses)
 ---@field sequel string?  (default: the seed chooses one)
 ---@field is_absent boolean?  a member misses the second deploy and the command (default: the seed chooses)
+---@field keeps_log boolean?  the members of a machine do not cut their logs after a deploy
 
 ---All histories of a kind, but for their sequels and the number of the sync.
 ---@return spec.deploy_history[]
@@ -498,11 +499,14 @@ end
 
 ---@return spec.deploy_history
 function M.draw(world, kind)
-  local random = world:stream("history of " .. kind.name)
+  local random, history = world:stream("history of " .. kind.name), nil
   if random:chance(0.3) then
-    return { command = random:pick(choices(COMMANDS, kind)), sync = 0 }
+    history = { command = random:pick(choices(COMMANDS, kind)), sync = 0 }
+  else
+    history = random:pick(M.list(kind))
   end
-  return random:pick(M.list(kind))
+  history.keeps_log = kind.is_machine and not kind.old_scripts and random:chance(0.3)
+  return history
 end
 
 ---@param history spec.deploy_history
@@ -514,6 +518,7 @@ end
 
 local function play(run, history)
   local syncs = 0
+  run.keeps_log = history.keeps_log
   run:deploy(run:new_app())
   if history.is_absent then
     run.world:kill(run.cluster.members[2].node)
@@ -555,8 +560,8 @@ function M.run(world, kind, given)
   }, given)
   local ok, result = xpcall(play, debug.traceback, operators.start(world, kind), history)
   if not ok then
-    error(("%s\nthe history: %s%s; then %s"):format(result, history.is_absent and "n2 is absent; " or "",
-      M.describe(history), history.sequel), 0)
+    error(("%s\nthe history: %s%s%s; then %s"):format(result, history.keeps_log and "no log is cut; " or "",
+      history.is_absent and "n2 is absent; " or "", M.describe(history), history.sequel), 0)
   end
   return result
 end

@@ -390,6 +390,17 @@ function methods:deploy_stopped(app)
   return refusals
 end
 
+-- A member that has missed a deploy gets the earlier entries only if the leader fails before it cuts its log. That
+-- moment is so short that few seeds would meet it, so `keeps_log` extends it.
+local function watch_cuts(self, replicated)
+  local cut = replicated.cut_log_at_release
+  function replicated.cut_log_at_release()
+    if not self.keeps_log then
+      cut(replicated)
+    end
+  end
+end
+
 ---Starts a cluster from its plain files.
 ---@param kind table  of histories.lua
 function M.start(world, kind)
@@ -409,6 +420,9 @@ function M.start(world, kind)
       local start = module.start
       function module.start(deployer, settings, store, running)
         self.runtimes[node] = running.runtime
+        if kind.is_machine and running.replicated then
+          watch_cuts(self, running.replicated)
+        end
         return start(deployer, settings, store, running)
       end
     end

@@ -406,6 +406,9 @@ end
 local function is_last_of_version(self, wanted)
   local history, name = self.replicated.history, name_of(wanted)
   local fingerprint, version = history:find(name)
+  if not version and self.driver:others()[1] then -- while a member is absent, entries have an earlier version
+    return false
+  end
   local later = self.driver:release_after(generation_of(wanted))
   while later and later.has_boundary and later.name ~= self.member.store.name do
     local later_fingerprint, later_version = history:find(later.name)
@@ -440,7 +443,7 @@ local function finish_earlier(self, wanted)
     return await_snapshot(self, wanted)
   end
   local began = loop.clock()
-  local cause = must_not_start and "it must not start after a higher `version`" or switch_back(self, wanted)
+  local cause = must_not_start and "it may have a lower `version`, so it must not start" or switch_back(self, wanted)
   if not cause then
     return logger.info("deploy: %s runs until its entries are applied", messages.label(name))
   end
