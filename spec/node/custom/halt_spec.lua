@@ -354,6 +354,21 @@ describe("stopped members with unsaved entries of a release that no longer start
     end
   end)
 
+  it("are not promised that a higher `version` helps once a later release is in their logs", function()
+    local pattern = "unsaved entries with (release %x+), unless the new release has ([^;]*)"
+    local needed, exceptions = deploy_stopped { weight = 2 }:match(pattern)
+    assert.equal("the same `apply` or a higher `version`", exceptions)
+    await_states(WAITING)
+    world:run(2)
+    run:cut_power()
+    assert.same({ needed, "the same `apply`" }, { deploy_stopped { weight = 2, version = 2 }:match(pattern) })
+    await_states(WAITING)
+    for _, member in ipairs(members) do
+      member.env.OBJECTS_TO = nil
+    end
+    assert.same(before, values())
+  end)
+
   it("do not wait after a deploy with --no-hold, which warns", function()
     assert.matches("acknowledged writes may change", deploy_stopped({ weight = 1, dialects = { 0, 5 } }, "--no-hold"))
     assert.same(before, values())

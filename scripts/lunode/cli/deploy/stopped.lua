@@ -112,11 +112,13 @@ local function write(member, store)
 end
 
 local function explain_boundary(machine, name)
-  local logged = machine.config.release
-  if logged and logged.name ~= name and logged.name ~= releases.FILES then
-    print(("%s first applies its unsaved entries with %s, unless the new release has the same `apply` or a higher "
-      .. "`version`; the old `start` then runs after the new one, and if it fails, the member waits for a snapshot of "
-      .. "another member (see also --no-hold)"):format(machine.label, messages.label(logged.name)))
+  local oldest = machine.oldest
+  if oldest ~= name and oldest ~= releases.FILES then
+    local is_replaced = oldest == stores.name_of(machine.config.release)
+    print(("%s first applies its unsaved entries with %s, unless the new release has the same `apply`%s; the old "
+      .. "`start` then runs after the new one, and if it fails, the member waits for a snapshot of another member "
+      .. "(see also --no-hold)"):format(machine.label, messages.label(oldest),
+      is_replaced and " or a higher `version`" or ""))
   end
 end
 

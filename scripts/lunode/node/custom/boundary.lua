@@ -402,24 +402,20 @@ local function has_higher_version(self, wanted)
   return self.replicated:version() > (version or self.version)
 end
 
--- `entry.version` cannot tell the releases of one version apart, so such an `apply` has the results of only the last.
-local function is_last_of_version(self, wanted)
+-- Whether the committed release is known to have replaced this one's `apply`, and no later one. `entry.version` cannot
+-- tell two releases of one version apart, so a higher version can stand in only for that `apply`.
+local function is_predecessor(self, wanted)
   local history, name = self.replicated.history, name_of(wanted)
   local fingerprint, version = history:find(name)
-  if not version and self.driver:others()[1] then -- while a member is absent, entries have an earlier version
-    return false
-  end
   local later = self.driver:release_after(generation_of(wanted))
-  while later and later.has_boundary and later.name ~= self.member.store.name do
-    local later_fingerprint, later_version = history:find(later.name)
-    if (later_version or 0) > (version or self.version) then
-      return true
-    elseif later.name ~= name and not fingerprints.looks_the_same(fingerprint, later_fingerprint) then
+  while later and later.name ~= self.member.store.name do
+    local is_same = later.name == name or fingerprints.looks_the_same(fingerprint, (history:find(later.name)))
+    if later.has_boundary and not is_same then
       return false
     end
     later = self.driver:release_after(later.generation)
   end
-  return true
+  return version ~= nil or not self.driver:others()[1] -- while a member is absent, entries have an earlier version
 end
 
 local function wait_for(self, name, cause, began)
@@ -435,24 +431,26 @@ local function finish_earlier(self, wanted)
   local earlier, fingerprint = self.replicated.history:find(name), self.replicated.history:find(store.name)
   local is_same = fingerprints.has_same_apply(earlier, fingerprint) and not fingerprints.sees_lines(fingerprint)
   local looks_the_same = fingerprints.looks_the_same(earlier, fingerprint)
-  local must_not_start = store.is_forward and not self.is_back and has_higher_version(self, wanted)
-  local is_last = is_last_of_version(self, wanted)
-  if store.is_forward and looks_the_same or must_not_start and is_last then
+  local avoids_start = store.is_forward and not self.is_back and has_higher_version(self, wanted)
+  local may_ask = not waiting and self.rebuilt ~= driver.applied
+  if store.is_forward and looks_the_same or avoids_start and is_predecessor(self, wanted) then
     return waive(self, wanted, is_same)
   elseif waiting and waiting.index == driver.applied and loop.now() < waiting.retry_at then
     return await_snapshot(self, wanted)
+  elseif avoids_start and may_ask and ask_for_snapshot(self, wanted) then
+    return nil
   end
   local began = loop.clock()
-  local cause = must_not_start and "it may have a lower `version`, so it must not start" or switch_back(self, wanted)
+  local cause = switch_back(self, wanted)
   if not cause then
     return logger.info("deploy: %s runs until its entries are applied", messages.label(name))
   end
   local err = self.is_back and return_to_committed(self) -- from a still earlier release
-  if err or not waiting and self.rebuilt ~= driver.applied and ask_for_snapshot(self, wanted) then
+  if err or may_ask and ask_for_snapshot(self, wanted) then
     return err or nil
   elseif looks_the_same then
     return waive(self, wanted, is_same)
-  elseif name ~= releases.FILES and not (is_last and has_higher_version(self, wanted)) then
+  elseif name ~= releases.FILES and not (has_higher_version(self, wanted) and is_predecessor(self, wanted)) then
     return wait_for(self, name, cause, began) -- but not for plain files, whose code the log does not name
   end
   if driver:config().release then -- a restored cluster has none
@@ -479,7 +477,7 @@ local function expects_snapshot(self, logged)
   if commit < self.offered or driver:holds_writes() then
     return true
   end
-  local lacks_entries = commit < driver:reported_commit() or not driver:has_entry_of_term()
+  local lacks_entries = commit < driver:reported_commit() or not driver:has_current_commit()
   return lacks_entries and not is_newer(driver:committed_config().release, logged)
 end
 
