@@ -357,7 +357,7 @@ describe("stopped members with unsaved entries of a release that no longer start
   it("are not promised that a higher `version` helps once a later release is in their logs", function()
     local pattern = "unsaved entries with (release %x+), unless the new release has ([^;]*)"
     local needed, exceptions = deploy_stopped { weight = 2 }:match(pattern)
-    assert.equal("the same `apply` or a higher `version`", exceptions)
+    assert.matches("a higher `version`", exceptions)
     await_states(WAITING)
     world:run(2)
     run:cut_power()

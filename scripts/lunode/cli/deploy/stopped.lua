@@ -118,7 +118,7 @@ local function explain_boundary(machine, name)
     print(("%s first applies its unsaved entries with %s, unless the new release has the same `apply`%s; the old "
       .. "`start` then runs after the new one, and if it fails, the member waits for a snapshot of another member "
       .. "(see also --no-hold)"):format(machine.label, messages.label(oldest),
-      is_replaced and " or a higher `version`" or ""))
+      is_replaced and ", or a higher `version` that must keep its results" or ""))
   end
 end
 
