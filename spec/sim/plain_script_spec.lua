@@ -1,6 +1,7 @@
 -- What `lunode run` gives a plain script, in the simulator and in a real process.
 
 local real = require "spec.support.real"
+local sim = require "lunode.sim"
 local tmp = require "lunode.test.tmp"
 
 local SCRIPT = [[
@@ -41,4 +42,32 @@ describe("a plain script with a console and a log", function()
     assert.matches("log warn: 2 alarms", world:trace { kinds = { "log" } })
   end)
   real.it("runs in a real process", runs)
+end)
+
+describe("the log of a plain script", function()
+  local function run(logs, limit)
+    local world = sim.new { seed = 1, trace = limit }
+    world:node("n1", function()
+      for i = 1, 4 do
+        print(i)
+        if logs then
+          require("lunode.logger").warn("after %d", i)
+        end
+      end
+    end)
+    world:run(1)
+    return world
+  end
+
+  it("changes no record and no transcript, however few records are kept", function()
+    for limit = 0, 7 do
+      local quiet, logging = run(false, limit), run(true, limit)
+      assert.same({ quiet:records(), quiet:trace() }, { logging:records(), logging:trace() })
+    end
+  end)
+
+  it("keeps its place among the records that remain", function()
+    local text = run(true, 3):trace { kinds = { "print", "log" } }:gsub(" *[%d.]+  n1  ", "")
+    assert.matches("records\nlog warn: after 2\nprint 3\nlog warn: after 3\nprint 4\nlog warn: after 4\n$", text)
+  end)
 end)

@@ -88,7 +88,7 @@ end
 -- ---------------------------------------------------------------- moving
 
 local function print_records(self, count)
-  local records = self.timeline.world:records()
+  local records = self.timeline.world.log:all_records()
   for _, line in ipairs(traces.lines(records, math.max(1, #records - count + 1), #records)) do
     self.print(inspect.escape(line, "\n") .. "\n")
   end
@@ -107,9 +107,9 @@ end
 local function step(self, events, direction)
   check(events == nil or math.type(events) == "integer" and events >= 0, "expected a number of events, as in step(10)")
   local timeline = self.timeline
-  local before = timeline.world.log.count
+  local before = timeline.world.log:total()
   timeline:go(timeline.at + direction * math.min(events or 1, 1 << 53))
-  self:show(direction > 0 and math.min(timeline.world.log.count - before, MAX_PASSED) or nil)
+  self:show(direction > 0 and math.min(timeline.world.log:total() - before, MAX_PASSED) or nil)
 end
 
 function commands.step(self, events)
@@ -429,9 +429,9 @@ end
 -- ---------------------------------------------------------------- branching
 
 local function branch(self, action)
-  local before = self.timeline.world.log.count
+  local before = self.timeline.world.log:total()
   self.timeline:act(action)
-  self:show(self.timeline.world.log.count - before)
+  self:show(self.timeline.world.log:total() - before)
 end
 
 for _, name in ipairs { "partition", "fault", "heal", "restart" } do

@@ -151,7 +151,7 @@ end
 
 local function encode_trace(world, options)
   local index, names = numbering(world)
-  local all, records, content, violation = world:records(), {}, 0, nil
+  local all, records, content, violation = world.log:all_records(), {}, 0, nil
   local on_trail, subject
   if world.verdicts:violation() then
     on_trail, subject = trail.filter(world, all)
@@ -166,7 +166,7 @@ local function encode_trace(world, options)
     "seed", ("%d"):format(world.seed),
     "hash", world:trace_hash(),
     "now", world.now,
-    "count", world.log.count,
+    "count", world.log:total(),
     "note", options.note,
     "violation", violation,
     "trail", subject,

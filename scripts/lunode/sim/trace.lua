@@ -12,7 +12,8 @@ local suggest = require "lunode.options.suggest"
 
 local hash_of = hash.of
 
--- The log of a plain script is for people. Specs compare hashes and transcripts, which must not depend on it.
+-- The log of a plain script is for people. Specs compare hashes, records and transcripts, which must not depend on it,
+-- so it has a ring of its own.
 local LOG = "log"
 
 local M = {}
@@ -38,8 +39,9 @@ local FIELDS = 10 -- of a message's record
 
 ---@class lunode.sim.trace
 ---@field limit integer   how many records are kept
----@field count integer   how many there were
----@field logged integer  how many of them had the kind LOG
+---@field count integer   how many there were, without those of the kind LOG
+---@field private logged integer  how many had that kind
+---@field private log_ring { record: lunode.sim.record, after: integer }[]  `after` is the value of `count` at the time
 ---@field hash integer
 ---@field shows_unread boolean?  `records` sets `is_unread`
 ---@field private unread table<string, integer>  bytes, by connection and receiver
@@ -52,7 +54,7 @@ local metatable = { __index = methods, __name = "lunode.sim.trace" }
 function M.new(limit)
   return setmetatable({
     limit = limit, count = 0, hash = 0, ring = {}, messages = {}, next_message = 0, subscribers = nil, unread = {},
-    logged = 0,
+    logged = 0, log_ring = {},
   }, metatable)
 end
 
@@ -72,17 +74,19 @@ end
 
 ---@param record lunode.sim.record
 function methods:add(record)
-  local count, limit = self.count + 1, self.limit
-  self.count = count
-  local nodes = record.nodes
+  local limit, nodes = self.limit, record.nodes
   if record.kind == LOG then
     self.logged = self.logged + 1
+    if limit > 0 then
+      self.log_ring[(self.logged - 1) % limit + 1] = { record = record, after = self.count }
+    end
   else
+    self.count = self.count + 1
     self.hash = hash_of(self.hash, record.t, record.kind, record.node, record.text, record.id, record.from, record.to,
       record.conn, record.bytes, record.data, record.fault, record.phase, nodes and table.concat(nodes, " "))
-  end
-  if limit > 0 then
-    self.ring[(count - 1) % limit + 1] = record
+    if limit > 0 then
+      self.ring[(self.count - 1) % limit + 1] = record
+    end
   end
   if self.subscribers then
     for list in pairs(self.subscribers) do
@@ -140,17 +144,41 @@ local function sort_by_time(list)
   end
 end
 
+-- `next_log` is the number of the first record of the kind LOG that may be included.
+local function collect(self, after, next_log)
+  local list, count, limit = {}, self.count, self.limit
+  local first = math.max(after, count - limit) + 1
+  for i = first, count + 1 do
+    while next_log <= self.logged and self.log_ring[(next_log - 1) % limit + 1].after < i do
+      local item = self.log_ring[(next_log - 1) % limit + 1]
+      list[#list + 1] = item.after + 1 >= first and item.record or nil
+      next_log = next_log + 1
+    end
+    if i <= count then
+      local record = self.ring[(i - 1) % limit + 1]
+      list[#list + 1] = type(record) == "number" and message_at(self.messages, record) or record
+    end
+  end
+  sort_by_time(list)
+  return self.shows_unread and self:mark_unread(list) or list
+end
+
 ---The records that are kept, in the order of their times.
 ---@param after? integer  a value that `count` has had: only the records that were added since
 ---@return lunode.sim.record[]
 function methods:records(after)
-  local list, count, limit = {}, self.count, self.limit
-  for i = limit > 0 and math.max((after or 0) + 1, count - limit + 1) or count + 1, count do
-    local record = self.ring[(i - 1) % limit + 1]
-    list[#list + 1] = type(record) == "number" and message_at(self.messages, record) or record
-  end
-  sort_by_time(list)
-  return self.shows_unread and self:mark_unread(list) or list
+  return collect(self, after or 0, self.logged + 1)
+end
+
+---The same, with the log of plain scripts.
+---@return lunode.sim.record[]
+function methods:all_records()
+  return collect(self, 0, math.max(0, self.logged - self.limit) + 1)
+end
+
+---@return integer  how many records there were, with the log of plain scripts
+function methods:total()
+  return self.count + self.logged
 end
 
 ---The last bytes that a connection has delivered to a node will never be read. This changes no record and no hash.
@@ -290,15 +318,15 @@ function methods:format(options, has_log)
   local nodes = options.nodes and collections.set_of(fields.list("world:trace: nodes", options.nodes, 2) or {})
   local kinds = options.kinds and collections.set_of(fields.list("world:trace: kinds", options.kinds, 2) or {})
   local wanted, shows_log = {}, has_log or kinds and kinds[LOG]
-  for _, record in ipairs(self:records()) do
-    if is_wanted(record, nodes, kinds) and (shows_log or record.kind ~= LOG) then
+  local records, count = shows_log and self:all_records() or self:records(), shows_log and self:total() or self.count
+  for _, record in ipairs(records) do
+    if is_wanted(record, nodes, kinds) then
       wanted[#wanted + 1] = record
     end
   end
   local first = options.last and math.max(1, #wanted - options.last + 1) or 1
   local lines = M.lines(wanted, first, #wanted)
-  if first > 1 or self.count > self.limit then
-    local count = shows_log and self.count or self.count - self.logged
+  if first > 1 or count > #records then
     table.insert(lines, 1, ("… %d earlier records"):format(count - (#wanted - first + 1)))
   end
   lines[#lines + 1] = ""

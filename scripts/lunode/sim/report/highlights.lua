@@ -197,7 +197,7 @@ end
 ---@param reason? any
 ---@return lunode.test.layout.summary?
 function M.of_end(world, marker, ends, reason)
-  local events = trail.events_of(world:records(), ends or math.huge)
+  local events = trail.events_of(world.log:all_records(), ends or math.huge)
   local recent = table.move(events, math.max(1, #events - RECENT + 1), #events, 1, {})
   local latest = trail.select(recent, function(event) return event.record.kind ~= "invoke" and is_telling(event) end)
   latest = trail.without_repeats(world, reversed(latest), math.huge)
@@ -244,7 +244,7 @@ end
 ---@param failure lunode.sim.marker
 ---@return lunode.test.layout.summary?
 function M.of_first_failure(world, success, failure)
-  local events = trail.events_of(world:records(), failure.record.t)
+  local events = trail.events_of(world.log:all_records(), failure.record.t)
   local latest = reversed(telling(table.move(events, math.max(1, #events - FEW), #events, 1, {})))
   local title = success and "the last success, the first failure after it, and some events until then:"
     or "no such call has succeeded; the events until the first failure:"
@@ -257,7 +257,7 @@ end
 ---@return lunode.test.layout.summary?
 function M.of_violation(world)
   local violation = world.verdicts:violation() ---@type lunode.sim.violation
-  local events = trail.events_of(world:records(), violation.ends)
+  local events = trail.events_of(world.log:all_records(), violation.ends)
   local leads = trail.leads_of(world, events)
   if not leads then
     return M.of_end(world, M.marker_of(violation), violation.at)

@@ -368,7 +368,7 @@ end
 ---@param world table
 ---@return string?  nil if no record has the value or the key
 function M.text(world)
-  local events, title = select_events(world, world:records())
+  local events, title = select_events(world, world.log:all_records())
   if not title then
     return nil
   end
