@@ -318,7 +318,8 @@ function methods:format(options, has_log)
   local nodes = options.nodes and collections.set_of(fields.list("world:trace: nodes", options.nodes, 2) or {})
   local kinds = options.kinds and collections.set_of(fields.list("world:trace: kinds", options.kinds, 2) or {})
   local wanted, shows_log = {}, has_log or kinds and kinds[LOG]
-  local records, count = shows_log and self:all_records() or self:records(), shows_log and self:total() or self.count
+  local records = shows_log and self:all_records() or self:records()
+  local count = shows_log and self:total() or self.count
   for _, record in ipairs(records) do
     if is_wanted(record, nodes, kinds) then
       wanted[#wanted + 1] = record

@@ -499,7 +499,8 @@ end
 
 ---@return spec.deploy_history
 function M.draw(world, kind)
-  local random, history = world:stream("history of " .. kind.name), nil
+  local random = world:stream("history of " .. kind.name)
+  local history
   if random:chance(0.3) then
     history = { command = random:pick(choices(COMMANDS, kind)), sync = 0 }
   else

@@ -402,22 +402,6 @@ local function has_higher_version(self, wanted)
   return self.replicated:version() > (version or self.version)
 end
 
--- Whether the committed release is known to have replaced this one's `apply`, and no later one. `entry.version` cannot
--- tell two releases of one version apart, so a higher version can stand in only for that `apply`.
-local function is_predecessor(self, wanted)
-  local history, name = self.replicated.history, name_of(wanted)
-  local fingerprint, version = history:find(name)
-  local later = self.driver:release_after(generation_of(wanted))
-  while later and later.name ~= self.member.store.name do
-    local is_same = later.name == name or fingerprints.looks_the_same(fingerprint, (history:find(later.name)))
-    if later.has_boundary and not is_same then
-      return false
-    end
-    later = self.driver:release_after(later.generation)
-  end
-  return version ~= nil or not self.driver:others()[1] -- while a member is absent, entries have an earlier version
-end
-
 local function wait_for(self, name, cause, began)
   local retry_at = self.fatal == name and loop.now() + AFTER_EXIT or halts.next_attempt(began)
   self.waiting = { index = self.driver.applied, name = name, cause = cause, retry_at = retry_at }
@@ -432,8 +416,9 @@ local function finish_earlier(self, wanted)
   local is_same = fingerprints.has_same_apply(earlier, fingerprint) and not fingerprints.sees_lines(fingerprint)
   local looks_the_same = fingerprints.looks_the_same(earlier, fingerprint)
   local avoids_start = store.is_forward and not self.is_back and has_higher_version(self, wanted)
+  local is_predecessor = self.replicated.history:is_predecessor(wanted, store.name)
   local may_ask = not waiting and self.rebuilt ~= driver.applied
-  if store.is_forward and looks_the_same or avoids_start and is_predecessor(self, wanted) then
+  if store.is_forward and looks_the_same or avoids_start and is_predecessor then
     return waive(self, wanted, is_same)
   elseif waiting and waiting.index == driver.applied and loop.now() < waiting.retry_at then
     return await_snapshot(self, wanted)
@@ -450,7 +435,7 @@ local function finish_earlier(self, wanted)
     return err or nil
   elseif looks_the_same then
     return waive(self, wanted, is_same)
-  elseif name ~= releases.FILES and not (has_higher_version(self, wanted) and is_predecessor(self, wanted)) then
+  elseif name ~= releases.FILES and not (is_predecessor and has_higher_version(self, wanted)) then
     return wait_for(self, name, cause, began) -- but not for plain files, whose code the log does not name
   end
   if driver:config().release then -- a restored cluster has none

@@ -1,8 +1,10 @@
 -- The fingerprints and versions of the releases that have run on a member. They are stored, because a release that no
 -- longer starts cannot be compared in any other way.
 
+local fingerprints = require "lunode.node.custom.fingerprint"
 local machine_code = require "lunode.node.custom.machine_code"
 local msgpack = require "lunode.msgpack"
+local stores = require "lunode.node.release.store"
 
 local M = {}
 
@@ -65,6 +67,25 @@ function methods:find(name)
     end
   end
   return nil
+end
+
+---Whether a release is known to have replaced an earlier one's `apply`, and no other in between. `entry.version` cannot
+---tell two releases of one version apart, so a higher version can stand in only for that `apply`.
+---@param earlier lunode.raft.release?  in the log; nil: the plain files
+---@param successor string  the name of the later release
+---@return boolean
+function methods:is_predecessor(earlier, successor)
+  local name = stores.name_of(earlier)
+  local fingerprint, version = self:find(name)
+  local later = self.driver:release_after(earlier and earlier.generation or 0)
+  while later and later.name ~= successor do
+    local is_same = later.name == name or fingerprints.looks_the_same(fingerprint, (self:find(later.name)))
+    if later.has_boundary and not is_same then
+      return false
+    end
+    later = self.driver:release_after(later.generation)
+  end
+  return version ~= nil or not self.driver:others()[1] -- while a member is absent, entries have an earlier version
 end
 
 return M
