@@ -66,6 +66,17 @@ describe("the log of a plain script", function()
     end
   end)
 
+  it("does not set off world:when", function()
+    local world, texts = sim.new { seed = 1 }, {}
+    world:when({ text = "saved" }, function(record) texts[#texts + 1] = record.text end)
+    world:node("n1", function()
+      require("lunode.logger").warn "not saved yet"
+      print "saved"
+    end)
+    world:run(1)
+    assert.same({ "saved" }, texts)
+  end)
+
   it("keeps its place among the records that remain", function()
     local text = run(true, 3):trace { kinds = { "print", "log" } }:gsub(" *[%d.]+  n1  ", "")
     assert.matches("records\nlog warn: after 2\nprint 3\nlog warn: after 3\nprint 4\nlog warn: after 4\n$", text)

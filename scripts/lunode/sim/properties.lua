@@ -152,6 +152,9 @@ local function is_message(data, name)
 end
 
 local function matches(match, record)
+  if record.kind == "log" then -- a plain script's log is for people (trace.lua)
+    return false
+  end
   for name, value in pairs(match) do
     if IS_COMPARED[name] and record[name] ~= value then
       return false
