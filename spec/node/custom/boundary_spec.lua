@@ -210,6 +210,23 @@ describe("a deploy of a machine", function()
     end)
   end
 
+  it("raises `entry.version` although a new member has got the release before the log", function()
+    run:deploy(run:new_app(), QUIET)
+    world:kill(members[3].node)
+    run:deploy(run:new_app { version = 2 }, DISTURBED)
+    world:run(1)
+    run:stop { members[1], members[2] } -- so the new member starts its own file
+    local commands = run.cluster:replace(3)
+    world:run(1)
+    run:start_all()
+    for _, words in ipairs(commands) do
+      local command = run.cluster:command(words)
+      assert(world:run_until(function() return command.exit_code == 0 end, 60))
+    end
+    world:run(2)
+    assert.equal(2, driver_of(find_leader()):format())
+  end)
+
   it("leaves the entries of a higher version to the new release, even before the log names that", function()
     run:deploy(run:new_app(), QUIET)
     run:stop { members[2], members[3] }

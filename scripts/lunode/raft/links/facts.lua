@@ -3,7 +3,9 @@
 --
 --   {kind, value}     {kind}
 
+local collections = require "lunode.collections"
 local loop = require "lunode.loop"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
@@ -50,9 +52,10 @@ local function tell(self, id)
   self.member:tell(id, { self.kind, self.value() })
 end
 
----It has changed.
+---It has changed. A joining member has no member list yet, so it also tells those from which it has heard.
 function methods:tell_all()
-  for _, id in ipairs(self.member:others()) do
+  local ids = collections.merge(collections.set_of(self.member:others()), self.told)
+  for _, id in ipairs(sorted.keys(ids)) do
     tell(self, id)
   end
 end
