@@ -354,18 +354,18 @@ describe("stopped members with unsaved entries of a release that no longer start
     end
   end)
 
-  it("are not promised that a higher `version` helps once a later release is in their logs", function()
-    local pattern = "unsaved entries with (release %x+), unless the new release has ([^;]*)"
-    local needed, exceptions = deploy_stopped { weight = 2 }:match(pattern)
-    assert.matches("a higher `version`", exceptions)
+  it("continue after a further deploy with a higher `version`, once it is certain that all of them wait", function()
+    local pattern = "unsaved entries with (release %x+)"
+    local needed = deploy_stopped { weight = 2 }:match(pattern)
     await_states(WAITING)
     world:run(2)
     run:cut_power()
-    assert.same({ needed, "the same `apply`" }, { deploy_stopped { weight = 2, version = 2 }:match(pattern) })
-    await_states(WAITING)
-    for _, member in ipairs(members) do
-      member.env.OBJECTS_TO = nil
-    end
+    assert.equal(assert(needed), deploy_stopped { weight = 1, version = 2 }:match(pattern))
+    world:kill(members[3].node)
+    world:run(10)
+    assert.equal("no code, no code, down", states())
+    run:start_all()
+    await_states("ok, ok, ok", 20)
     assert.same(before, values())
   end)
 

@@ -114,11 +114,10 @@ end
 local function explain_boundary(machine, name)
   local oldest = machine.oldest
   if oldest ~= name and oldest ~= releases.FILES then
-    local is_replaced = oldest == stores.name_of(machine.config.release)
-    print(("%s first applies its unsaved entries with %s, unless the new release has the same `apply`%s; the old "
-      .. "`start` then runs after the new one, and if it fails, the member waits for a snapshot of another member "
-      .. "(see also --no-hold)"):format(machine.label, messages.label(oldest),
-      is_replaced and ", or a higher `version` that must keep its results" or ""))
+    print(("%s first applies its unsaved entries with %s, unless the new release has the same `apply`, or a higher "
+      .. "`version` that must keep its results; the old `start` then runs after the new one, and if it fails, the "
+      .. "member waits for a snapshot of another member (see also --no-hold)"):format(machine.label,
+      messages.label(oldest)))
   end
 end
 

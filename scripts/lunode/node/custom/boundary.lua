@@ -435,7 +435,9 @@ local function finish_earlier(self, wanted)
     return err or nil
   elseif looks_the_same then
     return waive(self, wanted, is_same)
-  elseif name ~= releases.FILES and not (is_predecessor and has_higher_version(self, wanted)) then
+  end
+  local may_stand_in = is_predecessor or earlier and driver:is_cluster_stuck() -- the others then take its snapshot
+  if name ~= releases.FILES and not (may_stand_in and has_higher_version(self, wanted)) then
     return wait_for(self, name, cause, began) -- but not for plain files, whose code the log does not name
   end
   if driver:config().release then -- a restored cluster has none

@@ -85,7 +85,9 @@ function methods:is_predecessor(earlier, successor)
     end
     later = self.driver:release_after(later.generation)
   end
-  return version ~= nil or not self.driver:others()[1] -- while a member is absent, entries have an earlier version
+  local voters = self.driver:config().voters
+  local is_alone = #voters == 1 and voters[1] == self.driver.id
+  return version ~= nil or is_alone -- while a member is absent, entries have an earlier version
 end
 
 return M
