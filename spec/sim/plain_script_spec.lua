@@ -54,6 +54,7 @@ describe("the log of a plain script", function()
           require("lunode.logger").warn("after %d", i)
         end
       end
+      require("lunode.loop").timer(60, print) -- so that the last record is not the exit
     end)
     world:run(1)
     return world
@@ -79,6 +80,7 @@ describe("the log of a plain script", function()
 
   it("keeps its place among the records that remain", function()
     local text = run(true, 3):trace { kinds = { "print", "log" } }:gsub(" *[%d.]+  n1  ", "")
-    assert.matches("records\nlog warn: after 2\nprint 3\nlog warn: after 3\nprint 4\nlog warn: after 4\n$", text)
+    assert.equal("print 2\nlog warn: after 2\nprint 3\nlog warn: after 3\nprint 4\nlog warn: after 4\n",
+      text:match "earlier records\n(.*)")
   end)
 end)
