@@ -354,6 +354,18 @@ describe("stopped members with unsaved entries of a release that no longer start
     end
   end)
 
+  it("do not start it either if a release with the same `apply` has come in between", function()
+    run.keeps_log = true -- so the entries stay unsaved
+    deploy_stopped { weight = 1 }
+    world:run(4)
+    run:cut_power()
+    deploy_stopped { weight = 1, version = 2 }
+    assert.same(before, values())
+    for _, member in ipairs(members) do
+      assert.not_matches("deploy: starting", member.node:output "stderr")
+    end
+  end)
+
   it("continue after a further deploy with a higher `version`, once it is certain that all of them wait", function()
     local pattern = "unsaved entries with (release %x+)"
     local needed = deploy_stopped { weight = 2 }:match(pattern)
@@ -611,6 +623,19 @@ describe("a deploy to killed members with another `apply`", function()
     files = edited(1, "machine.version =", 'assert(self.store:get "schema" == 1) %0')()
     assert.matches("warning: [^\n]*only with `version` 2 or higher",
       select(2, run.cluster:command_on(members[1], { "deploy", apps.SCRIPT, "/n1" }, files)))
+  end)
+
+  it("is refused as a rollback to a release that has run with a lower `version`", function()
+    start()
+    assert.equal(0, (on_all(edited(1, "machine.version =", 'assert(self.store:get "a" == nil) %0')(), "deploy",
+      apps.SCRIPT)))
+    run:deploy(run:new_app { version = 2 }, QUIET)
+    world:run(2)
+    run:write()
+    run:cut_power()
+    local code, output = run:deploy_on(members[1], nil)
+    assert.equal(1, code, output)
+    assert.matches("a version cannot be lowered", output)
   end)
 
   -- The command cannot see the version, because `start` reads the store first.

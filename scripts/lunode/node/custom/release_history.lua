@@ -18,12 +18,26 @@ local MAX_RELEASES = 32
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.custom.release_history" }
 
+local function decode(note)
+  return note and msgpack.decode(note) or {}
+end
+
+---@param storage lunode.raft.storage  of a stopped member
+---@return table<string, integer> versions  by the name of the release, as far as they are known
+function M.read_versions(storage)
+  local versions = {}
+  for _, item in ipairs(decode(storage:note(NOTE))) do
+    versions[item[1]] = item[3] > 0 and item[3] or nil
+  end
+  return versions
+end
+
 ---@param driver lunode.raft.driver
 ---@return lunode.node.custom.release_history
 function M.new(driver)
   local note = driver:note(NOTE)
   return setmetatable({
-    driver = driver, list = note and msgpack.decode(note) or {},
+    driver = driver, list = decode(note),
     is_upgraded = not note and machine_code.has_run(driver),
   }, metatable)
 end
