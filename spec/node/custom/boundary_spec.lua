@@ -229,9 +229,13 @@ describe("a deploy of a machine", function()
 
   it("leaves the entries of a higher version to the new release, even before the log names that", function()
     run:deploy(run:new_app(), QUIET)
-    run:stop { members[2], members[3] }
+    world:run(1)
+    run:write()
+    run:stop { members[2] }
     world:run(3)
-    run:deploy(run:new_app { version = 2 }, DISTURBED)
+    world:kill(members[3].node) -- it will apply its unsaved entries together with those of the higher version
+    world:run(3)
+    run:deploy(run:new_app { version = 2, skips_checks = true }, DISTURBED)
     local is_logging = false
     world:on_load(function(_, name, module)
       if name == "lunode.raft.core.membership" then
@@ -241,10 +245,15 @@ describe("a deploy of a machine", function()
     end)
     world:kill(members[1].node)
     run:start_all()
-    world:run(4)
-    for _ = 1, 6 do
-      run:write()
-    end
+    world:run(0.7) -- the members announce their versions
+    local driver = driver_of(members[1])
+    assert(world:run_until(function() return driver:is_leader() and driver:match_index "n3" == driver:last_index() end))
+    world:kill(members[3].node)
+    world:run(6)
+    run:ask("append", { members[1], members[2] }, " ")
+    assert.equal(2, driver:applied_version())
+    run:start_all()
+    world:run(3)
     assert.same({ 2, 2, 2 }, run:running())
     is_logging = true
     run:check()
