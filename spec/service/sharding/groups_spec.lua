@@ -7,6 +7,7 @@ local service = require "lunode.service"
 local services = require "spec.support.services"
 local task = require "lunode.task"
 local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
 
 local SCRIPT = "spec/service/tally.lua"
 local KEYS, AT_LEAST = 20, 3 -- AT_LEAST: rounds after the last kill
@@ -23,6 +24,11 @@ describe("two groups of a service", function()
       words.seconds = 60
       local code, out, err = lunode.run(words)
       assert.equal(0, code, out .. err)
+    end
+    for i = 1, 2 do -- a member that answers may not have reached etcd yet
+      wait.till(function()
+        return select(2, lunode.run { "cluster", "groups", "--node=" .. g1.addresses[i] }):find "g2"
+      end, 60)
     end
     order("wait")
     order("add-group", "g1")
@@ -68,7 +74,7 @@ describe("two groups of a service", function()
         env = { LUNODE_NODE = g1.addresses[1], LUNODE_CACERT = pem, LUNODE_REQUIREPASS = "pw" }, table.unpack(words),
       }
     end
-    require("lunode.test.wait").till(function() -- add-group waits only a few seconds for a group to register
+    wait.till(function() -- add-group waits only a few seconds for a group to register
       return select(2, run { "groups" }):find "g2"
     end, 60)
     for _, words in ipairs { { "wait" }, { "add-group", "g1", "--yes" }, { "add-group", "g2", "--yes" } } do
