@@ -152,7 +152,7 @@ local function is_message(data, name)
 end
 
 local function matches(match, record)
-  if record.kind == "log" then -- a plain script's log is for people (trace.lua)
+  if record.kind == traces.LOG then -- a plain script's log is for people (trace.lua)
     return false
   end
   for name, value in pairs(match) do

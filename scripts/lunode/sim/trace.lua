@@ -16,7 +16,7 @@ local hash_of = hash.of
 -- so it has a ring of its own.
 local LOG = "log"
 
-local M = {}
+local M = { LOG = LOG }
 
 local FIELDS = 10 -- of a message's record
 
