@@ -22,7 +22,7 @@ local tmp = require "lunode.test.tmp"
 
 local M = {}
 
-local RELEASE = "734f1e8c"
+local RELEASE = "828fdf7e"
 local REST = 0.25 -- seconds between the calls of a client
 local SHAPES = { '^%["', '^{"text":' }
 

@@ -40,7 +40,7 @@ describe("an interrupted deploy", function()
       sim_it("agrees with the model: " .. kind.name, OPTIONS, function(world)
         if kind.is_machine and os.getenv "LUNODE_MIXED" == "1" then
           kind.old_scripts = tmp.dir() .. "/scripts"
-          assert(releases.extract("734f1e8c", kind.old_scripts:match "^(.*)/", "scripts"))
+          assert(releases.extract("828fdf7e", kind.old_scripts:match "^(.*)/", "scripts"))
         end
         histories.run(world, kind, histories.draw(world, kind))
       end)
