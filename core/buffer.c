@@ -20,7 +20,7 @@ void ln_buffer_init(struct ln_buffer *b) {
 }
 
 void ln_buffer_free(struct ln_buffer *b) {
-    if (ln_buffer_is_tight(b))
+    if (b->is_tight)
         ln_release_pages(b->base, b->cap);
     free(b->base);
     ln_buffer_init(b);
@@ -29,33 +29,33 @@ void ln_buffer_free(struct ln_buffer *b) {
 void ln_buffer_tighten(struct ln_buffer *b) {
     if (!b->base)
         return;
-    b->cap |= 1;
+    b->is_tight = true;
     ln_release_pages(b->base, b->head);
 }
 
 /* Moves the bytes to the front of a larger block. */
 static int grow(struct ln_buffer *b, size_t cap) {
     size_t len = ln_buffer_len(b);
-    bool in_place = b->head == 0 && !ln_buffer_is_tight(b);
-    char *base = in_place ? realloc(b->base, cap | 1) : malloc(cap | 1);
+    bool in_place = b->head == 0 && !b->is_tight;
+    char *base = in_place ? realloc(b->base, cap) : malloc(cap);
     if (!base)
         return -ENOMEM;
-    if (ln_buffer_is_tight(b))
+    if (b->is_tight)
         ln_release_pages(base, cap); /* the allocator may reuse a block that is resident */
     else
         ln_pages(base, cap);
     for (size_t at = 0; !in_place && at < len; at += PIECE) {
         size_t n = len - at < PIECE ? len - at : PIECE;
         memcpy(base + at, b->base + b->head + at, n);
-        if (ln_buffer_is_tight(b))
+        if (b->is_tight)
             ln_release_pages(b->base + b->head + at, n);
     }
-    if (ln_buffer_is_tight(b))
+    if (b->is_tight)
         ln_release_pages(b->base, b->cap);
     if (!in_place)
         free(b->base);
     b->base = base;
-    b->cap = ln_buffer_is_tight(b) ? cap | 1 : cap & ~(size_t)1;
+    b->cap = cap;
     return LN_OK;
 }
 
@@ -68,7 +68,7 @@ __attribute__((noinline)) static int make_room(struct ln_buffer *b, size_t n) {
         /* At least half of what is used lies behind us: moving the rest is paid for by the bytes
          * that were consumed. */
         memmove(b->base, b->base + b->head, len);
-        if (ln_buffer_is_tight(b))
+        if (b->is_tight)
             ln_release_pages(b->base + len, b->cap - len);
     } else {
         size_t cap = b->cap ? b->cap * 2 : FIRST_CAP;

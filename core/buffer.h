@@ -15,10 +15,11 @@ extern "C" {
 #endif
 
 struct ln_buffer {
-    char *base;  /* the allocation, or NULL */
-    size_t head; /* first byte that is still queued */
-    size_t tail; /* one past the last */
-    size_t cap;  /* bytes that fit; odd after ln_buffer_tighten */
+    char *base;    /* the allocation, or NULL */
+    size_t head;   /* first byte that is still queued */
+    size_t tail;   /* one past the last */
+    size_t cap;    /* bytes that fit */
+    bool is_tight; /* after ln_buffer_tighten */
 };
 
 void ln_buffer_init(struct ln_buffer *b);
@@ -53,12 +54,6 @@ void ln_buffer_truncate(struct ln_buffer *b, size_t len);
  * from now on also those that growing and freeing leave behind, which the allocator would keep: the
  * queue then occupies about as much memory as it is long. This costs page faults. */
 void ln_buffer_tighten(struct ln_buffer *b);
-
-/* The struct's layout is part of the library's ABI, so the flag is the lowest bit of cap. Blocks
- * have an odd size, which leaves room to set it. */
-static inline bool ln_buffer_is_tight(const struct ln_buffer *b) {
-    return (b->cap & 1) != 0;
-}
 
 /* Gives the memory back if the queue is empty. */
 void ln_buffer_trim(struct ln_buffer *b);

@@ -2,7 +2,7 @@
  * files, and its state by the protocol of sd_notify(3). Types in lunode.meta.lua. */
 #include "common.h"
 #include "error_stream.h"
-#include "loop_activity.h"
+#include "loop.h"
 #include "loop_module.h"
 #include "lua_loop.h"
 

@@ -3,8 +3,6 @@
 
 #include "conn.h"
 #include "proxies.h"
-#include "tcp_memory.h"
-#include "tcp_server_extras.h"
 #include "tls_option.h"
 
 #include <errno.h>

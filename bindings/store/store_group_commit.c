@@ -1,6 +1,6 @@
 #include "store_group_commit.h"
 
-#include "loop_commit.h"
+#include "loop.h"
 #include "store_files.h"
 #include "store_simulator.h"
 

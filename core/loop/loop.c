@@ -1,9 +1,6 @@
 #include "loop_impl.h"
 
 #include "clock.h"
-#include "loop_activity.h"
-#include "loop_background.h"
-#include "loop_commit.h"
 #include "loop_idle.h"
 
 #include <errno.h>

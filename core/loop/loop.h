@@ -76,6 +76,14 @@ void ln_loop_stop(struct ln_loop *loop);
 
 bool ln_loop_alive(const struct ln_loop *loop);
 
+/* The two parts of ln_loop_alive: timers, and descriptors, work on threads or queued jobs. */
+bool ln_loop_has_timers(const struct ln_loop *loop);
+bool ln_loop_has_work(const struct ln_loop *loop);
+
+/* Changes the number of active ios and timers that do not keep the loop alive. REQUIRES: the owner
+ * subtracts each one that stops, before the loop sleeps or is asked whether it is alive. */
+void ln_loop_add_background(struct ln_loop *loop, int count);
+
 /* CLOCK_MONOTONIC in nanoseconds. It is read where the loop begins to run callbacks: before timers,
  * and after the sleep; and again where that is more than 20 ms ago. So what short callbacks start
  * in one iteration counts from one moment, and what follows a long computation does not count from
@@ -114,6 +122,7 @@ struct ln_timer { /* all fields private */
     ln_timer_fn fn;
     int64_t due;
     int64_t interval;
+    int64_t slack;
     uint64_t order;
     size_t index; /* in the heap, from 1; 0: not active */
 };
@@ -123,8 +132,7 @@ struct ln_timer { /* all fields private */
 int ln_timer_start(struct ln_loop *loop, struct ln_timer *timer, int64_t delay, int64_t interval,
                    ln_timer_fn fn);
 /* Lets a sleeping loop fire the timer up to slack nanoseconds late, so that periodic work shares a
- * wake-up with other events. A loop that is awake fires it on time. It lasts across restarts.
- * It is rounded down to milliseconds, and to at most 65 seconds. */
+ * wake-up with other events. A loop that is awake fires it on time. It lasts across restarts. */
 void ln_timer_set_slack(struct ln_timer *timer, int64_t slack);
 void ln_timer_stop(struct ln_timer *timer);
 static inline bool ln_timer_active(const struct ln_timer *timer) {
@@ -161,6 +169,8 @@ struct ln_hook { /* all fields private */
 };
 
 void ln_hook_add(struct ln_loop *loop, struct ln_hook *hook, ln_hook_fn fn);
+/* The hook runs after all hooks of ln_hook_add, so it can commit what they have written. */
+void ln_hook_add_last(struct ln_loop *loop, struct ln_hook *hook, ln_hook_fn fn);
 void ln_hook_remove(struct ln_loop *loop, struct ln_hook *hook);
 
 /* ---- io: level-triggered readiness of a descriptor that the owner keeps open until ln_io_stop.

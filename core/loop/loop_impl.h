@@ -21,7 +21,7 @@ struct ln_loop {
     int64_t woke; /* when its last sleep ended, within ln_loop_run; else 0 */
     struct ln_loop_times times;
     size_t active;  /* timers, ios and held work that keep the loop alive */
-    int background; /* those of them that do not: see loop_background.h */
+    int background; /* those of them that do not: see ln_loop_add_background */
     bool stopping;
     bool inside; /* an iteration is under way */
     bool ran;    /* it has run a timer or a deferred call */

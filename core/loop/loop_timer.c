@@ -55,19 +55,6 @@ static int64_t after(int64_t time, int64_t delay) {
     return delay > INT64_MAX - time ? INT64_MAX : time + delay;
 }
 
-/* The layout of struct ln_timer is released, so the lowest bits of `order` hold its slack, in
- * milliseconds. Two timers never have the same higher bits. */
-enum { ORDER_STEP = 1 << 16, MILLISECOND = 1000000 };
-
-static int64_t slack_of(const struct ln_timer *timer) {
-    return (int64_t)(timer->order % ORDER_STEP) * MILLISECOND;
-}
-
-static void set_next_order(struct ln_loop *loop, struct ln_timer *timer) {
-    timer->order = loop->timer_order + timer->order % ORDER_STEP;
-    loop->timer_order += ORDER_STEP;
-}
-
 int ln_timer_start(struct ln_loop *loop, struct ln_timer *timer, int64_t delay, int64_t interval,
                    ln_timer_fn fn) {
     if (ln_timer_active(timer))
@@ -86,7 +73,7 @@ int ln_timer_start(struct ln_loop *loop, struct ln_timer *timer, int64_t delay, 
     timer->fn = fn;
     timer->due = after(now, delay > 0 ? delay : 0);
     timer->interval = interval;
-    set_next_order(loop, timer);
+    timer->order = loop->timer_order++;
     loop->active++;
     heap_up(loop, ++loop->timers, timer);
     ln_loop_changed(loop);
@@ -101,16 +88,14 @@ void ln_timer_stop(struct ln_timer *timer) {
 }
 
 void ln_timer_set_slack(struct ln_timer *timer, int64_t slack) {
-    uint64_t milliseconds = slack > 0 ? (uint64_t)(slack / MILLISECOND) : 0;
-    timer->order -= timer->order % ORDER_STEP;
-    timer->order += milliseconds < ORDER_STEP ? milliseconds : ORDER_STEP - 1;
+    timer->slack = slack > 0 ? slack : 0;
 }
 
 /* Descends only past timers with slack, which are few. */
 static int64_t earliest(const struct ln_loop *loop, size_t index, int64_t found) {
     if (index > loop->timers || loop->heap[index]->due >= found)
         return found;
-    int64_t latest = after(loop->heap[index]->due, slack_of(loop->heap[index]));
+    int64_t latest = after(loop->heap[index]->due, loop->heap[index]->slack);
     return earliest(loop, 2 * index + 1,
                     earliest(loop, 2 * index, latest < found ? latest : found));
 }
@@ -127,13 +112,13 @@ bool ln_loop_run_timers(struct ln_loop *loop) {
         struct ln_timer *timer = loop->heap[1];
         if (timer->due > now || timer->order >= limit)
             break;
-        int64_t late = now - timer->due - slack_of(timer);
+        int64_t late = now - timer->due - timer->slack;
         ln_loop_note(&loop->times.late, late > 0 ? late : 0);
         if (timer->interval > 0) {
             /* Keeps to the grid, but does not catch up on what a long sleep missed. */
             int64_t next = after(timer->due, timer->interval);
             timer->due = next > now ? next : after(now, timer->interval);
-            set_next_order(loop, timer);
+            timer->order = loop->timer_order++;
             heap_down(loop, 1, timer);
         } else {
             ln_timer_stop(timer);

@@ -1,7 +1,6 @@
 #include "tcp_server.h"
 
 #include "tcp_proxy.h"
-#include "tcp_server_extras.h"
 #include "tcp_stream_impl.h"
 #include "tls.h"
 #include "unix_file.h"

@@ -44,6 +44,14 @@ int ln_tcp_listen(struct ln_loop *loop, const struct ln_addr *addr,
  * in the closing phase after the last of them has closed. Idempotent. */
 void ln_tcp_server_close(struct ln_tcp_server *server);
 
+/* As ln_tcp_server_close, and resets the connections that remain after `grace` nanoseconds. The
+ * timer ends with the last connection. A later call can only shorten the time. LN_OK or -ENOMEM. */
+int ln_tcp_server_close_within(struct ln_tcp_server *server, int64_t grace);
+
+/* Calls fn with the options' arg each time that the server cannot accept, and pauses. The status is
+ * that of accept(2), or -EMFILE if only the spare descriptors are left. */
+void ln_tcp_server_watch_failures(struct ln_tcp_server *server, void (*fn)(int status, void *arg));
+
 /* Replaces the server's listening socket by that of `from`, with its backlog and socket options, so
  * that no client is refused. `from` keeps its connections and handshakes, and still has to be
  * closed. LN_OK; -EINVAL if `from` has no socket or `server` is closed; after another error neither
@@ -64,6 +72,15 @@ size_t ln_tcp_server_connections(const struct ln_tcp_server *server);
 
 /* Bytes that its connections have not sent, or not consumed, at the end of the last flush phase. */
 size_t ln_tcp_server_queued(const struct ln_tcp_server *server);
+
+/* A stream's part of ln_tcp_server_queued; -1 if the stream is another server's, or aborted. */
+ssize_t ln_tcp_server_queued_by(const struct ln_tcp_server *server, const struct ln_stream *s);
+
+/* As ln_stream_set_shared_cap, for all its streams that have no such cap of their own. */
+void ln_tcp_server_set_shared_cap(struct ln_tcp_server *server, size_t bytes);
+
+/* How many streams that cap has closed since the last call. */
+size_t ln_tcp_server_take_capped(struct ln_tcp_server *server);
 
 /* Bytes that its connections have received and sent, those that have ended included. */
 void ln_tcp_server_traffic(const struct ln_tcp_server *server, uint64_t *read, uint64_t *written);

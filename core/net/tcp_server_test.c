@@ -1,5 +1,4 @@
 #include "tcp_server.h"
-#include "tcp_server_extras.h"
 #include "tcp_test.h"
 #include "test_dir.h"
 

@@ -1,6 +1,5 @@
 #include "tcp_stream.h"
 #include "tcp_stream_end.h"
-#include "tcp_stream_loan.h"
 #include "tcp_test.h"
 #include "tls_test.h"
 

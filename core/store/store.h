@@ -150,6 +150,16 @@ void ln_store_fresh(struct ln_store *s, const void *prefix, size_t len);
 void ln_store_begin(struct ln_store *s);
 void ln_store_rollback(struct ln_store *s);
 
+/* Overwrites a few bytes within a recently written value, with the effect of a put of the whole
+ * value but without copying it. False, and nothing has changed: the caller has to put it. */
+bool ln_store_patch(struct ln_store *s, const void *key, size_t klen, size_t offset,
+                    const void *bytes, size_t len);
+
+/* save sets the one savepoint after the mark, and restore undoes the writes since. Setting the mark
+ * and a rollback set it too. False, and nothing is undone: a range was deleted since. */
+void ln_store_save(struct ln_store *s);
+bool ln_store_restore(struct ln_store *s);
+
 /* While `refuses` is set, writes fail with -EROFS, except those of lent rows. That is no failure of
  * the store. Returns whether a write was refused since the previous call. */
 bool ln_store_refuse_writes(struct ln_store *s, bool refuses);
@@ -256,6 +266,12 @@ bool ln_store_load(struct ln_store *s, const char *from, size_t from_len, const 
  * while the flush was behind: wait for room, or for a flush; -ENOMEM. */
 int ln_store_snapshot(struct ln_store *s, struct ln_detail *detail, struct ln_snapshot **out);
 
+/* The rows as of the last entry that has been handed to a flush, which ln_snapshot_applied tells.
+ * It can be taken in the middle of an entry. LN_OK or -ENOMEM. REQUIRES: the store is under a log.
+ */
+int ln_store_snapshot_sealed(struct ln_store *s, struct ln_detail *detail,
+                             struct ln_snapshot **out);
+
 /* As of the store. A snapshot that a full disk has taken (the engine had to be opened anew) says
  * -ESTALE; that of a closed store -EBADF. */
 int ln_snapshot_get(struct ln_snapshot *snapshot, const void *key, size_t klen,
@@ -315,12 +331,33 @@ uint64_t ln_store_digest(struct ln_store *s);
  * its marks, at the first call without. LN_OK, -ENOMEM. */
 int ln_store_mark_use(struct ln_store *s, uint32_t mark, bool small);
 
-/* `small` may be omitted, as in release 0.1.0. */
-#define ln_store_mark_use(...)                 LN_STORE_MARK_USE(__VA_ARGS__, false, 0)
-#define LN_STORE_MARK_USE(s, mark, small, ...) (ln_store_mark_use)(s, mark, small)
-
 /* 0: not since marks began. */
 uint32_t ln_store_last_use(const struct ln_store *s, const void *key, size_t klen);
+
+/* ---- damage and space */
+
+/* How many reads and writes of rows have failed for a reason that another replica need not have,
+ * including reads of snapshots. A caller that sees the same number before and after an operation
+ * knows that no layer in between has swallowed an I/O error. The last failure is borrowed. */
+uint64_t ln_store_failures(const struct ln_store *s, int *status, const struct ln_detail **detail);
+
+/* Reads about so many bytes of the engine's rows, bypassing the store's caches, which verifies
+ * their checksums. LN_OK: the next call continues there. LN_EOF and failures end the pass. */
+int ln_store_scrub(struct ln_store *s, size_t bytes, struct ln_detail *detail);
+
+/* Another user of the disk has found it full. Within a second, the store rewrites its engine if few
+ * of the rows in it are still live. */
+void ln_store_reclaim(struct ln_store *s);
+
+/* ---- work: tells the owner that its calls are doing much of it, while they still run */
+
+/* Calls fn whenever about `rows` more rows have been read or written. A KiB of a value counts as
+ * another row; reads of snapshots do not count. fn runs within a call of the store.
+ * REQUIRES: fn does not use the store. */
+void ln_store_on_work(struct ln_store *s, size_t rows, void (*fn)(void *arg), void *arg);
+
+/* Counts work that a client of the store has done on rows that it has already read. */
+void ln_store_count_work(struct ln_store *s, size_t rows, size_t bytes);
 
 /* ---- figures */
 

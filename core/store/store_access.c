@@ -1,8 +1,6 @@
 /* The functions of the store that one part implements. */
 #include "store_heads.h"
 #include "store_impl.h"
-#include "store_partial.h"
-#include "store_work.h"
 
 /* ---- the disk */
 
@@ -16,7 +14,7 @@ int ln_store_scrub(struct ln_store *s, size_t bytes, struct ln_detail *detail) {
 
 /* ---- usage */
 
-int(ln_store_mark_use)(struct ln_store *s, uint32_t mark, bool small) {
+int ln_store_mark_use(struct ln_store *s, uint32_t mark, bool small) {
     return ln_usage_set_mark(&s->usage, mark, small);
 }
 

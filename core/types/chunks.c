@@ -1,6 +1,6 @@
 #include "chunks.h"
 
-#include "store_work.h"
+#include "store.h"
 
 #include <assert.h>
 #include <errno.h>

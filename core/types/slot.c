@@ -59,8 +59,8 @@ bool ln_slot_kind(const char *text, size_t len, struct ln_slot_kind *kind) {
     return len == 1 || (len == sizeof *kind && kind->place[0] >= LN_SLOTS >> 8);
 }
 
-void(ln_slot_row)(struct ln_slot_kind kind, const void *key, size_t len,
-                  uint8_t out[LN_SLOT_ROW_BYTES]) {
+void ln_slot_row(struct ln_slot_kind kind, const void *key, size_t len,
+                 uint8_t out[LN_SLOT_ROW_BYTES]) {
     uint32_t hash = htobe32(XXH32(len ? key : "", len, 0));
     uint16_t slot;
     if (kind.place[0] == 0)

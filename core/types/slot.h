@@ -38,23 +38,8 @@ bool ln_slot_kind(const char *text, size_t len, struct ln_slot_kind *kind);
 void ln_slot_row(struct ln_slot_kind kind, const void *key, size_t len,
                  uint8_t out[LN_SLOT_ROW_BYTES]);
 
-/* The kind may also be its byte alone, as in the first release. */
-static inline void ln_slot_row_of_byte(uint8_t byte, const void *key, size_t len,
-                                       uint8_t out[LN_SLOT_ROW_BYTES]) {
-    struct ln_slot_kind kind = {{0, 0}, byte};
-    ln_slot_row(kind, key, len, out);
-}
-
 #ifdef __cplusplus
 }
-
-inline void ln_slot_row(uint8_t byte, const void *key, size_t len, uint8_t out[LN_SLOT_ROW_BYTES]) {
-    ln_slot_row_of_byte(byte, key, len, out);
-}
-#else
-#define LN_SLOT_ROW_FN(kind)                                                                       \
-    _Generic((kind), struct ln_slot_kind : ln_slot_row, default : ln_slot_row_of_byte)
-#define ln_slot_row(kind, ...) LN_SLOT_ROW_FN(kind)(kind, __VA_ARGS__)
 #endif
 
 #endif

@@ -214,7 +214,7 @@ describe("an installation", function()
     } }
     assert.equal(0, code, out .. err)
     local _, needed = process.run { "ldd", dir .. "/program", env = { LD_LIBRARY_PATH = library } }
-    assert.is_truthy(needed:find("liblunode.so.1 => [^\n]*later/lib"), needed)
+    assert.is_truthy(needed:find("liblunode.so.2 => [^\n]*later/lib"), needed)
     code, out, err = process.run { dir .. "/program", env = { LD_LIBRARY_PATH = library } }
     assert.same({ 0, "" }, { code, err })
     return out

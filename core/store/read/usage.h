@@ -1,6 +1,6 @@
 /* What a store records about accesses, for its owner: when each row was last used
- * (ln_store_mark_use), and how much work the calls have done (store_work.h). No result of a read
- * depends on it. Zeroed, it records nothing. Only the loop's thread uses it. */
+ * (ln_store_mark_use), and how much work the calls have done (ln_store_on_work). No result of a
+ * read depends on it. Zeroed, it records nothing. Only the loop's thread uses it. */
 #ifndef LUNODE_USAGE_H
 #define LUNODE_USAGE_H
 

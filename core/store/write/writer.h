@@ -38,7 +38,7 @@ void ln_writer_init(struct ln_writer *w, struct ln_host host, struct ln_layers *
 /* Detaches the open trackers. */
 void ln_writer_free(struct ln_writer *w);
 
-/* ---- as the functions of the same names in store.h, store_partial.h and store_sim.h */
+/* ---- as the functions of the same names in store.h and store_sim.h */
 
 int ln_writer_put(struct ln_writer *w, const void *key, size_t klen, const void *value,
                   size_t vlen);
