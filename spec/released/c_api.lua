@@ -1,7 +1,7 @@
--- The C interface that a set of headers declares, one item a line. c.txt has the items of all releases, each after the
--- version in which it appeared and the last soname that has it in this form. To record a release or a new soname:
+-- The C interface that a set of headers declares, one item a line. c.txt has the soname of the last release, and then
+-- its items. To record a release:
 --
---   lunode run spec/released/c_api.lua VERSION SONAME PREFIX/include/lunode/*.h
+--   lunode run spec/released/c_api.lua SONAME PREFIX/include/lunode/*.h
 
 local process = require "lunode.test.process"
 local sorted = require "lunode.sorted"
@@ -65,8 +65,9 @@ end
 
 ---A program that calls each function, and names each constant and field, as one written for these items would.
 ---@param items string[]
+---@param is_removed fun(name: string): boolean  for the functions and fields that it leaves out
 ---@return string source
-function M.program(items)
+function M.program(items, is_removed)
   local lines = { "void use(void *p) {" }
   for _, item in ipairs(items) do
     local name, parameters = item:match "^function ([%w_]+)(%b())"
@@ -75,35 +76,33 @@ function M.program(items)
       arguments[#arguments + 1] = text ~= "void" and text ~= "..." and ("*(__typeof__(%s) *)p"):format(text) or nil
     end
     local use = name and ("%s(%s)"):format(name, table.concat(arguments, ", ")) or item:match "^constant (%S+)"
-    lines[#lines + 1] = use and ("(void)%s;"):format(use)
+    if use and not is_removed(name or use) then
+      lines[#lines + 1] = ("(void)%s;"):format(use)
+    end
     local struct, body = item:match "^(struct [%w_]+) {(.*)}"
     body = (body or ""):gsub("%b{}", ""):gsub("%b[]", ""):gsub("%(%*([%w_]+)%)%b()", "%1"):gsub(" ?: ?%d+", "")
     for field in body:gmatch "([%w_]+)[;,]" do
-      lines[#lines + 1] = ("(void)((%s *)p)->%s;"):format(struct, field)
+      if not is_removed(field) then
+        lines[#lines + 1] = ("(void)((%s *)p)->%s;"):format(struct, field)
+      end
     end
   end
   return table.concat(lines, "\n") .. "\n}\nint main(void) { return 0; }\n"
 end
 
----@return table<string, { version: string, soname: string }>  by item
+---@return string[] items  of the last release
+---@return integer soname
 function M.released()
-  local released = {}
-  for line in io.lines(PATH) do
-    local version, soname, item = line:match "^(%S+) (%d+) (.*)$"
-    released[item] = { version = version, soname = soname }
+  local next_line, items = io.lines(PATH), {}
+  local soname = tonumber(next_line())
+  for line in next_line do
+    items[#items + 1] = line
   end
-  return released
+  return items, soname
 end
 
-local function record(version, soname, ...)
-  local released = M.released()
-  for _, item in ipairs(M.list { ... }) do
-    released[item] = { version = released[item] and released[item].version or version, soname = soname }
-  end
-  local list <close> = assert(io.open(PATH, "w"))
-  for _, item in ipairs(sorted.keys(released)) do
-    list:write(("%s %s %s\n"):format(released[item].version, released[item].soname, item))
-  end
+local function record(soname, ...)
+  tmp.write(PATH, ("%s\n%s\n"):format(soname, table.concat(M.list { ... }, "\n")))
 end
 
 if arg and arg[0]:find "c_api%.lua$" then

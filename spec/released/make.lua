@@ -1,18 +1,16 @@
--- Adds the public API of a release to lua.txt, given its version, its binary, a file with the output of its
--- docs/reference.lua, and the ports of its running `lunode kv`:
+-- Writes the public API of a release to lua.txt, given its binary, a file with the output of its docs/reference.lua,
+-- and the ports of its running `lunode kv`:
 --
---   lunode run spec/released/make.lua VERSION BINARY REFERENCE PORT [HTTP_PORT]
+--   lunode run spec/released/make.lua BINARY REFERENCE PORT HTTP_PORT
 
 local api = dofile "spec/released/api.lua"
-local sorted = require "lunode.sorted"
 
-local version, bin, path, port, http_port = ...
+local bin, path, port, http_port = ...
 local reference <close> = assert(io.open(path))
-local versions = api.released()
-for _, item in ipairs(api.list(bin, reference:read "a", tonumber(port), tonumber(http_port))) do
-  versions[item] = versions[item] or version
-end
+local items = api.list(bin, reference:read "a", tonumber(port), tonumber(http_port))
 local list <close> = assert(io.open(api.PATH, "w"))
-for _, item in ipairs(sorted.keys(versions)) do
-  list:write(versions[item], " ", item, "\n")
+for i, item in ipairs(items) do
+  if item ~= items[i - 1] then
+    list:write(item, "\n")
+  end
 end

@@ -1,4 +1,4 @@
--- The programs of 0.10.0 pass unedited with this binary.
+-- The programs of 0.11.0 pass unedited with this binary, except for the breaks that CHANGELOG.md lists.
 local fs = require "lunode.fs"
 local lunode = require "spec.support.lunode"
 local process = require "lunode.test.process"
@@ -7,8 +7,7 @@ local releases = require "spec.support.releases"
 local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 
-local RELEASE = "734f1e8c"
-local TEMPLATE = "it depends on the text that `lunode new server` writes; the earlier text is tested below"
+local RELEASE = "828fdf7e"
 
 local FILES = [[
   docs/guide docs/readme docs/testing_guide docs/cluster_guide docs/rpc_guide docs/service_guide docs/repl_tutorial
@@ -27,13 +26,9 @@ local FILES = [[
 ]]
 
 programs.describe { commit = RELEASE, files = FILES, exceptions = {
-  ["tutorial-server.md quotes the template and the example"] = TEMPLATE,
-  ["tutorial-server.md queries a server, and finds its bug"] = TEMPLATE,
-  ["keeps its keys through each kind of failure, also for new code"] = "it expects a withdrawn key to verify if the "
-    .. "provider's new set has no usable key",
 } }
 
-describe("a project that `lunode new` of 0.10.0 has created passes its spec:", function()
+describe("a project that `lunode new` of 0.11.0 has created passes its spec:", function()
   local bin = releases.build(RELEASE)
   for _, kind in ipairs { "server", "node", "service" } do
     it(kind, function()
