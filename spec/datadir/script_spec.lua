@@ -231,7 +231,9 @@ describe("a running script", function()
       db:put("a", "1")
       repl.listen "data/console.sock"
       other = store.open "other"
-      require("lunode.rpc").serve("unix:other/console.sock", { ["console.hello"] = function() return {} end })]]
+      require("lunode.rpc").serve("unix:other/console.sock", {
+        ["console.hello"] = function() return require("lunode.repl.console").HELLO end,
+      })]]
     assert.matches("not checked: .*middle of an entry", succeeds("check", "data"))
     assert.matches("not checked: .*does not support backups", succeeds("check", "other"))
     assert.matches("not shown .*does not support backups", fails("dump", "other"))

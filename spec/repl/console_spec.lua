@@ -23,6 +23,15 @@ local function evaluate(node, code, ...)
   return out
 end
 
+-- The command lines of the tools that use the console in a data directory.
+local function tools(dir)
+  local script = tmp.write(tmp.dir() .. "/node.lua", 'return require("lunode.node").define { name = "test" }')
+  return {
+    { "attach", dir, "-e", "1" }, { "backup", "unix:" .. dir .. "/console.sock", tmp.dir() }, { "reload", dir },
+    { "deploy", script, dir }, { "cluster", "status", "--data", dir },
+  }
+end
+
 local function console_peer(node)
   return kit.peer("unix:" .. node.dir .. "/console.sock", { methods = { print = function() end } })
 end
@@ -178,6 +187,34 @@ describe("attach", function()
       assert.equal(1, status)
       assert.matches("permission denied for .*new.sock", err)
     end
+  end)
+
+  it("refuses a node that is too old, as every other tool does", function()
+    local dir = tmp.dir()
+    local server = assert(rpc.serve("unix:" .. dir .. "/console.sock", {
+      ["console.hello"] = function() return { version = 1, lunode = "0.10.0" } end,
+    }))
+    cleanup.add(function()
+      server:close()
+    end)
+    for _, words in ipairs(tools(dir)) do
+      local tool = lunode.start(words)
+      assert.not_equal(0, tool:wait(), words[1])
+      assert.matches("lunode 0.10.0 is too old for lunode .* or later; use the lunode that the node runs",
+        tool:stdout() .. tool:stderr())
+    end
+  end)
+
+  it("is refused by a node for which it is too old, as every other tool is, and the node logs that", function()
+    local node = lunode.kv()
+    evaluate(node, 'require("lunode.compatibility").OLDEST = "99.0.0"')
+    local reason = "is too old for lunode [%d.]+, which needs 99.0.0 or later"
+    for _, words in ipairs(tools(node.dir)) do
+      local status, out, err = lunode.run(words)
+      assert.not_equal(0, status, words[1])
+      assert.matches(reason .. "; use the lunode that the node runs", out .. err)
+    end
+    assert.matches("console: pid .* is refused: lunode [%d.]+ " .. reason, node.process:stderr())
   end)
 
   it("ends what takes too long, and the node goes on serving", function()

@@ -144,7 +144,7 @@ token  (redacted)  (redacted)
   it("prints a timeline in the order of its times", function()
     local dir = tmp.dir()
     local _ <close> = assert(require("lunode.rpc").serve("unix:" .. dir .. "/console.sock", {
-      ["console.hello"] = function() return { version = 1, member = "n1" } end,
+      ["console.hello"] = function() return { version = 1, lunode = require "lunode.version", member = "n1" } end,
       eval = function(ctx) -- real members cannot be made to arrive out of order
         ctx.conn:notify("print", { "2  late\n", { time = 2 } })
         ctx.conn:notify("print", { "1  early\n", { time = 1 } })

@@ -30,15 +30,17 @@ end
 ---@return string? err
 function M.greet(peer, path)
   local console = require "lunode.repl.console"
-  local hello, err = peer:call("console.hello", { { version = console.VERSION } })
+  local hello, err = peer:call("console.hello", { console.HELLO })
   if err then
     local what = err.code == "ENOENT" and console.MISSING
       or err.code == "ENOTDIR" and "there is no console at %s; give the node's data directory, not a file"
       or err.code == "ECONNREFUSED" and "nothing is listening at %s: the node that created the socket has exited"
       or "cannot query the node at %s: " .. err.message:gsub("%%", "%%%%")
     return nil, what:format(path)
-  elseif type(hello) ~= "table" then
-    return nil, ("the socket %s is not a lunode console"):format(path)
+  end
+  local refusal = console.refusal(path, hello)
+  if refusal then
+    return nil, refusal
   end
   return true
 end

@@ -53,16 +53,6 @@ local function explain(target, err)
   return ("cannot attach to %s: %s"):format(path, err.message)
 end
 
-local function check_hello(path, hello)
-  if type(hello) ~= "table" or math.type(hello.version) ~= "integer" then
-    return ("the socket %s is not a lunode console"):format(path)
-  elseif hello.version ~= console.VERSION then
-    return ("the node at %s (lunode %s) speaks version %d of the console's protocol, and this lunode version %d; "
-      .. "attach with the lunode of that node"):format(path, inspect.escape(tostring(hello.lunode)), hello.version,
-      console.VERSION)
-  end
-end
-
 ---Attaches. In a task.
 ---@param target lunode.repl.target
 ---@param seconds number  that an evaluation may take
@@ -109,10 +99,10 @@ function M.open(target, seconds, on_print, confirm)
       end
     end,
   })
-  local hello, err = self.peer:call("console.hello", { { version = console.VERSION } },
+  local hello, err = self.peer:call("console.hello", { console.HELLO },
     { timeout = target.is_stuck and 1 or HELLO_SECONDS })
   target.is_stuck = err and err.code == "ETIMEDOUT"
-  local wrong = err and explain(target, err) or check_hello(target.path, hello)
+  local wrong = err and explain(target, err) or console.refusal(target.path, hello)
   if wrong then
     self.peer:close()
     return nil, wrong

@@ -2,8 +2,8 @@
 -- which cluster they are, and that both know its secret. Frames in, frames out; has no connection and no clock.
 --
 --   the one who connects                                                       the one who is connected to
---   {"hello", MAGIC, newest, oldest, cluster, group, from, to, disk, address, nonce, has_secret, format}  →
---                                     ←  {"challenge", version, group, id, disk, nonce, has_secret, format}
+--   {"hello", MAGIC, newest, oldest, cluster, group, from, to, disk, address, nonce, has_secret, format, lunode}  →
+--                                     ←  {"challenge", version, group, id, disk, nonce, has_secret, format, lunode}
 --   {"proof", MAC}                                                        →
 --                                                              ←  {"welcome", MAC}   or {"refused", reason}, any time
 --
@@ -14,23 +14,27 @@
 -- network between them has to be theirs.
 --
 -- `version` is the newest that both know; `format` the newest of entries' payloads that one knows. `group` is the
--- cluster's number, "" where a member does not know it yet.
+-- cluster's number, "" where a member does not know it yet. `lunode` is the sender's version of lunode. It counts, and
+-- is part of the MACs, only if `version` is at least 4.
 --
 -- In a cluster with a name, the welcome of a visit (`to` is "") has two more fields: the member's advertised address,
 -- and the local address at which the connection has arrived. They differ from the dialed one behind a load balancer.
 
 local codes = require "lunode.codes"
+local compatibility = require "lunode.compatibility"
 local encryption = require "lunode.raft.links.encryption"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
+local own_version = require "lunode.version"
 
 local M = {}
 
 M.MAGIC = "lunode.raft"
-M.GUEST = "(unknown: it is starting, and asks for the release)" -- as a cluster's name; 0.6.0 logs it
+M.GUEST = "(unknown: it is starting, and asks for the release)" -- as a cluster's name
 M.NAMED = "name " -- starts the `group` of a cluster that has a name instead of a number
 M.MIN_SECRET = 16 -- bytes
 local MAX_TEXT = 300 -- bytes of a field
+local WITH_LUNODE = 4 -- the first version of the protocol that has the field `lunode`
 
 ---@class lunode.raft.credentials
 ---@field cluster string
@@ -124,6 +128,19 @@ local function format_fault(known, theirs)
   end
 end
 
+local function lunode_fault(protocol, theirs)
+  local refusal = protocol >= WITH_LUNODE and compatibility.refusal(theirs)
+  if refusal then
+    return refusal .. ": upgrade the cluster one version at a time, or stop all members and upgrade them"
+  end
+end
+
+-- The fields of the hello and the challenge that both sides know, and so include in their MACs.
+local function transcript(hello, challenge)
+  local added = challenge[2] >= WITH_LUNODE and 1 or 0
+  return table.move(hello, 1, 13 + added, 1, {}), table.move(challenge, 1, 8 + added, 1, {})
+end
+
 local WRONG_SECRET = "it does not know the secret of this cluster: give every member the same secret"
 
 -- ---------------------------------------------------------------- who connects
@@ -144,7 +161,7 @@ function M.connect(known, to, peer)
     known = known, to = to, peer = peer, challenge = nil, tries_alternate = false,
     hello = {
       "hello", M.MAGIC, known.newest, known.oldest, known.cluster, known.group, known.id, to, known.disk, known.address,
-      nonce(), known.secret ~= nil, known.format,
+      nonce(), known.secret ~= nil, known.format, own_version,
     },
   }, initiator_metatable)
   return self, self.hello
@@ -167,7 +184,7 @@ local function challenge_fault(self, frame)
     return ("it is %s, and not %s"):format(frame[4], self.to)
   end
   return group_fault(known.group, frame[3]) or secret_fault(known.secret ~= nil, frame[7] == true)
-    or format_fault(known, frame[8])
+    or lunode_fault(frame[2], frame[9]) or format_fault(known, frame[8])
 end
 
 function initiator:step(frame)
@@ -183,7 +200,7 @@ function initiator:step(frame)
     if fault then
       return "refuse", fault
     end
-    self.challenge = table.move(frame, 1, 8, 1, {})
+    self.hello, self.challenge = transcript(self.hello, frame)
     return "say", { "proof", proof(self.known, "connects", self.hello, self.challenge) }
   elseif kind ~= "welcome" or not self.challenge then
     return "refuse", encryption.fault(frame) or "it does not speak lunode's Raft protocol"
@@ -239,7 +256,7 @@ local function hello_fault(self, frame)
     return ("it has the id %s, the same as this member: give every member a unique id"):format(frame[7])
   end
   return group_fault(known.group, frame[6]) or secret_fault(known.secret ~= nil, frame[12] == true)
-    or format_fault(known, frame[13])
+    or lunode_fault(math.min(frame[3], known.newest), frame[14]) or format_fault(known, frame[13])
 end
 
 function responder:step(frame)
@@ -250,11 +267,10 @@ function responder:step(frame)
     if fault then
       return "refuse", fault
     end
-    self.hello = table.move(frame, 1, 13, 1, {})
-    self.challenge = {
+    self.hello, self.challenge = transcript(frame, {
       "challenge", math.min(frame[3], known.newest), known.group, known.id, known.disk, nonce(), known.secret ~= nil,
-      known.format,
-    }
+      known.format, own_version,
+    })
     return "say", self.challenge
   end
   local h, alternate = self.hello, self.known.secrets and self.known.secrets.alternate
