@@ -155,7 +155,6 @@ local SIBLINGS = {
     'require("lunode.task").run(function() require("lunode.task").sleep {} end)', "got table" },
   { "a task that raises a table", script, 'require("lunode.task").spawn(function() error { message = "full" } end)',
     "lunode: full\n" },
-  { "a command that returns nil and a message", command, running 'return nil, "no stock", "EMPTY"', "resp.error" },
   { "a wrong method in start", node_of,
     'return require("lunode.node").define { name = "n", start = function(self) self.store:set("a", 1) end }',
     "did you mean put" },

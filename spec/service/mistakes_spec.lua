@@ -77,7 +77,7 @@ describe("a sharded service", function()
 end)
 
 describe("an operation's error", function()
-  local loop, logger = require "lunode.loop", require "lunode.logger"
+  local loop = require "lunode.loop"
   local member, client
 
   before_each(function()
@@ -87,7 +87,7 @@ describe("an operation's error", function()
       module = function() return require "lib.missing" end,
       put = function(ctx) ctx.store:put("a", { items = { 1, { ["on done"] = print } } }) end,
       result = function() return { user = { greet = print } } end,
-      pay = function() return false, "not enough" end,
+      pay = function(ctx) ctx.store:put("noted", "paid") return false, "not enough", "EFUNDS" end,
       leak = function() error("bad key " .. service.settings.key) end,
       field = function() error { message = "no", key = service.settings.key } end,
       code = function() return nil, "EKEY", "bad key " .. service.settings.key end,
@@ -128,18 +128,16 @@ describe("an operation's error", function()
     assert.equal("(redacted)", client:noted())
   end)
 
-  it("is not `false, message`, and the log says so once", function()
-    assert.is_false(client:pay())
-    logger.info "between"
-    assert.is_false(client:pay())
-    assert.equal("between", logger.recent()[1].text)
-    assert.matches("script.lua:8 returned false and a message (not enough)", logger.recent()[2].text, 1, true)
+  it("is also `false, message`, which rolls back", function()
+    local err = error_of "pay"
+    assert.same({ "EFUNDS", "not enough" }, { err.code, err.message })
+    assert.is_nil(client:noted())
   end)
 
-  it("is not `false, message` in an effect either", function()
-    client:start("decline", "note")
-    wait.till(function() return client:noted() == "done" end)
-    assert.matches("returned false and a message (declined)", logger.recent()[1].text, 1, true)
+  it("is `false, message` in an effect too", function()
+    client:start "decline"
+    wait.till(function() return client:noted() end)
+    assert.equal("declined", client:call("service.failures", { "LIST" })[1].error)
   end)
 
   it("names no file of lunode if an effect's result cannot be stored", function()

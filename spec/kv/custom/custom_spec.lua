@@ -401,6 +401,12 @@ for _, sync in ipairs { "no", "always" } do
         end
         return list
       end },
+      ["nil and a message"] = { "^ERR no stock$", function() return nil, "no stock" end },
+      ["false and a message with a code"] = { "^EMPTY no stock$", function() return false, "EMPTY no stock" end },
+      ["a message and a code"] = { "^EMPTY no stock$", function() return nil, "no stock", "EMPTY" end },
+      ["nil and an error reply"] = { "^EMPTY no stock$", function() return nil, resp.error "EMPTY no stock" end },
+      ["nil and an error table"] = { "^EMPTY no$", function() return nil, { code = "EMPTY", message = "no" } end },
+      ["a message of two lines"] = { "^ERR no%s+stock$", function() return nil, "no\r\nstock" end },
       ["an endless loop that catches errors"] = { "more than 1 million instructions", function()
         while true do
           pcall(loop_forever)

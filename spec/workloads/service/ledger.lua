@@ -220,7 +220,7 @@ end
 function private.credit(ctx, key, token, _, mode)
   local position = append(ctx, key, token .. "+", "credit", token)[1]
   if mode == "declines" and position % 2 == 0 then
-    return nil, "not now", "EDECLINED"
+    return false, "not now", "EDECLINED"
   elseif mode == "crashes" and position % 2 == 0 then
     return ctx:wait(key, 1) -- a Lua error would fail the run
   end

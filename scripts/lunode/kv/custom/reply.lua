@@ -21,6 +21,26 @@ function M.is_raw(value)
   return type(value) == "userdata" and getmetatable(value) == RAW
 end
 
+---The error reply for a handler that has returned `nil, message, code`. Runs no metamethod.
+---@param message any  a string, a `resp.error`, or a table with `err`, or with `message` and `code`
+---@param code any
+---@return userdata? reply  nil if `message` describes no error
+function M.refusal(message, code)
+  if M.is_raw(message) then
+    return message
+  elseif type(message) == "table" then
+    code = rawget(message, "code")
+    message = rawget(message, "err") or rawget(message, "message")
+  end
+  if type(message) ~= "string" then
+    return nil
+  elseif type(code) == "string" then
+    return resp.error(code .. " " .. message)
+  end
+  -- Clients take the first word of an error for its code.
+  return resp.error(message:find "^%u%u+%f[ %z]" and message or "ERR " .. message)
+end
+
 ---@param value any
 ---@return string tag, any payload, any[]? elements
 local function classify(value)

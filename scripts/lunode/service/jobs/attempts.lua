@@ -116,12 +116,9 @@ local function perform(job, record, script)
   end
   local args = deferred.arguments(record)
   local ok, result, err, code = call_in_time(record, fn, record.id, table.unpack(args, 1, args.n))
-  if ok and result == false and err ~= nil then
-    executors.warn_of_false(fn, err)
-  end
   if ok == nil then
     describe(job, result, err)
-  elseif not ok or result == nil and err ~= nil then
+  elseif not ok or not result and err ~= nil then
     if not pcall(describe, job, ok and err or result, code) then
       describe(job, "it failed with an error value that cannot be converted to a string")
     end

@@ -7,7 +7,6 @@ local buggify = require "lunode.buggify"
 local contexts = require "lunode.service.path.context"
 local errors = require "lunode.rpc.errors"
 local ignored = require "lunode.ignored"
-local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local rows = require "lunode.service.state.rows"
@@ -185,20 +184,6 @@ local function crash(message)
   return errors.definite("EHANDLER", M.clip(message), { crashed = true })
 end
 
-local warned = setmetatable({}, { __mode = "k" }) -- handlers
-
----Logs once for each function that `return false, message` is no failure.
----@param handler function  an operation or an effect
----@param message any
-function M.warn_of_false(handler, message)
-  if not warned[handler] then
-    warned[handler] = true
-    logger.warn("the function at %s returned false and a message (%s). That is a success with the result false: it is "
-      .. "neither rolled back nor retried. To fail, return nil and the message", blame.definition(handler),
-      type(message) == "string" and secrets.shorten(message, MAX_TEXT) or type(message))
-  end
-end
-
 local function await_slice(self, slice)
   repeat until self.slices ~= slice -- the runner suspends only code that runs
 end
@@ -271,11 +256,9 @@ function methods:conclude(handler, is_quiet, ok, result, message, code)
   elseif not ok then
     self.rejection = error_of(self, result)
     return nil, nil, self.rejection
-  elseif message ~= nil and result == nil then
+  elseif message ~= nil and not result then
     self.rejection = error_of(self, message, code)
     return nil, nil, self.rejection
-  elseif message ~= nil and result == false then
-    M.warn_of_false(handler, message)
   end
   local kind = type(result)
   if kind == "number" or kind == "nil" or kind == "boolean" or kind == "string" and #result <= MAX_TEXT then

@@ -89,7 +89,7 @@ function M.convert(machine, from, row, bytes)
   local table_ = definition.tables and indexes.table_of(definition.tables, key)
   local entries = table_ and indexes.complete_entries(machine, table_, value)
   local new, message, code = definition.migrate_row(key, value, from, shard_key)
-  if new == nil and message ~= nil then
+  if not new and message ~= nil then
     error(type(message) == "table" and message or { code = code, message = message }, 0)
   elseif new == false and value ~= false then -- `return condition and value` would overwrite all other rows
     error("migrate_row returned false; return nil to keep the row, or use `migrate` to store false", 0)
