@@ -325,6 +325,16 @@ describe("a reload", function()
     end
   end)
 
+  sim_it("lets update keep a field that is no longer declared, until it is null", { seeds = 1 }, function(world)
+    local cluster = start(world, "", 1)
+    cluster:call("n1", "put", "", "t/1", { a = 5, b = 1 })
+    cluster.install('tables = { t = { fields = { a = "integer" } } }'):deploy "n1"
+    cluster:call("n1", "on", "", "update", "1", { a = 6 })
+    assert.same({ a = 6, b = 1 }, cluster:call("n1", "get", "", "t/1"))
+    cluster:call("n1", "on", "", "update", "1", { b = require("lunode.msgpack").null })
+    assert.same({ a = 6 }, cluster:call("n1", "get", "", "t/1"))
+  end)
+
   sim_it("with keep_undeclared lets put keep the fields that it does not name", { seeds = 1 }, function(world)
     local cluster = start(world, "", 1)
     cluster:call("n1", "put", "", "t/1", { a = 5, b = 1 })

@@ -70,7 +70,8 @@ describe("a change of the schema", function()
   end)
 
   for kind, rest in pairs {
-    migrate = "[3] = function(ctx) local t = ctx.tables.t t:update('1', { c = t:get('1').b }) end }",
+    migrate = "[3] = function(ctx) local t = ctx.tables.t "
+      .. "t:update('1', { c = t:get('1').b, b = require('lunode.msgpack').null }) end }",
     migrate_row = "}, migrate_row = { [3] = function(_, row) row.c, row.b = row.b, nil end }",
   } do
     sim_it("keeps a renamed field for a later step of " .. kind, { seeds = 1 }, function(world)

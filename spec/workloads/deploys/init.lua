@@ -44,7 +44,7 @@ local function write(self, client)
   elseif kind == "change" or kind == "update" then
     value = value_for(self, field)
     expected = records[id]
-      and model.put(app, records, id, collections.merge(model.copy(records[id]), { [field] = value }))
+      and model.put(app, records, id, collections.merge(model.copy(records[id]), { [field] = value }), kind == "update")
     _, err = client:call(kind == "change" and kind or "on",
       kind == "change" and { KEY, id, field, value } or { KEY, kind, id, { [field] = value } })
   elseif kind == "delete" then

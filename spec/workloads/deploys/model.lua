@@ -132,9 +132,9 @@ function M.has_duplicates(app, records)
   return false
 end
 
--- Writes a record unless that makes a duplicate. Undeclared fields stay only if the table keeps them.
-function M.put(app, records, id, record)
-  local old, new = records[id], app.keeps and M.copy(records[id]) or {}
+-- Writes a record unless that makes a duplicate. Undeclared fields stay in an update, or if the table keeps them.
+function M.put(app, records, id, record, is_update)
+  local old, new = records[id], (app.keeps or is_update) and M.copy(records[id]) or {}
   for name in pairs(app.fields) do
     new[name] = record[name]
   end

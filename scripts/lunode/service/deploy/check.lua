@@ -68,7 +68,7 @@ function M.record(definition, row, bytes)
   local fault = schemas.conform(table_, record)
   local violated = fault and table_
   local field = not (fault or table_.keeps_undeclared) and suggest.unknown_key(record, table_.names)
-  fault = fault or field and ("%s.%s is not declared, so `put` and `update` erase it"):format(table_.name, field)
+  fault = fault or field and ("%s.%s is not declared, so `put` erases it"):format(table_.name, field)
     or nil
   return fault and ("%s: %s"):format(migrators.name_of(row), fault) or nil, violated
 end
@@ -132,7 +132,7 @@ local function add_table(list, machine, definition, before, table_)
   local migrates = steps.next(definition, "migrate", machine.version)
     or steps.next(definition, "migrate_row", machine.version)
   for _, field in ipairs(before and not table_.keeps_undeclared and before.fields or {}) do
-    list[#list + 1] = not table_.names[field.name] and ("%s.%s is no longer declared, so `put` and `update` erase %s; "
+    list[#list + 1] = not table_.names[field.name] and ("%s.%s is no longer declared, so `put` erases %s; "
       .. "to keep them, give the table `keep_undeclared = true`"):format(table_.name, field.name,
       migrates and "the values that the migration leaves" or "its stored values") or nil
   end

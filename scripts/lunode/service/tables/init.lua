@@ -234,14 +234,11 @@ function methods:insert(record, excess, excess2)
   return old ~= nil and refuse(self, "id", "EEXIST", "is already taken") or write(self, op, id, nil, new)
 end
 
--- All steps of a deploy run under the newest declaration, so an early one must not drop what a later one converts.
-local function keep_undeclared(self, op, new, ...)
-  local keeps = self.keeps_undeclared or steps.has_later(op.definition, op.machine.version)
-  for _, source in ipairs(keeps and { ... } or NONE) do
-    for name, value in next, source do
-      if not self.names[name] then
-        new[name] = (value ~= msgpack.null or nil) and value
-      end
+local function copy_undeclared(self, new, source)
+  local names = self.names
+  for name, value in next, source do
+    if not names[name] then
+      new[name] = (value ~= msgpack.null or nil) and value
     end
   end
 end
@@ -261,17 +258,18 @@ function methods:put(record, excess, excess2)
   local new = validate(self, record, nil, replaced_by)
   local old = stored(self, op, record.id)
   if self.keeps_undeclared and type(old) == "table" then
-    keep_undeclared(self, op, new, op.machine.is_migrating and load(self, op, record.id) or old, record)
-  elseif op.definition then
-    keep_undeclared(self, op, new, record)
+    copy_undeclared(self, new, op.machine.is_migrating and load(self, op, record.id) or old)
+    copy_undeclared(self, new, record)
+  elseif op.definition and (self.keeps_undeclared or steps.has_later(op.definition, op.machine.version)) then
+    -- All steps of a deploy run under the newest declaration, so an early one must not drop what a later one converts.
+    copy_undeclared(self, new, record)
   end
   return write(self, op, record.id, old, new)
 end
 
----Changes some fields of a record. Stored fields that are no longer declared are dropped, unless the table has
----`keep_undeclared`.
+---Changes some fields of a record. All others stay, even if they are not declared.
 ---@param id string
----@param changes table  `msgpack.null`, or null in JSON, removes an optional field
+---@param changes table  `msgpack.null`, or null in JSON, removes a field that is optional or not declared
 ---@return table? record  as it is now; nil if there is none with this id
 function methods:update(id, changes, excess)
   if excess then
@@ -282,8 +280,9 @@ function methods:update(id, changes, excess)
   local new = old and validate(self, changes, old)
   if new and changes.id ~= nil and changes.id ~= id and changes.id ~= msgpack.null then
     refuse(self, "id", "EINVAL", "cannot be changed")
-  elseif new and (op.definition or self.keeps_undeclared) then
-    keep_undeclared(self, op, new, old, changes)
+  elseif new then
+    copy_undeclared(self, new, old)
+    copy_undeclared(self, new, changes)
   end
   return new and write(self, op, id, op.machine.is_migrating and stored(self, op, id) or old, new)
 end

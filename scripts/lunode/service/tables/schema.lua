@@ -23,8 +23,8 @@ local TYPES = { "boolean", "integer", "number", "string", "table" }
 ---@field unique? table<string|integer, string|string[]>  unique indexes: `{ "email" }` indexes a field under its own
 ---  name, and `{ by_name = { "team", "name" } }` names a composite index
 ---@field index? table<string|integer, string|string[]>  indexes whose keys may repeat, in the same form
----@field keep_undeclared? boolean  `put` and `update` keep stored fields that are not declared, such as those of a
----  newer release after a rollback (default false)
+---@field keep_undeclared? boolean  `put` keeps stored fields that are not declared, as `update` does, such as those
+---  of a newer release after a rollback (default false)
 
 ---The rule for the values of a field.
 ---@class lunode.service.field
