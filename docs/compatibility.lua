@@ -123,7 +123,7 @@ lacks. Specs run these clients and applications:
 | redis-py, hiredis, ioredis, node-redis, redis-benchmark, BullMQ, RQ | standalone |
 | redis-py, ioredis, node-redis, BullMQ, RQ | cluster, through a failover |
 | socket.io's Redis adapter, with node-redis and ioredis | cluster, on all members |
-| RQ, Sidekiq | three shards with `--cross-slot yes` |]]
+| RQ, Sidekiq | three shards |]]
 
 local GENERAL = [[
 - **Version.** A node reports Redis 7.4.0 and has its commands and options, without modules. It follows 7.0 in details

@@ -4,7 +4,7 @@
 # bench/run cluster's. Clients know Redis Cluster, and ask the group that has the key: ten for each group, pipeline 16,
 # 16384 keys. The CPU is that of all nodes. Sourced.
 
-max_groups=9 shard_options=
+max_groups=9
 
 groups_in() { # NAME: how many there are
   case $1 in lunode) echo "$max_groups" ;; three) echo 3 ;; *) echo 1 ;; esac
@@ -29,9 +29,8 @@ start_groups() {
   for i in $(seq "$count"); do
     member=$contender$i redirect=$(cat "$work/$contender$i/redirect") peer=$(cat "$work/$contender$i/peer")
     set -- --id "n$i" --listen "$(address_of "$member")" --cluster-listen "$peer" --cluster-init "n$i=$peer"
-    # shellcheck disable=SC2086 # words
     [ "$contender" = alone ] ||
-      set -- "$@" $shard_options --topology "$work/$contender/groups.json" --group "g$i" --redirect-port "${redirect##*:}"
+      set -- "$@" --topology "$work/$contender/groups.json" --group "g$i" --redirect-port "${redirect##*:}"
     launch "$member" "$lunode" kv "$@" --data "$work/$member/data" --log-level warn
   done
   for i in $(seq "$count"); do

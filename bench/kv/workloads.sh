@@ -137,7 +137,7 @@ start_brpop() { # NAME
 }
 
 bench_brpop() {
-  contenders="lunode one alone redis-always" max_groups=3 shard_options="--cross-slot yes"
+  contenders="lunode one alone redis-always" max_groups=3
   start_all start_brpop
   count=$(((requests / 1000 + 1) * 10))
   for rep in $(seq "$reps"); do

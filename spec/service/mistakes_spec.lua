@@ -92,7 +92,7 @@ describe("an operation's error", function()
       field = function() error { message = "no", key = service.settings.key } end,
       code = function() return nil, "EKEY", "bad key " .. service.settings.key end,
       start = function(ctx, name, done) ctx:effect(name, {}, { attempts = 1, done = done, failed = "note" }) end,
-      note = function(ctx, err) ctx.store:put("noted", err and err.code or "done") end,
+      note = function(ctx, err) ctx.store:put("noted", err and (err.code or err.message) or "done") end,
       noted = function(ctx) return ctx.store:get "noted" end,
     }, effects = {
       leak = function() return nil, { code = service.settings.key, message = "no" } end,
@@ -137,7 +137,7 @@ describe("an operation's error", function()
   it("is `false, message` in an effect too", function()
     client:start "decline"
     wait.till(function() return client:noted() end)
-    assert.equal("declined", client:call("service.failures", { "LIST" })[1].error)
+    assert.equal("declined", client:noted())
   end)
 
   it("names no file of lunode if an effect's result cannot be stored", function()

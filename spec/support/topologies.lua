@@ -73,8 +73,8 @@ function starters.sharded(self, dirs)
   for i = 1, GROUPS do
     local listen = address()
     nodes[i] = start_member(self, "n" .. i, listen, dirs[i], "--cluster-init", ("n%d=%s"):format(i, listen),
-      "--topology", path, "--group", "g" .. i, "--redirect-port", redirect[i], "--cross-slot",
-      self.topology == "cross-slot" and "yes" or "no")
+      "--topology", path, "--group", "g" .. i, "--redirect-port", redirect[i],
+      self.topology == "sharded" and "--cross-slot=no" or nil)
   end
   return nodes
 end

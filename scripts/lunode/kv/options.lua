@@ -58,8 +58,8 @@ local M = {}
 ---@field self_repair? boolean  rebuild damaged or diverged data from a sound majority automatically (default true)
 ---@field log_keep? integer  bytes of the log that are kept for members that lag
 ---@field groups? { name: string, map: table?, topology: lunode.groups.topology_options?, cross_slot: boolean? }  makes
----  the cluster one shard of a deployment (see lunode.kv.groups), with a static map or one in etcd; `cross_slot` allows
----  transactions across groups
+---  the cluster one shard of a deployment (see lunode.kv.groups), with a static map or one in etcd; `cross_slot` makes
+---  transactions and multi-key commands across groups atomic (default true)
 
 -- A type, an integer within a range, or one of several words.
 local OPTIONS = {

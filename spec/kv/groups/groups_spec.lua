@@ -13,7 +13,7 @@ local wait = require "lunode.test.wait"
 local three -- of them, for all examples
 
 setup(function()
-  three = groups.start(3)
+  three = groups.start(3, nil, false)
   for _, node in ipairs(three.nodes) do -- they connect to each other, for each protocol and for scripts' messages
     redis.connect(node.host, node.port):pipeline {
       { "DBSIZE" }, { "EVAL", "return redis.call('PUBLISH', 'none', '')", 0 }, { "HELLO", 3 }, { "DBSIZE" },
@@ -165,7 +165,7 @@ describe("clients that know no cluster, at any node,", function()
         client:pipeline { { "MULTI" }, { "INCR", key }, { "EXEC" } })
     end
     local replies = clients[1]:pipeline { { "MULTI" }, { "INCR", "a" }, { "INCR", "b" }, { "EXEC" } }
-    assert.matches("^CROSSSLOT .* {tag} .* %-%-cross%-slot yes$", replies[4].err)
+    assert.matches("^CROSSSLOT .* {tag} .* %-%-cross%-slot no$", replies[4].err)
     assert.matches("^CROSSSLOT .* prefix {app} does$", clients[1]:call("EVAL", "return 1", 2, "a", "b").err)
     local refused = clients[1]:call("GEORADIUS", "a", 0, 0, 1, "km", "STORE", "b")
     assert.matches("^CROSSSLOT", refused.err)

@@ -1,4 +1,4 @@
--- The workers of job queues, against three groups of real processes with --cross-slot yes.
+-- The workers of job queues, against three groups of real processes.
 
 local libraries = require "spec.support.libraries"
 local topologies = require "spec.support.topologies"

@@ -38,7 +38,7 @@ function M.groups(world, sizes, options)
   local map, groups = M.map(sizes), {}
   for _, name in ipairs(sorted.keys(sizes)) do
     local own = { prefix = name .. "-", groups = { name = name, map = map } }
-    own.groups.cross_slot = options and options.cross_slot
+    own.groups.cross_slot = options and options.cross_slot or false
     for key, value in pairs(options or {}) do
       own[key] = value
     end

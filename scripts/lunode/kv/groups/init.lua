@@ -339,7 +339,7 @@ function M.open(node, given)
   self.liveness, self.scripts = liveness.new(node), scripts.new(self.router, self)
   self.subscriptions = shard_subscriptions.new(self.router, self)
   node.groups, node.router = self, self.router
-  if given.cross_slot then
+  if given.cross_slot ~= false then
     self.router.crossing = require("lunode.kv.groups.transactions").new(self.router)
   end
   return self

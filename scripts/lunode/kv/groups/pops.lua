@@ -1,4 +1,4 @@
--- Blocking pops whose keys are in several slots, on a node with --cross-slot. The client waits on this node, and each
+-- Blocking pops whose keys are in several slots. The client waits on this node, and each
 -- pop is the same command with one key, inside a transaction so that it does not block in that key's group.
 --
 --   look    probe the keys about which the node knows nothing (wakeups.lua). If a key has elements, probe all keys

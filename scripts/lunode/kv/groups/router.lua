@@ -38,7 +38,7 @@ local CROSS_SLOT = resp.error "CROSSSLOT Keys in request don't hash to the same 
 local TO_PLAIN = "CROSSSLOT Keys in request don't hash to the same slot: give their names a {tag} in common, as the "
   .. "prefix {app} does"
 local CROSS_SLOT_TO_PLAIN = resp.error(TO_PLAIN)
-local CROSS_SLOT_IN_EXEC = resp.error(TO_PLAIN .. ", or start all nodes with --cross-slot yes")
+local CROSS_SLOT_IN_EXEC = resp.error(TO_PLAIN .. ", or start the nodes without --cross-slot no")
 local NOT_SERVED = errors.refusal_of(errors.NOT_SERVED)
 local OF_TRANSACTIONS = { exec = true, watch = true, watched_exec = true }
 local FOR_LEADER = { part_lock = true, part_decide = true, part_commit = true } -- it has the claims and the relay

@@ -1,5 +1,5 @@
--- Transactions and commands whose keys are in several slots, for clients that know no cluster: `router.crossing`, where
--- a node is started with --cross-slot. As long as one group has all the keys, the command goes there as it is.
+-- Transactions and commands whose keys are in several slots, for clients that know no cluster: `router.crossing`,
+-- unless the node has `--cross-slot no`. As long as one group has all the keys, the command goes there as it is.
 -- Otherwise this node coordinates it, and retries it until its deadline:
 --
 --   it only reads   reads.lua, without locks. After repeated conflicts: as a write

@@ -1,4 +1,4 @@
--- Which commands cross slots, for clients that know no cluster, on a node with --cross-slot. Where one group has all
+-- Which commands cross slots, for clients that know no cluster. Where one group has all
 -- their keys they go there as they are, and are one entry.
 local across = require "lunode.kv.groups.across"
 local key_slots = require "lunode.kv.groups.key_slots"
