@@ -53,7 +53,7 @@ end
 local deploy = {}
 
 function deploy.standalone(...)
-  return { spawn_kv(ports.free(), ...):connect() }
+  return { spawn_kv(ports.free(), "--sync", "everysec", ...):connect() } -- as Redis does
 end
 
 function deploy.redis()

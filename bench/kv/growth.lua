@@ -1,4 +1,4 @@
--- `./dev bench growth [MEGABYTES [REPS [BINARY…]]]`: the peak of a default kv node's anonymous memory above that of the
+-- `./dev bench growth [MEGABYTES [REPS [BINARY…]]]`: the peak of a kv node's anonymous memory above that of the
 -- idle node, while one client writes values of 4 KB to new keys. Several binaries take turns.
 local cleanup = require "lunode.test.cleanup"
 local loop = require "lunode.loop"

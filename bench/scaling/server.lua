@@ -50,7 +50,8 @@ end
 function M.start(name, program, cache)
   local port, dir = ports.free(), tmp.dir()
   local words = name == "lunode"
-    and { program, "kv", "--listen", "127.0.0.1:" .. port, "--data", dir, "--no-console", cache and "--cache", cache }
+    and { program, "kv", "--listen", "127.0.0.1:" .. port, "--data", dir, "--no-console", "--sync", "everysec",
+      cache and "--cache", cache }
     or { program, "--bind", "127.0.0.1", "--port", tostring(port), "--dir", dir, "--save", "", "--appendonly", "yes",
       "--auto-aof-rewrite-percentage", "0" }
   local self = M.spawn(words, port)

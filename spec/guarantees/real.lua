@@ -69,7 +69,6 @@ function M:start(member)
   for _, part in ipairs {
     self.kind.family == "kv" and { "kv" } or { "run", "map.lua" },
     { "--data", member.dir, "--listen", member.address, "--http", member.http },
-    self.kind.name == "kv" and { "--sync", "always" } or {},
     self.init and {
       "--id", member.id, "--cluster-listen", member.bus, member.join and "--join" or "--cluster-init",
       member.join or member.init or self.init,

@@ -18,7 +18,7 @@ local function kv_main(id, init)
   local logger, loop = require "lunode.logger", require "lunode.loop"
   logger.sink = print
   local node, err = require("lunode.kv").start {
-    host = "0.0.0.0", port = 7000, dir = "data", sync = "always", id = init and id,
+    host = "0.0.0.0", port = 7000, dir = "data", id = init and id,
     cluster = init and { listen = "0.0.0.0:7001", address = init[id], init = init, election_timeout = 1 },
   }
   if not node then

@@ -245,6 +245,7 @@ function M.server(options, program)
   local dir, port = tmp.dir(), ports.free()
   local words = {
     program or "redis-server", "--port", tostring(port), "--bind", "127.0.0.1", "--dir", dir, "--save", "",
+    "--appendfsync", "always", -- lunode's default, for the specs that compare CONFIG GET
   }
   for _, word in ipairs(options or {}) do
     words[#words + 1] = word

@@ -4,11 +4,14 @@ local kind = require "lunode.kv.kind"
 local node_options = require "lunode.node.process.options"
 local options = require "lunode.options.parser"
 local process = require "lunode.node.process"
+local redis_config = require "lunode.command.redis_config"
 
 local M = {}
 
 M.options = kind.options --[[@as table]]
-M.options.other_format = require "lunode.command.redis_config"
+function M.options.other_format(text, path)
+  return redis_config(text, path, true)
+end
 
 M.help = ([[
 usage: lunode kv [OPTION…]
@@ -30,10 +33,11 @@ slowlog_max_len. CONFIG REWRITE saves run-time changes to the file.
 
 The config file can also be a redis.conf, including its users. One warning lists the settings that are ignored. A
 security, durability or limit setting that would have no effect is refused, or logged if the node is as safe without it.
+As in Redis, a redis.conf without `appendfsync` means everysec.
 
 examples:
   lunode kv
-  lunode kv --listen [::1]:7000 --data /var/lib/lunode --sync always
+  lunode kv --listen [::1]:7000 --data /var/lib/lunode
   LUNODE_REQUIREPASS=secret lunode kv --config node.lua
 
 A cluster of three nodes stays available while two of them are running (see `lunode help cluster` to manage it):

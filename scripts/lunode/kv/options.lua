@@ -11,7 +11,7 @@ local M = {}
 ---@field port? integer        0 lets the kernel choose (default 6380)
 ---@field dir string  data directory
 ---@field sync? "always"|"everysec"|"no"  when writes are synced to disk: before the reply, within a second, or when the
----  system decides (default "everysec")
+---  system decides (default "always")
 ---@field requirepass? string  the password that clients must give
 ---@field aclfile? lunode.acl.file  ACL file whose users replace the stored ones at startup
 ---@field users? lunode.acl.file  like `aclfile`, but not used by ACL LOAD and ACL SAVE

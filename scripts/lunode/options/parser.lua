@@ -32,6 +32,7 @@ M.EXIT_USAGE = 2
 M.REPEATED = "%s is given more than once, and only the last value is used"
 
 local warnings_of = setmetatable({}, { __mode = "k" }) -- by the result of `read`
+local sources_of = setmetatable({}, { __mode = "k" }) -- by settings, then by the name of an option
 
 ---@param name string
 ---@return string
@@ -362,6 +363,7 @@ local function gather(list, words, getenv, loaded, is_lenient)
     end
   end
   local in_file = path and read_config(list, path, loaded, is_lenient) or {}
+  local sources = {}
   local settings, warnings, unused_locals = {}, {}, path and loaded[path][4] or {}
   for _, option in ipairs(list) do
     local found = outside[option.name] or in_file[option.name]
@@ -370,6 +372,7 @@ local function gather(list, words, getenv, loaded, is_lenient)
       value = option.parse(option.default)
     end
     settings[option.setting or M.config_key(option.name)] = value
+    sources[option.name] = outside[option.name] and "outside" or in_file[option.name] and "file"
     warnings[#warnings + 1] = found and found.warning
     if option.repeats and outside[option.name] and in_file[option.name] then
       warnings[#warnings + 1] = ("%s: %s is not used, because --%s or %s replaces the whole list"):format(path,
@@ -392,6 +395,7 @@ local function gather(list, words, getenv, loaded, is_lenient)
     settings[option.setting or M.config_key(option.name)] = option.default and option.parse(option.default)
   end
   warnings_of[settings] = warnings
+  sources_of[settings] = sources
   return settings
 end
 
@@ -437,6 +441,14 @@ end
 function M.peek(list, words, getenv)
   local settings = M.caught(gather, list, words, getenv, {}, true)
   return type(settings) == "table" and settings or nil
+end
+
+---Where the value of an option comes from. "outside" is the command line or the environment.
+---@param settings table  the result of `read`
+---@param name string
+---@return "outside"|"file"|"default"
+function M.source_of(settings, name)
+  return sources_of[settings][name] or "default"
 end
 
 ---Reports the values that `read` has not used. This is a separate step because the settings say how to log.

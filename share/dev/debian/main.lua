@@ -3,4 +3,4 @@
 -- A changed credential takes effect on a restart, not on a reload.
 
 -- listen = "127.0.0.1:6380"
--- sync = "everysec" -- or "always": sync before each reply
+-- sync = "always" -- or "everysec", with which a power failure loses about a second of writes

@@ -186,7 +186,7 @@ user ann on ">two words" >"\x41b" '>back\slash' "~a\"b" +@all
 
   it("may be a stock file of any version, and one warning lists what is ignored", function()
     local dir = tmp.dir()
-    tmp.write(dir .. "/dump.rdb", "Redis's")
+    tmp.write(dir .. "/redis.log", "Redis's")
     local stock = [[
 bind 127.0.0.1 ::1
 daemonize yes
@@ -217,6 +217,15 @@ dir %s/
       return own:stdout():find "listens" or not own:is_alive()
     end)
     assert.matches("data in " .. dir .. "/lunode-data,", own:stdout() .. own:stderr(), 1, true)
+  end)
+
+  it("syncs as Redis would with it, unless an option says otherwise", function()
+    for expected, case in pairs {
+      everysec = { "maxclients 50\n" }, no = { "appendfsync no\n" }, always = { "maxclients 50\n", "--sync=always" },
+    } do
+      local node = lunode.kv { "--config", tmp.write(tmp.dir() .. "/redis.conf", case[1]), case[2] }
+      assert.same({ "appendfsync", expected }, node:client():call("CONFIG", "GET", "appendfsync"))
+    end
   end)
 
   it("is refused with its line where it would be another node, or a user is wrong", function()

@@ -2,6 +2,7 @@
 -- without an effect are listed in the option `ignored`. `user` lines are users that are there from the start.
 local kept = require "lunode.kv.node.kept_parameters"
 local parameters = require "lunode.kv.node.parameters"
+local redis_files = require "lunode.kv.node.redis_files"
 local rewrite = require "lunode.kv.node.rewrite"
 local rules = require "lunode.acl.rules"
 local sorted = require "lunode.sorted"
@@ -215,11 +216,23 @@ function has_no_effect(name)
   return not KEYS[name] and (is_unused or not parameter.set)
 end
 
+-- What the file means for a key-value node without saying it: Redis's default for syncs, and Redis's data files.
+local function add_implied(seen, entries, path)
+  if not (seen.appendfsync or seen.sync) then
+    entries[#entries + 1] = { key = "sync", value = "everysec", where = path }
+  end
+  local paths = redis_files.paths(function(name)
+    return seen[name] and seen[name].value
+  end)
+  entries[#entries + 1] = { key = "redis_files", value = paths, where = path }
+end
+
 ---@param text string
 ---@param path string
+---@param is_kv? boolean  the file is for `lunode kv`, and not for a service
 ---@return lunode.options.config_entry[]? entries
 ---@return string? err
-function M.entries(text, path)
+function M.entries(text, path, is_kv)
   local seen, entries = read_lines(text, path)
   if not seen then
     return nil, entries
@@ -236,6 +249,9 @@ function M.entries(text, path)
     if not (known or FOREIGN[name]) or known and known.set and not WITHOUT_OPTION[name] or KEYS[name] then
       entries[#entries + 1] = { key = key, value = value_of(name, one.value), where = one.where }
     end
+  end
+  if is_kv then
+    add_implied(seen, entries, path)
   end
   if ignored[1] then
     entries[#entries + 1] = { key = "ignored", value = table.concat(ignored, ", "), where = path }
