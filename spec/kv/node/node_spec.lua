@@ -60,33 +60,35 @@ describe("a node", function()
     assert.equal(log:last(), log:synced())
   end)
 
-  it("stops where it cannot write, and lets no reply to a lost write leave", function()
-    local told, sink = {}, logger.sink
-    logger.sink = function(level, text)
-      told[#told + 1] = level .. " " .. text
-    end
-    start()
-    local client = redis.connect(node.host, node.port)
-    client:call("PING")
-    local log = node.replica.log
-    node.replica.log = setmetatable({
-      flush = function()
-        return nil, "cannot write: Input/output error", "EIO"
-      end,
-    }, { __index = function(_, name)
-      return function(_, ...)
-        return log[name](log, ...)
+  for _, sync in ipairs { "always", "everysec" } do
+    it("stops where it cannot write, and lets no reply to a lost write leave, --sync " .. sync, function()
+      local told, sink = {}, logger.sink
+      logger.sink = function(level, text)
+        told[#told + 1] = level .. " " .. text
       end
-    end })
-    client:send("SET a 1\r\nGET a\r\n")
-    client:wait_closed()
-    logger.sink = sink
-    assert.equal("", client:bytes())
-    assert.equal("cannot write: Input/output error", node.failed)
-    assert.equal(1, #told)
-    assert.matches("^error the node stops: cannot write: Input/output error. Every", told[1])
-    close()
-  end)
+      start { sync = sync }
+      local client = redis.connect(node.host, node.port)
+      client:call("PING")
+      local log = node.replica.log
+      node.replica.log = setmetatable({
+        [sync == "always" and "sync" or "flush"] = function()
+          return nil, "cannot write: Input/output error", "EIO"
+        end,
+      }, { __index = function(_, name)
+        return function(_, ...)
+          return log[name](log, ...)
+        end
+      end })
+      client:send("SET a 1\r\nGET a\r\n")
+      client:wait_closed()
+      logger.sink = sink
+      assert.equal("", client:bytes())
+      assert.equal("cannot write: Input/output error", node.failed)
+      assert.equal(1, #told)
+      assert.matches("^error the node stops: cannot write: Input/output error. Every", told[1])
+      close()
+    end)
+  end
 
   for _, sync in ipairs { "always", "no" } do
     it("that is closed in the turn of a write keeps it, --sync " .. sync, function()
