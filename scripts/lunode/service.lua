@@ -9,6 +9,7 @@ local globals = require "lunode.service.code.globals"
 local ignored = require "lunode.ignored"
 local keyed = require "lunode.service.state.keyed"
 local member = require "lunode.service.member"
+local retired = require "lunode.migrations.retired"
 local settings = require "lunode.node.settings"
 local steps = require "lunode.service.state.steps"
 local suggest = require "lunode.options.suggest"
@@ -66,11 +67,9 @@ M.settings = settings.view(function() end)
 ---  (--topology). An operation sees only the rows of its own key
 ---@field tags? boolean  false makes braces ordinary characters in shard keys. By default, all keys that contain the
 ---  same `{tag}` share their rows, which is unsafe for names that users choose
----@field spread? boolean  older name of `sharded`
 ---@field watch? string[]  prefixes of the rows that clients may watch; "" for all rows
 ---@field metrics? fun(ctx: lunode.service.context): table<string, number>  returns custom metrics, which are exported
 ---  with the member's own
----@field figures? fun(ctx: lunode.service.context): table<string, number>  older name of `metrics`
 ---@field panels? string[]  read operations whose results are shown as tables on the status page (`--http`). They are
 ---  called without arguments, and return a list of records or a map of names to values
 ---@field check? fun(ctx: lunode.service.context): string[]?  returns the problems that it finds in the rows, for
@@ -111,8 +110,8 @@ local CLUSTER_OPTIONS = {
   "secret", "self_repair", "tls",
 }
 local FIELDS = {
-  "arguments", "check", "effects", "figures", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels",
-  "private", "private_read", "protocol", "read", "serve", "settings", "sharded", "spread", "stop", "tables", "tags",
+  "arguments", "check", "effects", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels",
+  "private", "private_read", "protocol", "read", "serve", "settings", "sharded", "stop", "tables", "tags",
   "timers", "version", "watch", "write",
 }
 local PROTOCOL_FIELDS = {
@@ -120,7 +119,6 @@ local PROTOCOL_FIELDS = {
 }
 local DECODERS = { line = true, resp = true, msgpack = true }
 local MAX_MESSAGE = 8 << 20 -- bytes
-local OLDER_NAMES = { { "sharded", "spread" }, { "metrics", "figures" } }
 
 -- Each of these returns what is wrong, or nothing.
 
@@ -131,17 +129,12 @@ local function fault_of_head(given)
   elseif math.type(version) ~= "integer" or version < 1 or version > 255 then
     return ("version must be an integer from 1 to 255, got %s"):format(suggest.non_number(version))
   end
-  for _, names in ipairs(OLDER_NAMES) do
-    if given[names[1]] ~= nil and given[names[2]] ~= nil then
-      return ("%s is the older name of %s; give only one of them"):format(names[2], names[1])
-    end
-  end
-  for _, what in ipairs { "sharded", "spread", "tags" } do
+  for _, what in ipairs { "sharded", "tags" } do
     if given[what] ~= nil and type(given[what]) ~= "boolean" then
       return ("%s must be true or false, got a %s"):format(what, type(given[what]))
     end
   end
-  for _, what in ipairs { "metrics", "figures", "check", "serve", "stop" } do
+  for _, what in ipairs { "metrics", "check", "serve", "stop" } do
     if given[what] ~= nil and type(given[what]) ~= "function" then
       return ("%s must be a function, got a %s"):format(what, type(given[what]))
     end
@@ -235,7 +228,7 @@ local function fault_of_protocol(definition)
       return ("protocol.%s must be a function, got %s"):format(name, type(given[name]))
     end
   end
-  if definition.sharded or definition.spread then
+  if definition.sharded then
     return "a sharded service cannot have a protocol, because a session and its order belong to one group; use `serve`"
   elseif math.type(port) ~= "integer" and not (type(port) == "table"
     and (port.type == "port" or port.type == "integer" or math.type(port.default) == "integer")) then
@@ -275,6 +268,7 @@ end
 ---@param definition lunode.service.definition
 ---@return lunode.service
 function M.define(definition)
+  definition = retired.rename("service.define", definition, 2)
   suggest.check("service.define", definition, FIELDS, 2)
   local fault = fault_of_head(definition) or fault_of_kinds(definition)
     or fault_of_operations(definition.effects or {}, "effects") or fault_of_names(definition, "frees", "write")
@@ -311,14 +305,14 @@ function M.define(definition)
   end
   local service = setmetatable({
     name = definition.name, version = definition.version or 1, write = write, read = read, timers = timers,
-    figures = definition.metrics or definition.figures, check = check,
+    figures = definition.metrics, check = check,
     tables = tables, tags = definition.tags ~= false, argument_rules = argument_rules,
     effects = definition.effects or {}, deferrable = deferrable, readable = readable,
     serve = definition.serve or definition.protocol and function() end, protocol = definition.protocol,
     stop = definition.stop, settings = declared,
     frees = collections.set_of(definition.frees or {}), panels = definition.panels or {},
     watch = definition.watch and definition.watch[1] and definition.watch or nil,
-    keys = keys, spread = definition.sharded == true or definition.spread == true,
+    keys = keys, spread = definition.sharded == true,
     operations = suggest.names(union(write, read)),
   }, metatable)
   fault = steps.compile(service, definition)

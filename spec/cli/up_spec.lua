@@ -11,7 +11,7 @@ local wait = require "lunode.test.wait"
 
 local SHARDED = [[
 return require("lunode.service").define {
-  name = "pages", spread = true, keys = { visit = 1 },
+  name = "pages", sharded = true, keys = { visit = 1 },
   write = { visit = function(ctx)
     ctx.store:put("visits", (ctx.store:get "visits" or 0) + 1)
     return ctx.store:get "visits"
@@ -247,7 +247,7 @@ describe("lunode up", function()
     local here = workspace()
     tmp.write(here.dir .. "/broken.lua", "return (")
     tmp.write(here.dir .. "/plain.lua", "return 1")
-    tmp.write(here.dir .. "/whole.lua", (SHARDED:gsub("spread = true, keys = %b{},", "")))
+    tmp.write(here.dir .. "/whole.lua", (SHARDED:gsub("sharded = true, keys = %b{},", "")))
     here.refuses(1, "missing.lua", "missing.lua")
     here.refuses(1, "broken.lua:1:", "broken.lua")
     here.refuses(1, "plain.lua", "plain.lua")

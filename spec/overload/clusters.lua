@@ -14,7 +14,7 @@ M.RATE, M.SIZE, M.TIMEOUT = 4, 8000, 10 -- calls a second of a client, half of t
 local RELEASE = "7bbc7216" -- 0.9.0, the last one that does not compare its members
 
 -- `set` returns how often it has run for its key.
-local SERVICE = [[return require("lunode.service").define { name = "cells", spread = %s, keys = { set = 1, get = 1 },
+local SERVICE = [[return require("lunode.service").define { name = "cells", sharded = %s, keys = { set = 1, get = 1 },
   write = { set = function(ctx, key, value)
     local runs = (ctx.store:get(key) or { 0 })[1] + 1
     ctx.store:put(key, { runs, value })

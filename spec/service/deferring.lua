@@ -64,7 +64,7 @@ end
 
 return service.define {
   name = "deferring",
-  spread = true,
+  sharded = true,
   keys = keys,
   write = write,
   read = read,

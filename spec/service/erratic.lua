@@ -55,7 +55,7 @@ local function rename_heads(ctx, from)
 end
 
 return service.define {
-  name = "erratic", version = VERSION, spread = SPREAD, keys = { extend = 1, look = 1, refuse = 1, read = 1 },
+  name = "erratic", version = VERSION, sharded = SPREAD, keys = { extend = 1, look = 1, refuse = 1, read = 1 },
   migrate = function(ctx, from)
     if not SPREAD then
       return rename_heads(ctx, from)

@@ -14,7 +14,7 @@ local function reply(value, err)
 end
 
 return service.define {
-  name = "listening", spread = true, keys = { add = 1, get = 1, negate = 1 }, watch = { "" },
+  name = "listening", sharded = true, keys = { add = 1, get = 1, negate = 1 }, watch = { "" },
   write = {
     add = function(ctx, _, n)
       ctx.store:put("sum", (ctx.store:get "sum" or 0) + n)

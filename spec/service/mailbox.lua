@@ -9,7 +9,7 @@ end
 
 return service.define {
   name = "mailbox",
-  spread = false,
+  sharded = false,
   watch = { "box/" },
   keys = {
     put = 1, fill = 1, take = 1, drained = 1, peek = 1, get = 1, add = 1, fail = 1, pop_read = 1, pop_write = 1,

@@ -14,7 +14,7 @@ local SCRIPT = [[
 return require("lunode.service").define {
   name = "adder",
   write = { add = function(ctx, n) ctx.store:put("n", (ctx.store:get "n" or 0) + n * 1) return ctx.store:get "n" end },
-  figures = function(ctx) return { sum = ctx.store:get "n" } end,
+  metrics = function(ctx) return { sum = ctx.store:get "n" } end,
   check = function(ctx) return ctx.store:get "n" == 3 and { "three is unlucky" } or nil end,
 }]]
 

@@ -14,7 +14,7 @@ local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
 local function script(is_spread)
-  return kit.script("spread = " .. tostring(is_spread) .. [[, keys = { next = 1 }, timers = { tick = 0.5 },
+  return kit.script("sharded = " .. tostring(is_spread) .. [[, keys = { next = 1 }, timers = { tick = 0.5 },
     write = {
       next = function(ctx, key)
         local count = (ctx.store:get(key) or 0) + 1

@@ -8,7 +8,7 @@ local M = {}
 M.SCRIPT = "spec/service/mailbox.lua"
 
 function M.sharded_script()
-  return tmp.write(tmp.dir() .. "/mailbox.lua", (tmp.read(M.SCRIPT):gsub("spread = false", "spread = true")))
+  return tmp.write(tmp.dir() .. "/mailbox.lua", (tmp.read(M.SCRIPT):gsub("sharded = false", "sharded = true")))
 end
 
 ---Starts the service, and waits until it has a leader.

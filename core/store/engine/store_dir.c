@@ -511,8 +511,9 @@ int ln_store_mend(const char *path, bool reset, struct ln_detail *detail) {
 static int remove_contents(struct dir *d) {
     static const char *const trees[] = {
         "db", LN_STORE_NEW_ENGINE, DAMAGED_ENGINE, "log", "data-0", "data-1"};
-    static const char *const files[] = {"releases", "releases.next", "LOGGED", "METADATA",
-                                        KIND,       "FORMAT.tmp",    "FORMAT", "LOCK"};
+    static const char *const files[] = {"releases",   "releases.next", "LOGGED",
+                                        "METADATA",   "EDITION",       KIND,
+                                        "FORMAT.tmp", "FORMAT",        "LOCK"};
     for (size_t i = 0; i < sizeof trees / sizeof *trees; i++)
         if (remove_tree(d->fd, trees[i], REMOVE_DEPTH) != 0)
             return fail_errno(d, "remove");

@@ -115,13 +115,11 @@ end
 ---@param member lunode.service.member
 ---@return table<string, any>
 function M.views(member)
-  local function metrics()
-    return figures.of_member(member)
-  end
   return {
     store = contexts.viewer(member.machine), -- read-only, because a write has to go through the log
-    metrics = metrics,
-    figures = metrics, -- the older name
+    metrics = function()
+      return figures.of_member(member)
+    end,
     status = function()
       return member.driver:status()
     end,

@@ -161,7 +161,7 @@ describe("the samples of a service", function()
     tmp.write(dir .. "/shop.lua", (script:gsub("VERSION = 1", "VERSION = 2")))
     assert.equal(5, (lunode.run { "reload", dir .. "/data" }))
     wait.till(function()
-      return select(2, lunode.run { "attach", dir .. "/data", "-e", "figures().migrated_rows" }) == "700\n"
+      return select(2, lunode.run { "attach", dir .. "/data", "-e", "metrics().migrated_rows" }) == "700\n"
     end, 10, "the migration to stop")
     assert.is_nil(select(2, node.client:put("row/0900", 9000)))
     keep(dir, "unfinished", {}, { node })

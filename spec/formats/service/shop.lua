@@ -5,7 +5,7 @@ local service = require "lunode.service"
 local SPREAD = false
 
 return service.define {
-  name = "shop", spread = SPREAD, keys = { add = 1, put = 1, id = 1, rows = 1 },
+  name = "shop", sharded = SPREAD, keys = { add = 1, put = 1, id = 1, rows = 1 },
   write = {
     add = function(ctx, _, n)
       local sum = (ctx.store:get "sum" or 0) + n

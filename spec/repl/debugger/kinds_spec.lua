@@ -177,7 +177,7 @@ KEY      VALUE
   },
 }
 
-local SERVICE_VARIABLES = "acl, calls, failures, figures, member, metrics, rows, sessions, status, store, sums"
+local SERVICE_VARIABLES = "acl, calls, failures, member, metrics, rows, sessions, status, store, sums"
 
 -- Feeds inputs through a pipe, and returns what each has printed, by its text. Errors count as output.
 local function converse(dir, words, inputs)

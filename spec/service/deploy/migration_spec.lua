@@ -10,7 +10,7 @@ require("lunode.service.deploy.migrator").limits = { idle = 7, busy = 3 }
 local VERSION, BROKEN = %d, %q
 local UNIT = VERSION == 1 and 1 or 100
 return service.define {
-  name = "bank", version = VERSION, spread = %s, keys = { add = 1, get = 1, sum = 1, fill = 1, list = 1 },
+  name = "bank", version = VERSION, sharded = %s, keys = { add = 1, get = 1, sum = 1, fill = 1, list = 1 },
   watch = { "0" },
   migrate_row = BROKEN ~= "none" and function(key, value, from)
     assert(key ~= BROKEN, "a mistake")

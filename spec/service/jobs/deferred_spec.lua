@@ -182,7 +182,7 @@ describe("a scheduled call", function()
     function(world)
       local addresses, files = service.simulate(world, SCRIPT, 1)
       local run, sharded = clients(world, addresses), files.n1
-      files.n1 = edit(sharded, "spread = true,", "")
+      files.n1 = edit(sharded, "sharded = true,", "")
       local id = run(function(c)
         c:schedule("k", 10, "note", "kept")
         c:schedule("k", 10, "repair")
@@ -190,7 +190,7 @@ describe("a scheduled call", function()
         return c:schedule("k", 10, "note", "cancelled")
       end)
       world:crash "n1"
-      files.n1 = edit(edit(sharded, "  repair = [^\n]*", ""), "spread = true,",
+      files.n1 = edit(edit(sharded, "  repair = [^\n]*", ""), "sharded = true,",
         [[%0 version = 2, migrate = function(ctx) ctx:after(1, "added", { "k", "added" }) end,]])
       files.n1 = edit(files.n1, "  note = note,", "%0 added = note,")
       world:restart "n1"

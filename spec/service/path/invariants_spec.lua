@@ -5,7 +5,7 @@ local mutation = require "spec.support.mutation"
 local tmp = require "lunode.test.tmp"
 
 local FIELDS = [[
-  spread = SPREAD, version = VERSION, keys = { add = 1, check = 1, get = 1 },
+  sharded = SPREAD, version = VERSION, keys = { add = 1, check = 1, get = 1 },
   migrate = function(ctx)
     for key in SPREAD and ctx:keys() or ("k"):gmatch "." do ctx.store:put(key, 100 * ctx.store:get(key)) end
   end,
@@ -23,7 +23,7 @@ local FIELDS = [[
     get = function(ctx, key) return ctx.store:get(key) end,
     count = count,
   },
-  figures = function(ctx) return { rows = count(ctx) } end]]
+  metrics = function(ctx) return { rows = count(ctx) } end]]
 
 local function source(version, is_spread)
   return kit.source(FIELDS, ([[
@@ -38,7 +38,7 @@ end
 local function start(world, options)
   options = options or {}
   options.is_pipelined = true
-  return kit.start(world, tmp.write(tmp.dir() .. "/script.lua", source(1, options.spread)), options)
+  return kit.start(world, tmp.write(tmp.dir() .. "/script.lua", source(1, options.sharded)), options)
 end
 
 local function expect(violation, expected, actual)
@@ -213,7 +213,7 @@ function scenarios.code(world)
 end
 
 function scenarios.slots(world)
-  local cluster = start(world, { members = { g1 = 1, g2 = 1 }, spread = true })
+  local cluster = start(world, { members = { g1 = 1, g2 = 1 }, sharded = true })
   cluster.groups:order("add-group", "g1")
   local acknowledged, is_over, writers = 0, false, {}
   for i = 1, 2 do
@@ -245,7 +245,7 @@ end
 
 -- New code comes while a slot is being handed over, and the handover then fails.
 function scenarios.migration(world)
-  local cluster = start(world, { members = { g1 = 1, g2 = 1 }, spread = true })
+  local cluster = start(world, { members = { g1 = 1, g2 = 1 }, sharded = true })
   cluster.groups:order("add-group", "g1")
   assert(cluster:call(cluster:roles { "g1-1" }, "add", "k") == 1)
   world:fault { kind = "disk_latency", nodes = { "g1-1" }, seconds = 0.3 }
@@ -270,7 +270,7 @@ end
 
 -- The source is asked to let a slot go while its migration is in the log, but not yet applied.
 function scenarios.migration_ahead(world)
-  local cluster = start(world, { members = { g1 = 1, g2 = 1 }, spread = true })
+  local cluster = start(world, { members = { g1 = 1, g2 = 1 }, sharded = true })
   cluster.groups:order("add-group", "g1")
   assert(cluster:call(cluster:roles { "g1-1" }, "add", "k") == 1)
   world:fault { kind = "disk_latency", nodes = { "g1-1" }, seconds = 0.3 }

@@ -24,7 +24,7 @@ local FIELDS = [[
 
 local function start(world, options)
   local is_sharded = type(options.members) == "table"
-  local cluster = kit.start(world, kit.script("spread = " .. tostring(is_sharded) .. "," .. FIELDS), options)
+  local cluster = kit.start(world, kit.script("sharded = " .. tostring(is_sharded) .. "," .. FIELDS), options)
   if is_sharded then
     cluster.groups:order("add-group", "g1")
   end

@@ -165,7 +165,7 @@ describe("service.define", function()
     for text, definition in pairs {
       ["unknown option 'writes'; did you mean write?"] = { name = "x", writes = {} },
       ["name must consist of at most 64 letters, digits, _ and -, got nil"] = {},
-      ["spread is the older name of sharded; give only one of them"] = { name = "x", sharded = true, spread = false },
+      ["spread was removed; rename it to `sharded`"] = { name = "x", spread = false },
       ["sharded must be true or false, got a number"] = { name = "x", sharded = 1 },
       ["version must be an integer from 1 to 255, got 0"] = { name = "x", version = 0 },
       ['version must be an integer from 1 to 255, got the string "2"'] = { name = "x", version = "2" },

@@ -30,7 +30,7 @@ describe("ctx:wait on one member", function()
 
   local function until_parked(count)
     wait.till(function()
-      return member:figures().waiters == count
+      return member:metrics().waiters == count
     end)
   end
 
@@ -50,19 +50,19 @@ describe("ctx:wait on one member", function()
   end
 
   it("parks more calls than the server runs at once, writes nothing, and runs one of them for one new row", function()
-    local applied, calls = member:figures().applied, {}
+    local applied, calls = member:metrics().applied, {}
     for i = 1, 5000 do
       calls[i] = start("take", "box/", 200, "worker " .. i)
     end
     until_parked(5000)
-    assert.equal(applied, member:figures().applied)
+    assert.equal(applied, member:metrics().applied)
     client:put("k", "other", 1)
     client:fail("k", "box/0")
     client:put("k", "box/1", "first")
     assert.equal("first", result_of(calls[1]))
     client:fill("k", "box/", 3, 1)
     assert.equal("x", result_of(calls[4]))
-    assert.same({ 4, 4996, 4 }, { member:figures().waiter_wakeups, member:figures().waiters, client:get("k", "runs") })
+    assert.same({ 4, 4996, 4 }, { member:metrics().waiter_wakeups, member:metrics().waiters, client:get("k", "runs") })
   end)
 
   it("wakes a call for any of its prefixes and for no others, and leaves a second change to the next call", function()
@@ -70,10 +70,10 @@ describe("ctx:wait on one member", function()
     local second, other = start("take_any", { "box/b", "box/c" }, 200), start("take_any", { "box/d", "box/e" }, 200)
     until_parked(3)
     assert(peer:call("service.transaction", { { "put", "k", "box/b1", "b" }, { "put", "k", "box/a1", "a" } }))
-    assert.same({ "a", "b", 2 }, { result_of(both), result_of(second), member:figures().waiter_wakeups })
+    assert.same({ "a", "b", 2 }, { result_of(both), result_of(second), member:metrics().waiter_wakeups })
     client:put("k", "box/a2", "unwanted")
     client:put("k", "box/e1", "e")
-    assert.same({ "e", 3, 0 }, { result_of(other), member:figures().waiter_wakeups, member:figures().waiters })
+    assert.same({ "e", 3, 0 }, { result_of(other), member:metrics().waiter_wakeups, member:metrics().waiters })
     assert.same({}, member.waiters.writes.values)
     local many = {}
     for i = 1, 257 do many[i] = "box/" .. i end
@@ -105,7 +105,7 @@ describe("ctx:wait on one member", function()
     client:put("k", "lock", "held", 0.2)
     local drained, first, second = start("drained", "lock", 200), start("peek", "a", 200), start("peek", "a", 200)
     wait.till(function()
-      return member:figures().waiters >= 2
+      return member:metrics().waiters >= 2
     end)
     client:put("k", "a", 7)
     assert.same({ 7, 7, true }, { result_of(first), result_of(second), result_of(drained) })

@@ -30,7 +30,7 @@ describe("a simulated service", function()
   end)
 
   sim_it("passes on the first calls to another group, if they come together", { seeds = 1 }, function(world)
-    local cluster = kit.start(world, kit.script("spread = true," .. FIELDS), { members = { g1 = 1, g2 = 1 } })
+    local cluster = kit.start(world, kit.script("sharded = true," .. FIELDS), { members = { g1 = 1, g2 = 1 } })
     cluster.groups:order("add-group", "g1")
     cluster:wait_for_moves()
     cluster:roles { "g2-1" }

@@ -17,7 +17,7 @@ return require("lunode.service").define {
 
 local SPREAD = [[
 return require("lunode.service").define {
-  name = "visits", version = VERSION, spread = true, keys = { visit = 1, count = 1, note = 1 },
+  name = "visits", version = VERSION, sharded = true, keys = { visit = 1, count = 1, note = 1 },
   migrate = function(ctx)
     for row, value, seconds in ctx.store:scan() do
       local page = row:match "^note/(.*)"

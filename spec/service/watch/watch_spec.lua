@@ -76,7 +76,7 @@ describe("a watch on one member", function()
 
   it("gives every version that the calls of one commit wrote, live and from the log after a restart", function()
     local watch, expected = assert(client:watch "box/"), {}
-    local cursor, applied = watch:next().cursor, member:figures().applied
+    local cursor, applied = watch:next().cursor, member:metrics().applied
     local peer <close> = rpc.peer(member:address())
     for i = 1, 100 do
       local row = i % 2 == 0 and "box/a" or "box/b"
@@ -85,7 +85,7 @@ describe("a watch on one member", function()
       expected[i] = ("%s=%d"):format(row, (i + 1) // 2)
     end
     assert.same(expected, take(watch, 100))
-    assert.is_true(member:figures().applied < applied + 100)
+    assert.is_true(member:metrics().applied < applied + 100)
     restart()
     assert.same(expected, take(assert(client:watch("box/", { after = cursor })), 100))
     assert.equal(50, client:get("k", "box/a"))
@@ -98,7 +98,7 @@ describe("a watch on one member", function()
     slow:next()
     local next_batch = task.spawn(live.next, live)
     wait.till(function()
-      return member:figures().watchers == 1
+      return member:metrics().watchers == 1
     end)
     for _ = 1, 5 do
       client:fill("k", "box/", 300, 1000)
@@ -106,7 +106,7 @@ describe("a watch on one member", function()
     assert.equal(300, #next_batch:join().changes)
     assert.is_true(member.watchers.bytes <= 256 << 10)
     assert.equal(1500, #take(slow, 1500))
-    assert.is_true(member:figures().watch_log_reads > 0)
+    assert.is_true(member:metrics().watch_log_reads > 0)
   end)
 
   it("refuses what it cannot deliver, and says why", function()
@@ -117,7 +117,7 @@ describe("a watch on one member", function()
     })
     client:put("k", "box/a", 1)
     assert.same({ "ECURSOR", "ECURSOR", "ECURSOR" }, {
-      code_of("box/", { after = "1000000-1" }), code_of("box/", { after = member:figures().applied .. "-1" }),
+      code_of("box/", { after = "1000000-1" }), code_of("box/", { after = member:metrics().applied .. "-1" }),
       code_of("box/", { after = cursor .. "-g1" }),
     })
     history.limits = { batch = 1000 }
@@ -153,7 +153,7 @@ describe("a watch on one member", function()
     watch:next()
     local waiting = task.spawn(watch.next, watch)
     wait.till(function()
-      return member:figures().watchers == 1
+      return member:metrics().watchers == 1
     end)
     assert(client:call("service.acl", { "SETUSER", "ann", "-service.watch" }))
     assert.equal("EPERM", select(2, waiting:join()).code)
@@ -179,7 +179,7 @@ describe("a watch on one member", function()
     assert.same({ { key = "box/a" } }, event_of(response).changes)
     response:close()
     wait.till(function()
-      return member:figures().watchers == 0
+      return member:metrics().watchers == 0
     end)
     response = open("prefix=box/", { ["Last-Event-ID"] = id })
     assert.same({ { key = "box/a" } }, event_of(response).changes)
@@ -201,7 +201,7 @@ describe("a watch on one member", function()
       client:fill("k", "box/", 1, 1 << 19)
       count = count + 1
       wait.turns(5)
-    until member:figures().watch_changes < count - 2 or count == 200
+    until member:metrics().watch_changes < count - 2 or count == 200
     assert.is_true(count < 200)
     client:put("k", "box/~", 1)
     for piece in response:chunks() do
@@ -209,7 +209,7 @@ describe("a watch on one member", function()
         break
       end
     end
-    assert.equal(count + 1, member:figures().watch_changes)
+    assert.equal(count + 1, member:metrics().watch_changes)
   end)
 
   it("leaves the name to a service that has an operation `watch`", function()

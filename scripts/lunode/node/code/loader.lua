@@ -10,9 +10,12 @@ local global_changes = require "lunode.node.code.global_changes"
 local logger = require "lunode.logger"
 local modules = require "lunode.node.code.modules"
 local outer_source = require "lunode.node.code.outer_source"
+local ownership = require "lunode.node.code.ownership"
 local release_files = require "lunode.node.release.files"
+local retired = require "lunode.migrations.retired"
 local secrets = require "lunode.secrets"
 local text_file = require "lunode.text_file"
+local upgraded = require "lunode.migrations.upgraded"
 
 local M = {}
 
@@ -25,6 +28,7 @@ local MAX_REENTRIES = 8 -- a module may end a cycle itself, with a global
 ---@field modules table<string, any>  the values of its own modules, by name
 ---@field find lunode.node.finder
 ---@field release lunode.node.release?
+---@field is_earlier boolean?  see migrations/retired; nil: its release decides, or else its texts as they are loaded
 ---@field late table<string, lunode.node.module>?  the modules that were read in advance
 ---@field kept_files table<string, string>?  what `loadfile` and `file.list` read in place of the disk while the script
 ---  loads, by path. It is set if the disk has the files of another version
@@ -57,6 +61,18 @@ function M.current()
     return latest
   end
   return get_running()
+end
+
+---The resources of the service's code that has taken over last. The versions of other kinds know theirs.
+---@type lunode.node.resources?
+M.in_service = nil
+
+local function runs_earlier_code()
+  local set = assert(latest).resources
+  if not set.is_loading then
+    set = M.in_service or set
+  end
+  return (ownership.find(set) or set).is_earlier
 end
 
 -- A library that requires "utf8" means Lua's own, even if the project has a file of that name.
@@ -124,6 +140,10 @@ end
 ---@param globals table  the script's own, or the outer ones
 ---@return function
 function M.compile(script, text, path, globals)
+  local set = script.resources
+  if set.is_loading and script.is_earlier == nil then
+    set.is_earlier = upgraded.admit(text) and set.is_earlier ~= false
+  end
   local source, mode = text, "t"
   if globals ~= script.globals then
     source, mode = outer_source.convert(text), "bt"
@@ -594,6 +614,11 @@ function M.open(script, search_path)
     take_back()
   end
   latest = script
+  if script.release then
+    script.is_earlier = (script.release.edition or 0) < retired.EDITION
+  end
+  script.resources.is_earlier = script.is_earlier
+  retired.follow(runs_earlier_code)
   return setmetatable(outer, { __index = _G, __newindex = _G }), function(name)
     return require_module(self, name, false)
   end

@@ -4,6 +4,7 @@
 local deferred = require "lunode.service.state.deferred"
 local executors = require "lunode.service.path.executor"
 local indexes = require "lunode.service.state.indexes"
+local machines = require "lunode.service.state.machine"
 local migration = require "lunode.service.state.migration"
 local migrators = require "lunode.service.deploy.migrator"
 local rejections = require "lunode.service.state.rejections"
@@ -107,7 +108,7 @@ function M.run(switch, executor, pending)
     refusal = err and (gives_up and switch.row and migrators.name_of(switch.row) .. ": " or "") .. err.message
   end
   if not refusal then
-    pending:put("c", switch.code.packed)
+    machines.put_code(pending, switch.code)
     migration.start(machine, pending, definition, filling, gives_up)
   end
   return refusal

@@ -17,6 +17,7 @@
 --   "p" n:u32be  → a staged part of a write set: is_continued:u8, then its body
 --   "t" name     → how often the timer has run
 --   "v"          → format:u8 that all members have supported, from 4 on. The driver forgets that at a restart
+--   "\xFFedition" → edition:u8 id:i64be of the last code that was logged as new code (migrations/retired)
 
 local applier = require "lunode.raft.driver.applier"
 local codes = require "lunode.service.code"
@@ -29,6 +30,7 @@ local migration = require "lunode.service.state.migration"
 local msgpack = require "lunode.msgpack"
 local rejections = require "lunode.service.state.rejections"
 local requests = require "lunode.service.state.requests"
+local retired = require "lunode.migrations.retired"
 local rows = require "lunode.service.state.rows"
 local users = require "lunode.service.state.users"
 local write_set = require "lunode.service.state.write_set"
@@ -41,6 +43,7 @@ local TIME, STATE, PART = write_set.TIME, ">i8i8BB", ">c1I4"
 -- From format 4 on the ids are a byte shorter. Earlier releases cannot unpack that, and so refuse a store whose sends
 -- and queues they would misread.
 local SHORT_STATE = ">i8i7BB"
+local EDITION_ROW, EDITION = "\xFFedition", ">Bi8"
 local ALONE = 0xFFFFF -- no group has that number
 local SLOWER = 0.9 -- how fast the time goes while it is ahead of the clocks
 
@@ -48,6 +51,7 @@ local SLOWER = 0.9 -- how fast the time goes while it is ahead of the clocks
 ---@field store lunode.store_handle
 ---@field code lunode.service.code?  nil: no entry has brought any yet, or it cannot be loaded here
 ---@field code_id integer?  of the code in row "c"
+---@field is_code_earlier boolean?  the log does not record that code as new code
 ---@field code_failure string?  why that code cannot be loaded here
 ---@field unconfigured lunode.service.code?  that code, if it lacks only settings: new code is compared with it
 ---@field rejections lunode.service.rejection[]
@@ -100,13 +104,25 @@ function methods:notify(name, ...)
   end
 end
 
+---Writes the rows of the code that takes over.
+---@param view lunode.service.pending
+---@param code lunode.service.code
+function M.put_code(view, code)
+  if not (code.release or code.resources.is_earlier) then
+    view:put(EDITION_ROW, EDITION:pack(retired.EDITION, code.id))
+  end
+  view:put("c", code.packed)
+end
+
 -- The rows do not depend on whether the code loads: a member on which it does not still applies the log.
 local function load_code(self)
   local packed = self.store:get "c"
   self.code, self.code_id, self.code_failure = nil, packed and hash.of(0, packed), nil
   if packed and not self.options.is_copy then
+    local edition, id = EDITION:unpack(self.store:get(EDITION_ROW) or EDITION:pack(0, 0))
+    self.is_code_earlier = id ~= self.code_id or edition < retired.EDITION
     self.code, self.code_failure = (self.options.load_code or codes.unpack)(packed)
-    codes.use(self.code)
+    codes.use(self.code, self.is_code_earlier)
     self.unconfigured = not self.code and codes.unpack(packed) or nil
     if self.unconfigured and not self.unconfigured.settings then
       self.unconfigured.resources:discard()

@@ -1,0 +1,89 @@
+-- The names and the input that lunode has removed, and that only earlier code may still use. Any other code gets an
+-- error with the upgrade step. To retire something, add it to NAMES, and call `check` or `refusal` where it is used.
+--
+-- Code is *earlier* unless a record says that this edition of the interface has accepted it:
+--
+--   a release                  has the edition of the `lunode deploy` that packed it (node/release/init)
+--   other code in a log        has the edition in a row of the service (service/state/machine)
+--   a member's own files       are earlier while they are those with which it was upgraded (migrations/upgraded)
+--
+-- The first two records are replicated with the code, so all members agree, also after a restart, a restore or a
+-- rollback. A plain script is never earlier code.
+
+local collections = require "lunode.collections"
+local sorted = require "lunode.sorted"
+
+local M = {}
+
+---Rises with each version that adds to NAMES. Edition 1 is that of 0.12.0, and earlier versions record none.
+M.EDITION = 1
+
+---@class lunode.migrations.retirement
+---@field step string  the upgrade step, which ends the error message
+---@field meaning string  what it does in earlier code
+---@field successor string?  of a key in a table: `rename` moves its value there
+
+---By the subject of the error message. That of a key is "FUNCTION: KEY".
+---@type table<string, lunode.migrations.retirement>
+M.NAMES = {
+  ["service.define: spread"] = { step = "rename it to `sharded`", meaning = "`sharded`", successor = "sharded" },
+  ["service.define: figures"] = { step = "rename it to `metrics`", meaning = "`metrics`", successor = "metrics" },
+  ["member:figures"] = { step = "call `member:metrics`", meaning = "`member:metrics`" },
+}
+
+local ask ---@type (fun(): boolean?)?
+
+---Sets the function that `is_earlier` asks. This module is below the loader of scripts, which knows the answer.
+---@param fn fun(): boolean?
+function M.follow(fn)
+  ask = fn
+end
+
+---Whether the script that is loading, or else the one whose handler is running, is earlier code. Ask only once the
+---input has turned out to be retired: this is too slow for the usual path of a call.
+---@return boolean
+function M.is_earlier()
+  return ask ~= nil and ask() == true
+end
+
+---@param name string  in NAMES
+---@return string? err  nil if the running code may use it
+function M.refusal(name)
+  local step = M.NAMES[name].step
+  if M.is_earlier() then
+    return nil
+  end
+  return ("%s was removed; %s"):format(name, step)
+end
+
+---Raises the error of `refusal`.
+---@param name string  in NAMES
+---@param level integer  as for `error` in the caller
+function M.check(name, level)
+  local err = M.refusal(name)
+  if err then
+    error(err, level + 1)
+  end
+end
+
+---Replaces the retired keys of a table by their successors, and raises an error unless the running code may use them.
+---@generic T
+---@param subject string  the function that has received the table
+---@param given T  is not changed
+---@param level integer  as for `error` in the caller
+---@return T
+function M.rename(subject, given, level)
+  for _, name in ipairs(type(given) == "table" and sorted.keys(M.NAMES) or {}) do
+    local owner, key = name:match "^(.*): (.*)$"
+    local successor = M.NAMES[name].successor
+    if successor and owner == subject and given[key] ~= nil then
+      M.check(name, level + 1)
+      local copy = setmetatable(collections.merge({}, given), getmetatable(given))
+      copy[successor], copy[key] = given[key], nil
+      given = copy
+    end
+  end
+  return given
+end
+
+return M
