@@ -1,0 +1,135 @@
+-- Which code may use the removed names: real members that the last release has run, of each kind that has a script.
+
+local deploys = require "spec.guarantees.deploys"
+local kinds = require "spec.guarantees.kinds"
+local operator = require "spec.guarantees.operator"
+local real = require "spec.guarantees.real"
+local releases = require "spec.support.releases"
+local service = require "lunode.service"
+local tmp = require "lunode.test.tmp"
+
+local OLD = releases.build "828fdf7e"
+
+-- The label says what a handler learns. The last release lacks the module.
+local LABEL = [[
+local has_module, retired = pcall(require, "lunode.migrations.retired")
+local function label() return has_module and (retired.is_earlier() and "earlier" or "new") or "old binary" end
+]]
+local RETIRED = 'if has_module then retired.check("service.define: figures", 1) end\n'
+local KV = 'require("lunode.kv").command("LABEL", { arity = 1, flags = { "readonly" }, run = label })'
+local STEP = "figures was removed; rename it to `metrics`"
+
+local function script_of(kind, head)
+  local body = kind.family == "kv" and KV
+    or kind.script:gsub("read = {", "%0 label = label,"):gsub("self:serve", "methods.label = label %0")
+  return LABEL .. head .. body
+end
+
+local function restart(cluster, member)
+  cluster:stop(member, "KILL")
+  member.bin = nil
+  cluster:start(member)
+end
+
+local function restart_all(cluster)
+  for _, member in ipairs(cluster) do
+    restart(cluster, member)
+    cluster:check(member)
+  end
+end
+
+local function scenario(name, title, fn)
+  for _, kind in ipairs(kinds) do
+    if kind.name == name then
+      it(("%s: %s"):format(title, name), function()
+        if not OLD then
+          return pending "this checkout has no such history"
+        end
+        real.new(kind):run(function(cluster)
+          cluster.script = script_of(kind, RETIRED)
+          cluster.words = kind.family == "kv" and { "--load", "map.lua" } or {}
+          cluster.words[#cluster.words + 1] = cluster.init and "--cluster-secret=" .. ("s"):rep(32)
+          for _, member in ipairs(cluster) do
+            member.bin = require("lunode.fs").absolute(OLD)
+          end
+          cluster:launch()
+          fn(cluster, function(head)
+            tmp.write(cluster.dir .. "/map.lua", script_of(kind, head))
+          end)
+        end)
+      end)
+    end
+  end
+end
+
+describe("a removed name", function()
+  it("is an error with the upgrade step in a plain script", function()
+    local _, err = pcall(function()
+      service.define { name = "s", figures = print }
+    end)
+    assert.matches("retired_spec.lua:%d+: service.define: " .. STEP, err)
+  end)
+
+  for _, name in ipairs { "kv", "service", "own store" } do
+    scenario(name, "works in the files of an upgraded member, until they are edited", function(cluster, write)
+      for _ = 1, 2 do
+        restart_all(cluster)
+        deploys.await_label(cluster, "earlier")
+      end
+      write(RETIRED .. "-- edited\n")
+      local code, out = cluster:lunode("reload", "n1")
+      assert.matches("^1 .*" .. STEP, code .. " " .. out)
+      deploys.await_label(cluster, "earlier")
+      write ""
+      operator.succeed(cluster, "reload", "n1")
+      deploys.await_label(cluster, "new")
+      restart_all(cluster)
+      deploys.await_label(cluster, "new")
+
+      write(RETIRED)
+      cluster[1].dir = cluster.dir .. "/empty"
+      restart(cluster, cluster[1])
+      assert.equal(1, cluster:exit_code(cluster[1]))
+      assert.matches(STEP, cluster[1].process:stderr())
+    end)
+  end
+
+  for _, name in ipairs { "kv cluster", "service cluster", "store machine" } do
+    scenario(name, "works in a stored release, also on a new member and after a rollback", function(cluster, write)
+      local words = deploys.words_of(cluster, "map.lua")
+      assert.equal(0, (require("lunode.test.process").run { cwd = cluster.dir, cluster[1].bin, table.unpack(words) }))
+      write ""
+      restart_all(cluster)
+      operator.join(cluster)
+      deploys.await_label(cluster, "earlier")
+      write(RETIRED)
+      assert.matches(STEP, deploys.deploy(cluster, 1, "map.lua"))
+      deploys.await_label(cluster, "earlier")
+      write ""
+      deploys.deploy(cluster, 0, "map.lua")
+      restart(cluster, cluster[1])
+      deploys.await_label(cluster, "new")
+      deploys.deploy(cluster, 0, "--rollback")
+      deploys.await_label(cluster, "earlier")
+    end)
+  end
+
+  scenario("service cluster", "works in the code of a log, whatever a member's files have", function(cluster, write)
+    restart(cluster, cluster[1])
+    write ""
+    local joined = operator.join(cluster)
+    deploys.await_label(cluster, "earlier", cluster[1], joined)
+    operator.admin(cluster, joined, "transfer", joined.id)
+    restart_all(cluster)
+    deploys.await_label(cluster, "new")
+  end)
+
+  scenario("service", "works in a script that only turns out to be a node", function(cluster)
+    tmp.write(cluster.dir .. "/app.lua", (cluster.script:gsub("read = {", "spread = false, %0")))
+    tmp.write(cluster.dir .. "/map.lua", 'return require "app"')
+    for _ = 1, 2 do
+      restart_all(cluster)
+      deploys.await_label(cluster, "earlier")
+    end
+  end)
+end)
