@@ -60,16 +60,6 @@ groups:
           summary: "{{ $labels.instance }} is in the state {{ $labels.state }}"
           description: Its /readyz names the cause and the remedy.
 
-      # A member of a custom machine serves although its data differ, so LunodeUnhealthy does not cover it.
-      - alert: LunodeDiverged
-        expr: lunode_raft_diverged == 1 unless on (job, instance) lunode_unsound{state="diverged"} == 1
-        for: 2m
-        labels: { severity: critical }
-        annotations:
-          summary: "The data of {{ $labels.instance }} differ from those of other members"
-          description: Run `lunode cluster verify`.
-
-      # A repair at the start is over before the first scrape, so `increase` may not see it.
       - alert: LunodeSelfRepaired
         expr: >-
           increase(lunode_self_repairs_total[1h]) > 0

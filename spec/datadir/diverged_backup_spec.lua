@@ -15,21 +15,21 @@ return require("lunode.node").define { name = "c", start = function(self)
 end }]]
 local DIFFERS = "^0 .*data differ from other members"
 
-it("the backup of a diverged member has a warning, whether it runs or not", function()
+it("the backup of a diverged member is refused while it runs, and has a warning afterwards", function()
   local dir, host = tmp.dir(), select(2, shell_page.on_own_address "")
   local function run(...)
     local code, out, err = lunode.run { cwd = dir, seconds = 120, ... }
     return code .. " " .. out .. err
   end
   tmp.write(dir .. "/c.lua", SCRIPT)
-  local up = lunode.start { cwd = dir, "up", "--listen", host .. ":7000", "c.lua" }
+  local up = lunode.start { cwd = dir, "up", "--listen", host .. ":7000", "c.lua", "--", "--self-repair", "no" }
   wait.till(function() return assert(up:is_alive(), up:stderr()) and up:stdout():find "ready" end, 120)
   till_seldom(function() return run("repl", "-e", ("peer('%s:7000'):diverge()"):format(host)):find "^0 true" end, 120)
   till_seldom(function()
     run("cluster", "verify", "--data", "cluster")
     return up:stderr():find "health: the data of n3 have diverged"
   end, 120)
-  assert.matches(DIFFERS, run("backup", "cluster/n3", "running-3"))
+  assert.matches("^1 .*back up another member", run("backup", "cluster/n3", "running-3"))
   assert.not_matches("differ", run("backup", "cluster/n1", "running-1"))
   assert.matches("stop the member first", run("check", "cluster/n1"))
   assert.matches("back up the directory above it", run("dump", "cluster/n1"))

@@ -28,14 +28,15 @@ local function change_row(cluster, member)
 end
 
 -- Launches the cluster. Afterwards the key "odd" is "wrong" on the first member, and "right" on the others.
-local function diverge(cluster, compare)
+local function diverge(cluster, compare, repairs)
   local odd, family = cluster[1], cluster.kind.family
   if family == "custom" or family == "driver" then
     cluster.script = cluster.script:gsub("put = function%(key, value%)", '%0 value = key == "odd" and os.getenv "ODD" '
       .. "or value"):gsub("machine.forward = true", "%0 machine.compare = " .. tostring(compare))
-      :gsub("machine = machine,", "%0 compare = " .. tostring(compare) .. ",")
+      :gsub("machine = machine,", ("%%0 compare = %s, self_repair = %s,"):format(compare, repairs == true))
     odd.env = { ODD = "wrong" }
-  else
+  end
+  if family ~= "driver" and not repairs then
     cluster.words = { "--self-repair", "no" }
   end
   cluster:launch()
@@ -64,7 +65,7 @@ local function await_log(cluster, member, pattern)
 end
 
 local function verify_and_rebuild(cluster)
-  local odd, sound = diverge(cluster)
+  local odd, sound = diverge(cluster, false)
   await(cluster, sound, 1, 'n1  diverged in 1 row.*odd"?\n  n1 [^\n]*wrong[^\n]*\n  n2 [^\n]*right', "verify")
   await(cluster, sound, 1, "nothing was changed: n2 agrees with the majority", "rebuild", "n2", "--from", "n1")
   await(cluster, sound, 0, "nothing was changed, because n2 agrees", "rebuild", "n2")
@@ -91,31 +92,58 @@ rows.real(it, "`verify` names a difference; a rebuild spares the majority and ke
 local BUILT_IN = "Its members always compare their writes and repair themselves (`raft/repair/divergence_spec.lua`)."
 local NO_DIGEST = "It has no rows to digest; `lunode cluster verify` compares its snapshots."
 
-local function warns_in_its_status(cluster)
+local function stops_serving(cluster)
   local odd, sound = diverge(cluster)
-  cluster:till("the warning", function() return (cluster:call(odd, "status") or {}).warning end)
-  assert.is_nil(cluster:call(sound, "status").warning)
+  await_log(cluster, odd, "error health: the data of n1 have diverged.*`compare = false`")
+  assert.is_nil((cluster:call(odd, "get", "odd")))
+  cluster:stop(odd)
+  cluster:start(odd)
+  cluster:till("the status", function() return (cluster:call(odd, "status") or {}).state == "diverged" end)
+  assert.is_nil((cluster:call(odd, "get", "odd")))
+  assert.equal("right", cluster:insist("a read", function() return cluster:call(sound, "get", "odd") end))
+  return odd, sound
 end
 
-rows.real(it, "a script's write that differs on one member is reported", {
+rows.real(it, "a member on which a script's write differs stops serving", {
   standalone = rows.NO_MEMBERS,
   ["kv cluster"] = BUILT_IN,
   ["service cluster"] = BUILT_IN,
   clustered = NO_DIGEST,
-  ["bare driver"] = warns_in_its_status,
-  ["table machine"] = warns_in_its_status,
+  ["bare driver"] = stops_serving,
+  ["table machine"] = stops_serving,
   ["store machine"] = function(cluster)
-    local odd, sound = diverge(cluster)
-    await_log(cluster, odd, "error health: the data of n1 have diverged")
-    cluster:stop(odd)
-    cluster:start(odd)
-    await(cluster, sound, 0, "\nwarning: the data of n1 have diverged", "status")
+    local odd, sound = stops_serving(cluster)
+    await(cluster, sound, 1, "the data of n1 have diverged", "status")
     assert.matches("\nlunode_raft_diverged 1\n", (select(2, cluster:get(odd, "/metrics"))))
     assert.matches("\nlunode_raft_diverged 0\n", (select(2, cluster:get(sound, "/metrics"))))
-    cluster:till("readiness", function() return cluster:get(odd, "/readyz") == 200 end)
-    cluster:check() -- it still serves, because the states might be equal
+    assert.equal(503, (cluster:get(odd, "/readyz")))
+  end,
+})
 
-    -- A member that loses its store does not copy the leader that is known to differ.
+local function repairs_itself(cluster)
+  local odd = diverge(cluster, nil, true)
+  cluster:till("the repair", function() return cluster:call(odd, "get", "odd") == "right" end)
+end
+
+rows.real(it, "that member repairs itself", {
+  standalone = rows.NO_MEMBERS,
+  ["kv cluster"] = BUILT_IN,
+  ["service cluster"] = BUILT_IN,
+  clustered = NO_DIGEST,
+  ["bare driver"] = repairs_itself,
+  ["table machine"] = repairs_itself,
+  ["store machine"] = repairs_itself,
+})
+
+rows.real(it, "with `compare = false` it serves, but a damaged member does not copy it", {
+  standalone = rows.NO_MEMBERS,
+  ["kv cluster"] = BUILT_IN,
+  ["service cluster"] = BUILT_IN,
+  clustered = "Only a store has files that can be damaged while the member's log is intact.",
+  ["store machine"] = function(cluster)
+    local odd, sound = diverge(cluster, false, true)
+    await(cluster, sound, 1, "n1  diverged in 1 row", "verify")
+    assert.equal(200, (cluster:get(odd, "/readyz")))
     await(cluster, sound, 0, "", "transfer", "n1")
     cluster:stop(sound)
     data.sh("echo garbage > %s/raft/data-0/db/CURRENT", sound.dir)
@@ -124,19 +152,4 @@ rows.real(it, "a script's write that differs on one member is reported", {
     cluster:check()
     assert.equal("right", cluster:call(sound, "get", "odd"))
   end,
-})
-
-local function repairs_itself(cluster)
-  local odd = diverge(cluster, true)
-  cluster:till("the repair", function() return cluster:call(odd, "get", "odd") == "right" end)
-end
-
-rows.real(it, "with `compare = true`, that member repairs itself", {
-  standalone = rows.NO_MEMBERS,
-  ["kv cluster"] = BUILT_IN,
-  ["service cluster"] = BUILT_IN,
-  clustered = NO_DIGEST,
-  ["bare driver"] = repairs_itself,
-  ["table machine"] = repairs_itself,
-  ["store machine"] = repairs_itself,
 })

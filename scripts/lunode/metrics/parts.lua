@@ -35,7 +35,7 @@ function M.raft(writer, driver)
   writer:put("lunode_raft_commit_index", "gauge", "Index of the last entry known to be committed", commit)
   writer:put("lunode_raft_applied_index", "gauge", "Index of the last applied entry", status.applied)
   writer:put("lunode_raft_diverged", "gauge", "Whether a verification found this member's data to be different",
-    (driver:get_health():is_diverged() or driver:get_health().warning) and 1 or 0)
+    driver:get_health():is_diverged() and 1 or 0)
   writer:put("lunode_raft_slow", "gauge", "Whether a majority measures this member as much slower than the others",
     driver:get_health().slow and 1 or 0)
   writer:put("lunode_raft_digest_mismatches_total", "counter", "Digests that differed from the leader's",

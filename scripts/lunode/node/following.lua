@@ -132,7 +132,7 @@ function M.backup(runtime, ...)
   time = is_stale and driver.time or time
   local result = runtime:backups():serve(...)
   result.complete_to, result.is_stale = time, is_stale
-  result.is_diverged = runtime.health:is_diverged() or runtime.health.warning ~= nil
+  result.is_diverged = runtime.health:is_diverged()
   return result
 end
 

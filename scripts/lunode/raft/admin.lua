@@ -90,7 +90,7 @@ local function own_status(admin)
     listener_problem = listener_problem,
     state = health.state, problem = problem, warning = health:warnings() or listener_failure,
     full = health.causes.full ~= nil, slow = health.slow and true,
-    compared = admin.repair.integrity:last_comparison(), differs = health.warning ~= nil,
+    compared = admin.repair.integrity:last_comparison(),
     outdated = health.causes.outdated ~= nil, -- `state` shows only the most serious cause
     diverged = health:is_diverged() or health.needs_repair, -- older releases have no other word for data that are bad
   }

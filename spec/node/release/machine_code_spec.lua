@@ -115,7 +115,8 @@ for _, kind in ipairs { "snapshot", "store" } do
       world:crash "n3"
       write(kind, 2)
       restart "n3"
-      assert.matches("^198pending 198pending 19[67]mixed!?$", summary())
+      local balance = kind == "store" and "198" or "19[67]" -- a store that differs is rebuilt
+      assert.matches("^198pending 198pending " .. balance .. "mixed!?$", summary())
       assert.matches("n3 may have applied entries", cluster:get "n3".state.log)
     end)
 
@@ -128,8 +129,12 @@ for _, kind in ipairs { "snapshot", "store" } do
       cluster:stop "n3"
       restart "n3"
       world:run(30)
-      assert.equal("198 198 197mixed!", summary())
-      inside("n1", function(raft) raft:get_admin():change({ kind = "rebuild", id = "n3" }, function() end) end)
+      if kind == "store" then -- it has repaired itself
+        assert.matches("the data of n3 have diverged", world:get("n3"):output())
+      else
+        assert.equal("198 198 197mixed!", summary())
+        inside("n1", function(raft) raft:get_admin():change({ kind = "rebuild", id = "n3" }, function() end) end)
+      end
       assert.equal("198 198 198", summary())
     end)
 

@@ -168,32 +168,18 @@ describe("a snapshot", function()
 end)
 
 describe("the members", function()
-  it("report a difference until it is gone, but not which tables they share", function()
+  it("rebuild the one that differs, but not for the tables that they share", function()
     start "{}"
     propose "state.a = FREE"
     cluster:stop "n2"
     world:restart "n2"
     world:run(4)
-    propose "state.b, state.odd = FREE, id == 'n3'"
+    propose "state.b = FREE"
     world:run(15)
-    restart "n3"
-    assert.matches("the data of n3 have diverged", status("n3").warning)
-    assert.same({}, { status("n1").warning, status("n2").warning })
-    local rows
-    within("n1", function(raft)
-      getmetatable(raft).driver:get_admin():status(function(whole) rows = whole.members end,
-        require("lunode.collections").map_of)
-    end)
-    assert.same({ "no", "no", "yes" }, { rows[1].differs, rows[2].differs, rows[3].differs })
-    propose "state.odd = nil"
-    world:run(12)
-    assert.is_nil(status("n3").warning)
-  end)
-
-  it("rebuild the one that differs, with compare = true", function()
-    start("{}", "compare = true,")
+    assert.not_matches("diverged", world:get("n2"):output())
     propose "state.odd = id == 'n3'"
     world:run(30)
+    assert.matches("the data of n3 have diverged", world:get("n3"):output())
     assert.same({ false, "ok" }, { seen("n3").data.odd, status("n3").state })
   end)
 
