@@ -13,9 +13,8 @@ return require("lunode.node").define { name = "c", start = function(self)
   end }
   self:serve { diverge = function() return raft:propose {} end }
 end }]]
-local DIFFERS = "^0 .*data differ from other members"
 
-it("the backup of a diverged member is refused while it runs, and has a warning afterwards", function()
+it("the backup of a diverged member is refused, whether it runs or not", function()
   local dir, host = tmp.dir(), select(2, shell_page.on_own_address "")
   local function run(...)
     local code, out, err = lunode.run { cwd = dir, seconds = 120, ... }
@@ -36,8 +35,8 @@ it("the backup of a diverged member is refused while it runs, and has a warning 
 
   up:kill "TERM"
   up:wait(120)
-  assert.matches(DIFFERS, run("backup", "cluster/n3", "stopped-3"))
-  assert.matches(DIFFERS, run("check", "cluster/n3"))
+  assert.matches("^1 .*back up another member", run("backup", "cluster/n3", "stopped-3"))
+  assert.matches("data differ from other members", run("check", "cluster/n3"))
   assert.not_matches("differ", run("backup", "cluster/n1", "stopped-1"))
   assert.matches('"orphans":0', run("check", "--format", "json", "cluster/n1/raft")) -- a field of 0.6.0
 end)

@@ -129,6 +129,41 @@ describe("a new discovered member", function()
     cluster:agree(ALL)
   end)
 
+  for older, younger in pairs { c = "d", d = "c" } do
+    it(("yields its id to the older %s when two partitions meet, until that ends"):format(older), function()
+      local world, cluster = start { "a" }
+      local seeds = { c = "shop.test:7001", d = "other.test:7001" }
+      world.net:name("other.test", { "b" })
+      cluster:start("b", { seed = seeds.d })
+      for _, host in ipairs { older, younger } do
+        world:run(2)
+        cluster:start(host, { id = "twin", seed = seeds[host] })
+      end
+      cluster:agree { "a", "c" }
+      cluster:agree { "b", "d" }
+      world.net:name("other.test", { "a", "b" })
+      world:run(10)
+      for _ = 1, 12 do -- longer than a refusal counts
+        world:run(4)
+        cluster:agree({ "a", "b", older }, 0)
+        assert.matches("two processes have the id twin", cluster:state(younger).body)
+      end
+      world:crash(older)
+      cluster:agree({ "a", "b", younger }, 30)
+    end)
+  end
+
+  it("leaves one of two processes ready that start at once with one id", function()
+    local world, cluster = start(ALL)
+    cluster:agree(ALL)
+    cluster:start("d", { id = "twin", seed = "a:7001" })
+    cluster:start("e", { id = "twin", seed = "b:7001" })
+    world:run(5)
+    local winner = cluster:state("d").is_ready and "d" or "e"
+    cluster:agree({ "a", "b", "c", winner }, 10)
+    assert.matches("two processes have the id twin", cluster:state(winner == "d" and "e" or "d").body)
+  end)
+
   it("is not ready, and logs why, until a member that it reaches can connect to it", function()
     local world, cluster = start { "a" }
     cluster:agree { "a" }

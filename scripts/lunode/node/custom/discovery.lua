@@ -4,7 +4,10 @@
 -- `links.members` has the addresses that the transport dials. An entry comes from a visit, from a member's own
 -- connection or from another member's list, and is forgotten soon after its connection is lost.
 --
---   "reached" ids addresses      the sender's other members; on each new connection, and now and then to one member
+-- Members that have met different processes with one id all settle on the older one, and refuse the other.
+--
+--   "reached" ids addresses incarnations    the sender's other members; on each new connection, and now and then to one
+--                                           member. Or one member, to all, if the sender has refused its duplicate
 
 local auth = require "lunode.raft.links.auth"
 local collections = require "lunode.collections"
@@ -26,6 +29,7 @@ local LINGER = 5 -- seconds for which a member without a connection is dialed
 local FIRST_SEARCH = 10 -- seconds at most, after the seeds have been looked up
 local CONNECT_BACK = 5 -- seconds for which a member that was ready alone stays ready while its first peer dials it
 local CONFIRM, POLL = 10, 0.05 -- seconds for which a deploy waits for the visits of the seeds, and between two looks
+local DUPLICATE = 30 -- seconds for which a refusal of this member's id counts; the visits renew it
 local SETTLE = 0.05 -- seconds in which changes share one call of `on_members`
 
 ---@class lunode.node.custom.discovery: lunode.node.custom.finder
@@ -45,6 +49,8 @@ local SETTLE = 0.05 -- seconds in which changes share one call of `on_members`
 ---@field package was_told boolean  some member has sent its list, and therefore its release's name
 ---@field package grace_ends number  see CONNECT_BACK
 ---@field package was_ready boolean
+---@field package duplicate { refusal: string, ends: number }?  a member has another running process with this one's id
+---@field package replaced table<string, string>  by id, the incarnation that is refused while an older one is dialed
 ---@field package is_one_way boolean  `one_way` had a reason in the last round
 ---@field search_ends number?  nil after the first search
 ---@field package announced string[]  the ids that the script was last told
@@ -86,7 +92,7 @@ local function forget(self, id, refusal)
   if self.waiting[id] and not (self.listed[id] or self.links:is_heard(id)) then
     self.seeds:remember(self.links.members[id] --[[@as string]], refusal)
     self.links:forget(id)
-    self.waiting[id] = nil
+    self.waiting[id], self.replaced[id] = nil, nil
   end
 end
 
@@ -97,6 +103,8 @@ end
 function methods:admit(who, address)
   if who.group == "" and not self.listed[who.id] then
     return ("%s has a fixed list of members, and is not in the --cluster-init of %s"):format(who.id, self.links.id)
+  elseif self.replaced[who.id] == who.disk then
+    return ("two processes have the id %s, and the other one is older: give every member a unique id"):format(who.id)
   end
   self.is_fixed[who.id] = who.group == "" or nil
   local source = who.host
@@ -136,31 +144,65 @@ end
 
 ---@param id string
 ---@param refusal string
-function methods:on_refused(id, refusal)
+---@param is_duplicate boolean  that member is connected to another process with this one's id
+function methods:on_refused(id, refusal, is_duplicate)
+  if is_duplicate then
+    self.duplicate = { refusal = refusal, ends = loop.now() + DUPLICATE }
+  end
   local has_left = self.links.lost[id] ~= nil -- another process may have its address by now
   forget(self, id, not has_left and refusal or nil)
 end
 
 -- ---------------------------------------------------------------- the members
 
-local function tell_members(self, to)
-  local ids, addresses = {}, {}
-  for _, id in ipairs(self.member.ids) do
-    if id ~= self.links.id and id ~= to then
-      ids[#ids + 1], addresses[#addresses + 1] = id, self.links.members[id]
+-- `subjects` are connected members.
+local function tell_members(self, to, subjects)
+  local links, ids, addresses, incarnations = self.links, {}, {}, {}
+  for _, id in ipairs(subjects or self.member.ids) do
+    if id ~= links.id and id ~= to and links.outgoing[id] then
+      local at = #ids + 1
+      ids[at], addresses[at], incarnations[at] = id, links.members[id], links.outgoing[id].incarnation
     end
   end
-  self.tell(to, ids, addresses)
+  self.tell(to, ids, addresses, incarnations)
 end
 
-local function on_told(self, from, ids, addresses)
+---Tells all members which process has an id here, because a second one has appeared, which some of them may have.
+---@param id string
+function methods:announce_holder(id)
+  for _, to in ipairs(self.member.ids) do
+    if to ~= self.links.id and to ~= id then
+      tell_members(self, to, { id })
+    end
+  end
+end
+
+-- The other member may not have noticed a restart yet, so the older process must prove that it still runs.
+local function prefer_older(self, id, address, incarnation)
+  self.seeds:identify(address, function(who)
+    local link = self.links.outgoing[id]
+    if who.disk == incarnation and link and link.incarnation > incarnation then
+      self.replaced[id] = link.incarnation
+      self.links:replace(id, address)
+    end
+  end)
+end
+
+local function on_told(self, from, ids, addresses, incarnations)
   self.was_told = true
   if self.search_ends then
     self.has_told[from] = true
   end
   for i, id in ipairs(ids) do
+    local link, theirs = self.links.outgoing[id], incarnations and incarnations[i]
     if not self.links.members[id] then -- this member's own knowledge is more recent
       dial(self, id, addresses[i])
+    elseif link and theirs and id ~= self.links.id and not self.listed[id] then
+      if theirs > link.incarnation then
+        tell_members(self, from, { id })
+      elseif theirs < link.incarnation and not self:address_fault(addresses[i]) then
+        prefer_older(self, id, addresses[i], theirs)
+      end
     end
   end
 end
@@ -200,7 +242,7 @@ function methods:update(id)
     self.on_change(id, is_connected)
   end
   if is_connected then
-    self.has_met = true
+    self.has_met, self.replaced[id], self.duplicate = true, nil, nil
     tell_members(self, id)
   end
   if not self.settle:is_active() then
@@ -247,7 +289,8 @@ local function one_way(self)
 end
 
 ---Why this member is not ready. Being alone is no reason, because some member must be the first. Two processes that
----refuse each other cannot tell which is misconfigured, so the one that was ready first stays ready.
+---refuse each other cannot tell which is misconfigured, so the one that was ready first stays ready,
+---unless a third member has chosen between two with one id.
 ---@return string?
 function methods:exclusion()
   local reason
@@ -255,6 +298,8 @@ function methods:exclusion()
     reason = "it is searching for the other members"
   elseif self.member.ids[2] then
     reason = one_way(self)
+  elseif self.duplicate and loop.now() < self.duplicate.ends then
+    reason = self.duplicate.refusal
   elseif not self.was_ready then
     reason = self.seeds:refusal()
   end
@@ -349,7 +394,7 @@ function M.start(member, name)
     member = member, links = links, connector = connector, group = auth.NAMED .. name, listed = {}, waiting = {},
     reached = {}, has_told = {}, has_met = false, search_ends = loop.now() + FIRST_SEARCH, announced = member.ids,
     is_fixed = {}, is_local = not auth.is_authenticated(cluster), was_told = false, grace_ends = -math.huge,
-    is_one_way = false, was_ready = false,
+    is_one_way = false, was_ready = false, duplicate = nil, replaced = {},
   }, metatable)
   self.seeds = seeds.new(connector, self)
   self.tell = links:route("reached", function(...) on_told(self, ...) end)

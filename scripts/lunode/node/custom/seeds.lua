@@ -117,6 +117,12 @@ local function on_answer(self, place, who)
   end_visit(place, self.finder:on_found(address, who), true)
 end
 
+local function request_for(address)
+  return {
+    address = address, timeout = VISIT_TIMEOUT, lookup_ends = loop.now() + names.TIMEOUT, to = "", peer = address,
+  }
+end
+
 function visit(self, place)
   local address = place.address
   local fault = self.finder:address_fault(address)
@@ -124,10 +130,7 @@ function visit(self, place)
     return end_visit(place, fault, true)
   end
   place.due = math.huge
-  local request = {
-    address = address, timeout = VISIT_TIMEOUT, lookup_ends = loop.now() + names.TIMEOUT, to = "", peer = address,
-  }
-  probe.visit(self.visitor, request, function(verdict, value, code)
+  probe.visit(self.visitor, request_for(address), function(verdict, value, code)
     if self.visitor.closed then
       return
     elseif verdict == "refused" then -- the reason is in the other side's words
@@ -136,6 +139,17 @@ function visit(self, place)
       return end_visit(place, value, verdict ~= nil or code == "ETLS")
     end
     on_answer(self, place, value)
+  end)
+end
+
+---Visits an address once, apart from the search.
+---@param address string
+---@param fn fun(who: lunode.raft.acquaintance)  is called only if a process of this cluster answers
+function methods:identify(address, fn)
+  probe.visit(self.visitor, request_for(address), function(verdict, who)
+    if verdict == "known" and not self.visitor.closed then
+      fn(who)
+    end
   end)
 end
 
