@@ -116,19 +116,17 @@ describe("a continuous backup", function()
       { lunode.run { "run", script, "unix:" .. node.dir .. "/console.sock" } })
   end)
 
-  it("reports the range of the slowest backup that is connected", function()
+  it("reports the range of the slowest backup", function()
     node = lunode.kv {}
     local script = tmp.write(tmp.dir() .. "/followers.lua", [[require("lunode.task").spawn(function(address)
       local function report(peer, seconds)
         peer:call "console.hello"
-        peer:call("backed_up", { 0, seconds * 1000 })
+        peer:call("backed_up", { 0, seconds * 1000, seconds < 5 and "slow" or "fast" })
         return assert(peer:call("eval", { "math.floor(node.runtime.followed.to)", {} })).text
       end
       local slow <close> = require("lunode.rpc").peer(address, { timeout = 60 })
       local fast <close> = require("lunode.rpc").peer(address, { timeout = 60 })
       print(report(fast, 5), report(slow, 1), report(fast, 6), report(slow, 2))
-      slow:close()
-      repeat until report(fast, 7) == "7"
     end, ...)]])
     assert.same({ 0, "5\t1\t1\t2\n", "" }, { lunode.run { "run", script, "unix:" .. node.dir .. "/console.sock" } })
   end)

@@ -1,9 +1,6 @@
 -- Simulated clusters of each kind of node with the same two operations, and clients that time their calls.
 
-local code = require "lunode.sim.code"
 local collections = require "lunode.collections"
-local data = require "spec.support.data"
-local releases = require "spec.support.releases"
 local service = require "lunode.service"
 local sim = require "lunode.sim"
 local tmp = require "lunode.test.tmp"
@@ -11,7 +8,6 @@ local tmp = require "lunode.test.tmp"
 local M = {}
 
 M.RATE, M.SIZE, M.TIMEOUT = 4, 8000, 10 -- calls a second of a client, half of them writes; bytes of a value; seconds
-local RELEASE = "7bbc7216" -- 0.9.0, the last one that does not compare its members
 
 -- `set` returns how often it has run for its key.
 local SERVICE = [[return require("lunode.service").define { name = "cells", sharded = %s, keys = { set = 1, get = 1 },
@@ -65,32 +61,17 @@ function START.kv(world, ids, options)
   end
 end
 
--- Has a node load the release's modules. Without the history, it runs this checkout's.
-local function downgrade(node, dir)
-  setmetatable(node.env.package.preload, { __index = function(_, name)
-    local path = package.searchpath(name, dir .. "/scripts/?.lua")
-    return path and assert(code.load(path, node.env))
-  end })
-end
-
-local released -- the directory of its scripts, until the test ends
 local methods = {}
 
--- `options`: kind, size, seed; old, the number of the member that runs RELEASE; cluster, further options of kv.
+-- `options`: kind, size, seed; cluster, further options of kv.
 function M.start(options)
   local world = sim.new { seed = options.seed or 1, trace = 100 }
   local self = setmetatable({ world = world, kind = options.kind, ids = {}, drivers = {} }, { __index = methods })
   for i = 1, options.size or 3 do
     self.ids[i] = (self.kind == "shards" and "g1-" or "n") .. i
   end
-  if options.old and not (released and data.exists(released .. "/scripts")) then
-    released = tmp.dir()
-    releases.extract(RELEASE, released, "scripts")
-  end
   world:on_load(function(node, name, module)
-    if node.name == self.ids[options.old] and not getmetatable(node.env.package.preload) then
-      downgrade(node, released)
-    elseif name == "lunode.raft.driver" then
+    if name == "lunode.raft.driver" then
       local open = module.open
       function module.open(given)
         self.drivers[node.name] = assert(open(given))

@@ -15,7 +15,6 @@ local SAMPLE, STRIDE = 6, 5 -- cases in CI; the stride gives them disks, links a
 local GRACE, WINDOW, MIN_RUN, MARGIN = 25, 6, 12, 0.1 -- seconds
 local TRAFFIC = clusters.RATE * clusters.SIZE -- bytes a second that two clients write
 local KINDS, SERVICES = { "service", "machine", "kv", "shards" }, { "service", "shards" }
-local RUNS_OLD_LUA = { machine = true, kv = true } -- a service of 0.9.0 calls internal bindings that have changed
 
 local function between(low, high) return low + (high - low) * math.random() end
 local function pick(list) return list[math.random(#list)] end
@@ -33,17 +32,16 @@ local function set_latencies(c, latency_of)
 end
 
 -- `begin` gets the cluster, whose `id` is the slow member, and a severity from `range`. It may return a fault.
--- `needs_report`: the others cannot measure it without that member's help, which a member of 0.9.0 does not give.
 local DEAD = { name = "dead", begin = function(c) c.world:crash(c.id) end }
 local FAULTS = {
   { name = "hung disk", begin = function(c) return { kind = "disk_stall", nodes = c.id, duration = 1000 } end },
-  { name = "slow disk", range = { 0.1, 0.8 }, needs_report = true, begin = function(c, seconds)
+  { name = "slow disk", range = { 0.1, 0.8 }, begin = function(c, seconds)
     return { kind = "disk_latency", nodes = c.id, seconds = seconds }
   end },
-  { name = "very slow disk", range = { 0.8, 4 }, needs_report = true, begin = function(c, seconds)
+  { name = "very slow disk", range = { 0.8, 4 }, begin = function(c, seconds)
     return { kind = "disk_latency", nodes = c.id, seconds = seconds }
   end },
-  { name = "stuttering disk", range = { 3, 4.5 }, needs_report = true, begin = function(c, seconds)
+  { name = "stuttering disk", range = { 3, 4.5 }, begin = function(c, seconds)
     stutter(c, 5, "disk_stall", seconds)
   end },
   { name = "delayed link", range = { 0.2, 0.45 }, begin = function(c, share)
@@ -52,7 +50,7 @@ local FAULTS = {
   { name = "narrow link", range = { 0.3, 0.9 }, begin = function(c, share)
     return { kind = "bandwidth", nodes = c.id, bandwidth = share * TRAFFIC }
   end },
-  { name = "starved CPU", range = { 0.6, 0.8 }, needs_report = true, begin = function(c, share)
+  { name = "starved CPU", range = { 0.6, 0.8 }, begin = function(c, share)
     stutter(c, share * c.election + 0.0005, "pause", share * c.election)
   end },
   { name = "cannot send", begin = function(c) return { kind = "one_way", from = { c.id }, to = c:others(c.id) } end },
@@ -93,14 +91,6 @@ local function draw(number)
   local case = { seed = number, fault = fault, kind = pick(fault.kinds or KINDS), size = pick { 3, 3, 5 } }
   case.role = fault.is_control and "leader" or fault.role or pick { "leader", "leader", "follower" }
   case.severity = fault.range and between(table.unpack(fault.range)) or 0
-  if math.random(3) == 1 and RUNS_OLD_LUA[case.kind] then
-    -- The first member is the slow one. A majority without it must be upgraded.
-    if case.size == 5 or fault.is_control then
-      case.old = 2
-    elseif not fault.needs_report then
-      case.old = 1
-    end
-  end
   return case
 end
 
@@ -186,8 +176,8 @@ it("a slow member costs no more than a dead one", function()
     local number = FIRST + i * (CASES and 1 or STRIDE)
     local case = draw(number)
     local ok, text = (case.fault.is_control and run_control or run_fault)(case)
-    local line = ("case %d: %s of %d%s, %s, %s %.2f: %s"):format(number, case.kind, case.size,
-      case.old and (" (member %d of 0.9.0)"):format(case.old) or "", case.role, case.fault.name, case.severity, text)
+    local line = ("case %d: %s of %d, %s, %s %.2f: %s"):format(number, case.kind, case.size,
+      case.role, case.fault.name, case.severity, text)
     if not ok then
       failures[#failures + 1], has_flapped = line, has_flapped or case.fault.is_control
     end

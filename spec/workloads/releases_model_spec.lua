@@ -3,7 +3,7 @@
 --
 --   LUNODE_HISTORIES=all lunode test spec/workloads/releases_model_spec.lua
 --
--- With LUNODE_MIXED=1, one member of each machine runs the Lua files of 0.10.0.
+-- With LUNODE_MIXED=1, one member of each machine runs the Lua files of 0.11.0.
 
 local body = require "lunode.test.body"
 local common = require "spec.workloads.common"

@@ -157,10 +157,10 @@ local function ask_console(node, timeout, method, ...)
   end
   local reply, err = node.peer:call(method, { ... }, { timeout = timeout })
   if err and err.code == "ENOMETHOD" and node.forward then
-    return nil, node.address .. " is not a cluster member, or runs lunode 0.9.0 or earlier; give --node HOST:PORT"
+    return nil, node.address .. " is not a cluster member; give --node HOST:PORT"
   elseif err and err.code == "ENOMETHOD" then
-    return nil, node.address .. " is not a custom node of this release; a plain script has no cluster, and for other "
-      .. "nodes, give --node HOST:PORT"
+    return nil, node.address .. " is not a custom node; a plain script has no cluster, and for other nodes, give "
+      .. "--node HOST:PORT"
   end
   return reply, err and err.message:gsub("^" .. err.code .. " ", ""), err and err.code
 end
@@ -289,8 +289,6 @@ local function trouble(status, id)
       local serves = member.state == "other code" -- and a script waits for it in order to deploy
       if (member.problem or "") ~= "" and not serves then
         return ("%s: %s"):format(member.id, member.problem)
-      elseif member.state == "diverged" then -- of an older release
-        return ("the data of %s have diverged; see `lunode cluster verify`"):format(member.id)
       elseif member.state ~= "ok" and not serves or (member.lag or 0) > CAUGHT_UP then
         return ("%s is %s, and %d entries behind"):format(member.id, member.state, member.lag)
       elseif id and (member.voter or "yes") ~= "yes" then

@@ -29,8 +29,7 @@ local function problem_of(state)
   if not state then
     return "down"
   end
-  return state.health or state.diverged and "diverged" or state.full and "disk full" or not state.leader and "cut off"
-    or nil
+  return state.health or not state.leader and "cut off" or nil
 end
 
 ---@param names string[]

@@ -66,7 +66,7 @@ function M.record(dir, peer, known, confirmed)
   local after_one_deploy = stores.with(known, store.current, store.generation)
   local has_gap = table.concat(stores.names(store)) ~= table.concat(stores.names(after_one_deploy))
   local time = status.since
-  -- After a restart, or in 0.6.0, only the generation can tell the time. It comes from the clock of `lunode deploy`,
+  -- After a restart, only the generation can tell the time. It comes from the clock of `lunode deploy`,
   -- but for stopped members, or without a leader, it is just the next number.
   if not time then
     local now = math.floor(loop.time() * 1000)

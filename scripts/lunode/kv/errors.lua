@@ -129,8 +129,6 @@ end
 M.DOWN = M.refusal("CLUSTERDOWN", "The cluster is down: there is no leader now, and the command was not executed")
 M.LATE = M.refusal("CLUSTERDOWN", "The leader is busy, or this member is behind it: the command was not executed")
 M.UNREACHABLE = M.refusal("CLUSTERDOWN", "This node cannot reach the shard: the command was not executed")
-M.NOT_UPGRADED = M.refusal("TRYAGAIN",
-  "this command or option needs all members of the cluster at version 0.2.0 or later: upgrade or start the others")
 M.NOT_SERVED = M.refusal("CLUSTERDOWN", "Hash slot not served")
 M.UNKNOWN = resp.error(
   "UNKNOWN the leadership was lost, or the result is late: the command may or may not have been executed")

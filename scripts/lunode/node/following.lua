@@ -159,20 +159,20 @@ function M.head(source, index)
 end
 
 ---Records what a continuous backup has on its disk, for the page and the metrics. A healthy backup must not hide one
----that is stuck or has stopped, so a backup with a name counts for a day after its last report.
----@param spans table<string|table, table>  of all backups
----@param backup string|lunode.rpc.connection
+---that is stuck or has stopped, so a backup counts for a day after its last report.
+---@param spans table<string, table>  of all backups
+---@param backup string  its name
 ---@param since integer  milliseconds since the epoch
 ---@param to integer
 ---@return { since: number, to: number }  of the backup that is furthest behind, in seconds
 function M.slowest(spans, backup, since, to)
-  if math.type(since) ~= "integer" or math.type(to) ~= "integer" then
-    refuse("EINVAL", "backed_up: two times in milliseconds are needed")
+  if math.type(since) ~= "integer" or math.type(to) ~= "integer" or type(backup) ~= "string" then
+    refuse("EINVAL", "backed_up: two times in milliseconds and a name are needed")
   end
   local slowest = { since = since / 1000, to = to / 1000, at = loop.now() }
   spans[backup] = slowest
   for other, span in pairs(spans) do -- only the span that ends first is used
-    if span.at < loop.now() - REMEMBERED or type(other) == "table" and other.closed then
+    if span.at < loop.now() - REMEMBERED then
       spans[other] = nil
     elseif span.to < slowest.to then
       slowest = span

@@ -92,7 +92,7 @@ local function own_status(admin)
     full = health.causes.full ~= nil, slow = health.slow and true,
     compared = admin.repair.integrity:last_comparison(),
     outdated = health.causes.outdated ~= nil, -- `state` shows only the most serious cause
-    diverged = health:is_diverged() or health.needs_repair, -- older releases have no other word for data that are bad
+    diverged = health:is_diverged() or health.needs_repair,
   }
   for i, peer in ipairs(status.peers or {}) do
     own.peers[i] = { id = peer.id, state = peer.state, match = peer.match, silent_for = peer.silent_for }

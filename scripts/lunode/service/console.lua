@@ -192,7 +192,7 @@ function M.reload(member, connection, seconds, release)
   return {
     name = code.definition.name, version = code.definition.version, absent = reload.unconfirmed,
     is_connected = is_connected, group = member.groups and member.groups.name, serve_failure = failure,
-    warnings = warnings, warning = warnings[1] and table.concat(warnings, "; "), -- for the command of 0.4.0
+    warnings = warnings,
     is_unchanged = code == before and code.definition.serve ~= nil, is_migrating = member.machine.is_migrating,
     from = state.from, to = upgrades:report().running, changed = before and check.changed(before, code),
     release = code.release and code.release.name,

@@ -177,7 +177,7 @@ describe("DUMP and RESTORE", function()
       client("EVAL", "redis.call('SET', KEYS[1], 'text') return redis.call('DUMP', KEYS[1])", "1", "key"))
     assert.equal(BAD_CHECKSUM, client:err("EVAL", "return redis.pcall('RESTORE', KEYS[1], 0, ARGV[1])", "1", "new",
       payload "\0\1a"))
-    assert.matches("^TRYAGAIN .*upgrade", client:err("RESTORE", "new", "0", payload "\0\1a"))
+    assert.equal(BAD_CHECKSUM, client:err("RESTORE", "new", "0", payload "\0\1a"))
     assert.equal(BAD_CHECKSUM, client:err("FUNCTION", "RESTORE", payload("", 12)))
     old_format.hold(node.db, 4)
     assert.equal("OK", client("RESTORE", "new", "0", payload "\0\1a"))

@@ -316,13 +316,13 @@ describe("a table", function()
     assert.matches("(redacted)", select(2, app:call("n1", "odd")).message, 1, true)
   end)
 
-  it("has cursors that release 0.3.0 takes for a position right behind the last row", function()
+  it("has cursors that decode to their position, and refuses a bare position", function()
     for _, position in ipairs { "b", "b\0", "b\xFF", "\5b\0\0" } do
       local forward, reverse = cursors.encode("t/", position), cursors.encode("t/", position, true)
       assert.same({ position, position }, { cursors.decode("t/", forward), (cursors.decode("t/", reverse)) })
       assert(crypto.from_base64url(forward) > position and crypto.from_base64url(forward) < position .. "\1")
       assert(crypto.from_base64url(reverse) < position and crypto.from_base64url(reverse) > "\5a")
-      assert.equal(position, cursors.decode("t/", crypto.base64url(position)))
+      assert.same({ nil, "`after` is not a cursor" }, { cursors.decode("t/", crypto.base64url(position)) })
     end
   end)
 

@@ -145,36 +145,6 @@ describe("a send", function()
     world:run(20)
     assert.same({ { "near", "1", "2", "3" }, { "1", "2", "3" } }, { call("log", "ann"), (call("log", "bob")) })
   end)
-
-  sim_it("is refused until all members know its rows, and not again after a restart", { seeds = 1 }, function(world)
-    local is_old = true
-    world.errors = "record"
-    world:on_load(function(node, name, module)
-      if name == "lunode.service.state.write_set" and node.name == "n3" and is_old then
-        module.NEWEST = 3
-      end
-    end)
-    local cluster, call = start(world, 3)
-    cluster:till("write sets", function()
-      return cluster:member "n1" and cluster:member("n1").machine.has_write_sets
-    end)
-    assert.matches("until all members are upgraded", call("try", "ann", "credit", { "bob" }))
-    local function once(client)
-      return client:call("send", { "ann", "bob", 1 }, { key = "early" })
-    end
-    assert.matches("until all members are upgraded", select(2, cluster:run(once)).message)
-    is_old = false
-    world:restart "n3"
-    world:run(5)
-    for _, name in ipairs(cluster.names) do
-      world:get(name):signal "TERM"
-    end
-    world:run(10)
-    world:restart "n1"
-    world:restart "n2"
-    assert.matches("^%x+%-%x+$", call("try", "ann", "credit", { "bob" }))
-    assert.matches("^%x+%-%x+$", assert(cluster:run(once))) -- the refusal has not used up the key
-  end)
 end)
 
 describe("effects", function()

@@ -32,8 +32,8 @@ local function launch(self, member, option, value, is_bare)
   local files = is_bare and {} or apps.files(self.kind, self.first)
   files["/shards.json"], member.env = member.group and shard_map(self), {}
   member.words, member.host = words, member.host or member.id
-  member.is_old = self.kind.old_scripts ~= nil and member.id == "n" .. self.world.seed % 3 + 1
-  member.options = { files = files, env = member.env, scripts = member.is_old and self.kind.old_scripts or nil }
+  local is_old = self.kind.old_scripts ~= nil and member.id == "n" .. self.world.seed % 3 + 1
+  member.options = { files = files, env = member.env, scripts = is_old and self.kind.old_scripts or nil }
   member.node = cli.start(self.world, member.host, words, member.options)
   local function add(name, text)
     return text and table.move({ name, text }, 1, 2, #words + 1, words)

@@ -361,7 +361,7 @@ local function deploy_over_broken(run)
   run:cut_power()
   local members, count = run.cluster.members, run.random:integer(1, 3)
   for i = 1, count do
-    members[i].env.OBJECTS_TO = not members[i].is_old and tostring(run.last) or nil -- 0.10.0 would not wait
+    members[i].env.OBJECTS_TO = tostring(run.last)
   end
   assert(run:deploy_stopped(run:new_app { weight = 3 }) == 0, "a deploy to a stopped member fails")
   run:start_all()
@@ -375,7 +375,7 @@ local function keep_apply(run)
   run:deploy(run:new_app())
   run:check()
   run.keeps_apply = true
-  run.same_apply_since = run.kind.old_scripts and math.huge or run.world.now -- a leader of 0.10.0 compares names
+  run.same_apply_since = run.world.now
   for i = 1, 3 do
     run:start_late_writes(0.8)
     run:deploy(i < 3 and run:new_app() or nil)
@@ -506,7 +506,7 @@ function M.draw(world, kind)
   else
     history = random:pick(M.list(kind))
   end
-  history.keeps_log = kind.is_machine and not kind.old_scripts and random:chance(0.3)
+  history.keeps_log = kind.is_machine and random:chance(0.3)
   return history
 end
 

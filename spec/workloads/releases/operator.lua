@@ -156,8 +156,8 @@ function methods:await_problem(members, what, pattern)
       return (self.runtimes[member.node].health.causes.apply or ""):find(pattern)
     end
     self.world:run_until(function() return member.node.exit_code or is_reported() end, DEADLINE)
-    assert(member.is_old or not member.node.exit_code, what .. " ends a process")
-    assert(is_reported() or self.kind.old_scripts, what .. " is not reported")
+    assert(not member.node.exit_code, what .. " ends a process")
+    assert(is_reported(), what .. " is not reported")
   end
 end
 

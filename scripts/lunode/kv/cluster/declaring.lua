@@ -83,7 +83,7 @@ end
 function methods:needed_by(entry, args)
   local verify = not entry.lasts and (log_commands.find_own(entry.name) or entry).options.verify
   names, is_open = NO_NAMES, not verify
-  if not self.db.format_7 or verify and not pcall(verify, args, visit) then -- a reload may have removed a command
+  if verify and not pcall(verify, args, visit) then -- a reload may have removed a command
     return declarations.all()
   elseif not is_open then
     return declarations.of_names(names)
@@ -103,8 +103,8 @@ function methods:of(entry, args)
   elseif not (declarations.any() and log_commands.may_record(entry)) then
     return false
   end
-  self.is_due = self.db.format_7 and not self.is_storing and self.stored ~= declarations.all()
-  if args and args.bytes and not (args.nests or args.is_barrier) and self.db.format_7 then
+  self.is_due = not self.is_storing and self.stored ~= declarations.all()
+  if args and args.bytes and not (args.nests or args.is_barrier) then
     return false -- a transaction of built-in data commands, as kv.path.transactions has noted while it queued them
   end
   local needed = self:needed_by(entry, args)

@@ -164,7 +164,7 @@ local function change_small(ctx, args, first, width, at, condition)
 end
 
 local function expire(ctx, name, unit, args)
-  ctx:require_7_4(errors.NOT_UPGRADED)
+  ctx:require_7_4(errors.SYNTAX)
   local db, key = ctx.db, args[1]
   local in_row = is_small(db, key)
   local c = not in_row and db.collections:open(key, HASH) -- WRONGTYPE precedes the errors of the arguments

@@ -11,7 +11,7 @@
 ---@field prepare fun(self, session: table, entry: table, args: string[]): table?, any  the form of a command that the
 ---  log takes, and its arguments; or nil and an error
 ---@field redirection fun(self, request: lunode.kv.request): any  the error that sends the client to the leader
----@field log_refusal fun(self, entry: table, args: string[]): any  why a write can never be logged
+---@field log_refusal fun(self, entry: table): any  why a write can never be logged
 ---@field runs_now fun(self, session: table?, entry: table): boolean  whether an idle session's command runs at once
 ---@field ready fun(self): boolean  whether writes run at once
 ---@field submit fun(self, request: lunode.kv.request)  queues a read or a write; kv.path.committed finishes it

@@ -261,7 +261,7 @@ function M.queue(session, entry, name, args)
     entry, args = acl.encode(entry, args)
     name = entry.log_name
   end
-  local refusal = entry.write and node.writes:log_refusal(entry, args)
+  local refusal = entry.write and node.writes:log_refusal(entry)
     or node.router:refusal_in_transaction(session, entry, args)
   if refusal then
     multi.broken = true

@@ -82,8 +82,7 @@ local function run(job, writer)
     return
   end
   local time, unstored = due(job.timers, pending, name, schedule)
-  local is_durable = machine:has_format(pending, write_set.WORKFLOWS)
-  if unstored and is_durable then
+  if unstored then
     pending:put(ROW .. name, LAST:pack(unstored, id_of(schedule)))
   end
   if time > writer.time or job.number ~= machine:count(name, pending) + 1 or not may_run(job, writer) then
@@ -100,9 +99,7 @@ local function run(job, writer)
     logger.error("the timer %s failed: %s", name, failure)
   end
   pending:put("t" .. name, tostring(job.number))
-  if is_durable then
-    pending:put(ROW .. name, LAST:pack(writer.time, id_of(schedule)))
-  end
+  pending:put(ROW .. name, LAST:pack(writer.time, id_of(schedule)))
   local effects = writer:effects(true)
   effects.timers = effects.timers or {}
   table.insert(effects.timers, name)

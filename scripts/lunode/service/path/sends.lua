@@ -19,7 +19,6 @@ local keyed = require "lunode.service.state.keyed"
 local machines = require "lunode.service.state.machine"
 local msgpack = require "lunode.msgpack"
 local requests = require "lunode.service.state.requests"
-local write_set = require "lunode.service.state.write_set"
 
 local M = {}
 
@@ -63,8 +62,7 @@ function M.receive(writer, key, args)
     return msgpack.encode { "released" }
   elseif result then
     return result
-  elseif since < requests.floor(pending) or writer.machine.is_spread and not key
-    or not writer.machine:has_format(pending, write_set.WORKFLOWS) then
+  elseif since < requests.floor(pending) or writer.machine.is_spread and not key then
     return msgpack.encode { "late", writer.time }
   end
   result = msgpack.encode { execute(writer, key, name, packed) }

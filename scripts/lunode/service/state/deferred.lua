@@ -351,11 +351,6 @@ local function add_effect(op, id, name, args, options, send)
   }
   local packed, fault = pack(args)
   fault = fault_of_options(effect) or fault
-  if not fault and (send or effect.failed or effect.queue or effect.concurrency or effect.rate)
-    and not op.machine:has_format(op.rows, write_set.WORKFLOWS) then
-    op.is_early = true
-    fault = "sends, `failed`, `queue`, `concurrency` and `rate` are not available until all members are upgraded"
-  end
   local record = { id = id, key = current_key(op), due = M.time_of(op), name = name, args = packed, effect = effect }
   if not fault and effect.done ~= nil then
     record.key, fault = key_of(op, effect.done, args)

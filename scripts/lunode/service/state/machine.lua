@@ -208,14 +208,6 @@ function methods:has(key)
   return not (self.groups and self.groups.number) or self.groups.ownership.served[keyed.slot(key)] == true
 end
 
----Whether rows of a format may be written.
----@param view lunode.service.view
----@param format integer  4 or later
----@return boolean
-function methods:has_format(view, format)
-  return self.format >= format or (view:get "v" or "\0"):byte() >= format
-end
-
 ---How often a timer has run.
 ---@param name string
 ---@param view? lunode.service.pending  (default: the committed rows)

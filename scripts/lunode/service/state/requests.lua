@@ -29,8 +29,6 @@ M.KEY_WINDOW = 24 * 60 * 60 -- seconds for which an idempotency key is, by defau
 M.NO_SLOT = 16384
 M.LATE = "ELATE"
 M.FAILED = "\xC1" -- starts no MessagePack
----The `user` of a request from a node of format 1, which passes on an idempotency key as a plain id.
-M.UNKNOWN_OWNER = ""
 
 local FLOOR_ROW, TIME, RECORD, OWNER = "g", ">i8", ">I2c1", ">i8"
 local NEVER = math.maxinteger
@@ -108,10 +106,6 @@ function M.find(writer, call, key)
   local prefix, id = key and prefix_of(keyed.slot(key)) or UNSHARDED, request.id --[[@as string]]
   local fingerprint = hash.of(0, name, call.packed) | 1 -- never dedup.ANY
   local owner = request.key and owner_of(request.user) or ""
-  if request.user == M.UNKNOWN_OWNER and not request.key then
-    local row = rows:scan(prefix .. id, keyed.behind(prefix .. id))()
-    owner = row and row:sub(#prefix + #id + 1) or ""
-  end
   local own = prefix .. id .. owner
   local result = records:find(rows, own, fingerprint)
   if result == nil and key then -- from before the service was sharded

@@ -37,7 +37,7 @@ M.FINISHED = "this ctx belongs to an operation that has returned, or is suspende
 ---@field now number  seconds since the epoch
 ---@field has_seen_time boolean  the outcome may depend on `now`
 ---@field failure string|false  the store could not be read, which is not the handler's fault
----@field is_early? boolean  it was refused something that a migration or an upgrade will make available
+---@field is_early? boolean  it was refused something that a migration will make available
 ---@field machine lunode.service.machine
 ---@field ids integer  the number of ids that have been returned
 ---@field wait_prefixes string[]?  of the last ctx:wait

@@ -2,8 +2,8 @@
 --
 --   position padding "cur" mark:4      the position is the last row, without the prefix that all rows of the page have
 --
--- The mark identifies the table and the index. Release 0.3.0 takes the whole cursor for a position, so the padding puts
--- it right behind the last row: 00 00, or in reverse FF FF after the position minus one. Its own cursors have no mark.
+-- The mark identifies the table and the index. The padding is 00 00, or in reverse FF FF after the position minus one.
+-- Clients keep cursors across upgrades, so that layout must not change.
 
 local crypto = require "lunode.crypto"
 local hash = require "lunode.hash"
@@ -46,7 +46,7 @@ function M.decode(order, cursor)
   end
   local position, padding = bytes:sub(1, -10), bytes:sub(-9, -5)
   if padding ~= FORWARD and padding ~= REVERSE then
-    return bytes
+    return nil, "`after` is not a cursor"
   elseif bytes:sub(-4) ~= mark_of(order) then
     return nil, "`after` is a cursor of another index or table; start again without it"
   end
