@@ -8,6 +8,7 @@
 
 local file_io = require "lunode.file_io"
 local hash = require "lunode.hash"
+local logger = require "lunode.logger"
 local retired = require "lunode.migrations.retired"
 local sorted = require "lunode.sorted"
 
@@ -79,15 +80,17 @@ end
 
 ---Ends the upgrade, once the member has started.
 ---@param dir string
----@return string? err
 function M.record(dir)
   if not member or member.is_recorded then
-    return nil
+    return
   end
   member.is_recorded, member.is_open = true, false
   local lines = { retired.EDITION, table.unpack(sorted.keys(member.hashes)) }
-  local _, err = require("lunode.posix").replace(dir .. FILE, table.concat(lines, "\n") .. "\n", MODE)
-  return err
+  file_io.write(dir .. FILE, table.concat(lines, "\n") .. "\n", MODE, function(_, err)
+    if err then -- the next start tries again
+      logger.warn("cannot record the edition of the script: %s", err)
+    end
+  end)
 end
 
 return M
