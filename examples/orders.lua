@@ -19,7 +19,7 @@ end
 
 return service.define {
   name = "orders",
-  sharded = true, tags = false,
+  sharded = true,
   keys = { place = 1, pay = 1, expire = 1, charged = 1, credit = 1, get = 1, revenue = 1 },
   write = {
     place = function(ctx, name, amount, seconds, seller)

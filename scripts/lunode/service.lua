@@ -65,8 +65,8 @@ M.settings = settings.view(function() end)
 ---  1 }`; ACL key patterns are checked against them
 ---@field sharded? boolean  stores the rows by shard key, so that they can be distributed over several Raft groups
 ---  (--topology). An operation sees only the rows of its own key
----@field tags? boolean  false makes braces ordinary characters in shard keys. By default, all keys that contain the
----  same `{tag}` share their rows, which is unsafe for names that users choose
+---@field tags? boolean  shard keys that contain the same `{tag}` share their rows. That is unsafe for names that users
+---  choose (default false: braces are ordinary characters)
 ---@field watch? string[]  prefixes of the rows that clients may watch; "" for all rows
 ---@field metrics? fun(ctx: lunode.service.context): table<string, number>  returns custom metrics, which are exported
 ---  with the member's own
@@ -101,7 +101,8 @@ M.settings = settings.view(function() end)
 ---@field panels string[]
 ---@field watch string[]?  never empty
 ---@field spread boolean
----@field tags boolean
+---@field declared_tags boolean?
+---@field tags boolean  in effect; see service/state/tags
 ---@field operations string[]   names, sorted
 local metatable = codes.DEFINITION
 
@@ -243,7 +244,7 @@ local function fault_of_protocol(definition)
 end
 
 -- The positions as lists; or what is wrong.
-local function keys_of(keys, write, read, has_tags)
+local function keys_of(keys, write, read)
   local lists = {}
   for _, name in ipairs(suggest.names(keys)) do
     local list = type(keys[name]) == "table" and keys[name] or { keys[name] }
@@ -255,7 +256,7 @@ local function keys_of(keys, write, read, has_tags)
         return nil, ("keys.%s must be an argument position, starting at 1, or a list of positions"):format(name)
       end
     end
-    lists[name] = has_tags and list or keyed.without_tags(list)
+    lists[name] = { table.unpack(list) } -- `keyed.set_tags` marks it
   end
   return lists
 end
@@ -288,7 +289,7 @@ function M.define(definition)
     timers, fault = timers_of(definition.timers or {}, deferrable)
   end
   if not fault then
-    keys, fault = keys_of(definition.keys or {}, deferrable, readable, definition.tags ~= false)
+    keys, fault = keys_of(definition.keys or {}, deferrable, readable)
   end
   local declared
   if not fault then
@@ -306,7 +307,7 @@ function M.define(definition)
   local service = setmetatable({
     name = definition.name, version = definition.version or 1, write = write, read = read, timers = timers,
     figures = definition.metrics, check = check,
-    tables = tables, tags = definition.tags ~= false, argument_rules = argument_rules,
+    tables = tables, declared_tags = definition.tags, argument_rules = argument_rules,
     effects = definition.effects or {}, deferrable = deferrable, readable = readable,
     serve = definition.serve or definition.protocol and function() end, protocol = definition.protocol,
     stop = definition.stop, settings = declared,
@@ -315,6 +316,7 @@ function M.define(definition)
     keys = keys, spread = definition.sharded == true,
     operations = suggest.names(union(write, read)),
   }, metatable)
+  keyed.set_tags(service, definition.tags == true)
   fault = steps.compile(service, definition)
   if fault then
     error("service.define: " .. fault, 2)

@@ -22,7 +22,7 @@ local function accounts(tags)
 end
 
 describe("a sharded service", function()
-  for tags, expected in pairs { [true] = { 101, 101, 101 }, [false] = { 100, 1, 1 } } do
+  for tags, expected in pairs { [true] = { 101, 101, 101 }, [false] = { 100, 1, 1 }, ["nil"] = { 100, 1, 1 } } do
     sim_it(("with tags = %s shares rows accordingly, also after a move"):format(tags), { seeds = 1 }, function(world)
       local cluster = kit.start(world, accounts(tags), { members = { g1 = 1, g2 = 1 } })
       cluster.groups:order("add-group", "g1")

@@ -3,7 +3,7 @@
 local service = require "lunode.service"
 
 return service.define {
-  name = "tally", sharded = true,
+  name = "tally", sharded = true, tags = true,
   keys = { add = 1, read = 1, list = 1, transfer = { 1, 2 }, keep = 1, id = 1 },
   write = {
     add = function(ctx, _, n)

@@ -183,6 +183,16 @@ describe("the samples of a service", function()
     keep(dir, "refused", assert(err.data), {})
   end)
 
+  -- Before 0.12.0, such keys shared their rows by default.
+  it("are made with braces in a key, by a script that does not set `tags`", function()
+    local dir = new_sample(true)
+    local node = start(dir, "data")
+    assert(node.client:add("ann", 100))
+    local expected = { ["fans of {ann}"] = assert(node.client:add("fans of {ann}", 1)) }
+    expected.ann = node.client:rows("ann").sum
+    keep(dir, expected.ann == 100 and "tags-separate" or "tags-shared", expected, { node })
+  end)
+
   -- These calls end the members of format 1, and again at each start.
   for name, body in pairs(ENTRIES == "1" and {
     add = "[" .. ("1,"):rep(1000000) .. "1]", scan_for_ever = "[]", raise_unprintable = "[]",

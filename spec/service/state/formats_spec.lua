@@ -97,7 +97,37 @@ for archive in data.sh("ls spec/formats/service/*/refused.tar.gz"):gmatch "[^\n]
   end)
 end
 
-for archive in data.sh("ls spec/formats/service/*/*.tar.gz | grep -v -e unfinished -e refused"):gmatch "[^\n]+" do
+for archive in data.sh("ls spec/formats/service/*/tags-*.tar.gz"):gmatch "[^\n]+" do
+  it(archive .. " keeps the meaning of braces, until a script chooses another", function()
+    local dir, is_shared = tmp.dir(), archive:find "shared" ~= nil
+    data.sh("tar -xzf %s -C %s", archive, dir)
+    assert_runs("check", dir .. "/data")
+    assert_runs("dump", dir .. "/data")
+    local script, node = tmp.read(dir .. "/shop.lua"), start(dir, "data")
+    local shop <close> = service.connect({ node.address }, { timeout = 60 })
+    local function sums()
+      return { ann = assert(shop:rows "ann").sum, ["fans of {ann}"] = assert(shop:rows "fans of {ann}").sum }
+    end
+    local function reload(fields)
+      tmp.write(dir .. "/shop.lua", (script:gsub('name = "shop",', "%0 " .. fields)))
+      local code, out, err = lunode.run { "reload", dir .. "/data" }
+      return code .. " " .. out .. err
+    end
+    local expected = msgpack.decode(tmp.read(dir .. "/expected.msgpack"))
+    assert.same(expected, sums())
+    assert.matches(is_shared and "^1 .*does not set `tags`" or "^0 ", reload "frees = {},")
+    node.process:kill "KILL"
+    node.process:wait(10)
+    node.process = lunode.start(node.words)
+    assert.same(expected, sums())
+    assert.matches("^0 ", reload(("tags = %s,"):format(is_shared)))
+    assert.same(expected, sums())
+    assert.matches("^0 ", reload(("tags = %s,"):format(not is_shared)))
+    assert.same({ ann = expected.ann, ["fans of {ann}"] = not is_shared and expected.ann or nil }, sums())
+  end)
+end
+
+for archive in data.sh("ls spec/formats/service/*/*.tar.gz | grep -v -e unfinished -e refused -e tags-"):gmatch "[^\n]+" do
   local format, kind = archive:match "([^/]+)/([^/]+)%.tar%.gz$"
   local names = kind == "sharded" and { "g1", "g2" } or { "data" }
 

@@ -393,7 +393,7 @@ return service.define {
   watch = { "a/", "b/", "c/" }, private = private,
   timers = { tick = 1.3, chime = { cron = "* * * * *" } }, tables = RELEASE.has_tables and TABLES or nil,
   migrate = not RELEASE.is_online and migrate or nil, migrate_row = RELEASE.is_online and convert or nil,
-  tags = false, settings = { token = service.secret, generation = 0 },
+  settings = { token = service.secret, generation = 0 },
   serve = function(own)
     node = own
     if FAILS == "late" then

@@ -13,6 +13,7 @@ local sessions = require "lunode.service.state.sessions"
 local staged = require "lunode.service.deploy.staged"
 local starts = require "lunode.service.jobs.starts"
 local steps = require "lunode.service.state.steps"
+local tags = require "lunode.service.state.tags"
 local transitions = require "lunode.groups.transitions"
 local versions = require "lunode.service.state.versions"
 
@@ -55,7 +56,7 @@ end
 ---@return string? refusal, function? migrate, boolean? is_resharded, boolean? gives_up
 local function plan(switch, machine, pending)
   local definition = switch.code.definition
-  local objection = sessions.refusal(machine, pending, definition)
+  local objection = sessions.refusal(machine, pending, definition) or tags.choose(machine, switch.code)
   if objection then
     return objection
   end

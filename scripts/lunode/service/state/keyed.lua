@@ -1,6 +1,6 @@
 -- Where a service that is spread keeps what: all rows of a key are neighbours, and so are those of its slot, by which
--- they move between groups (lunode.groups). Keys with the same {tag} are one, unless the service has `tags = false`;
--- then they only share a slot, so that clients route alike in both cases.
+-- they move between groups (lunode.groups). Keys with the same {tag} are one if the service has `tags` (tags.lua);
+-- otherwise they only share a slot, so that clients route alike in both cases.
 --
 --   slot:u16be "d" length:u16be key …   what the operations with that key have stored there
 --   slot:u16be "q" …                    its requests that were done: requests.lua
@@ -33,15 +33,17 @@ local function tag_of(key)
   return tag and tag ~= "" and tag or key
 end
 
-local without_tags = setmetatable({}, { __mode = "k" })
+local FIRST_WITHOUT_TAGS = { 1 }
+local without_tags = setmetatable({ [FIRST_WITHOUT_TAGS] = true }, { __mode = "k" }) -- lists of positions
 
----Makes braces ordinary characters in the keys at these positions.
----@param positions integer[]
----@return integer[] copy
-function M.without_tags(positions)
-  local copy = { table.unpack(positions) }
-  without_tags[copy] = true
-  return copy
+---Sets whether keys with the same {tag} are one key, or braces are ordinary characters.
+---@param definition lunode.service
+---@param has_tags boolean
+function M.set_tags(definition, has_tags)
+  definition.tags = has_tags
+  for _, positions in pairs(definition.keys) do -- in any order
+    without_tags[positions] = not has_tags or nil
+  end
 end
 
 ---The key of a call: what decides where it runs, and which rows it sees.
@@ -64,7 +66,8 @@ function M.key(positions, name, args)
     key = without_tags[positions] and key or tag_of(key)
     if found and found ~= key then
       return nil, errors.definite("EINVAL", ("%s has keys that may belong to different groups, %s and %s: %s"):format(
-        name, found, key, without_tags[positions] and "call it once for each" or "give them the same {tag}"))
+        name, found, key, without_tags[positions] and "call it once for each, or set `tags = true` and give them the "
+        .. "same {tag}" or "give them the same {tag}"))
     end
     found = key
   end
@@ -92,7 +95,7 @@ end
 ---@return string? key
 ---@return lunode.rpc.error? err
 function M.named(definition, what, key)
-  return M.key(definition and not definition.tags and M.without_tags { 1 } or { 1 }, what, { key })
+  return M.key(definition and not definition.tags and FIRST_WITHOUT_TAGS or { 1 }, what, { key })
 end
 
 ---The key of a call to a service. The operations of a transaction must all have the same.

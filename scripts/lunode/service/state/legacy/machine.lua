@@ -22,6 +22,7 @@ local requests = require "lunode.service.state.legacy.requests"
 local rows = require "lunode.service.state.legacy.rows"
 local spreading = require "lunode.service.state.legacy.spreading"
 local users = require "lunode.service.state.users"
+local tags = require "lunode.service.state.tags"
 local versions = require "lunode.service.state.versions"
 local write_set = require "lunode.service.state.write_set"
 
@@ -62,6 +63,7 @@ local function use_code(self, code)
   codes.use(code)
   machine.code, machine.code_id, machine.version, machine.is_spread = code, code.id, definition.version,
     definition.spread
+  tags.restore(self.store, code)
   self.ctx.machine = definition.spread and machine or nil
 end
 
