@@ -21,25 +21,14 @@ compile() {
 	fi
 }
 
-# The tuned interpreter is compiled from the distribution's source package. Without that, CMake uses the system's library.
-fetch_lua() {
-	[ -z "${LUNODE_NO_INSTALL:-}" ] && command -v apt-get >/dev/null || return 0
-	mkdir -p build
-	share/dev/tuning/fetch-lua build/lua-source >build/lua-source.log 2>&1 </dev/null ||
-		say "Lua's source package could not be downloaded; see build/lua-source.log"
-}
-
-# report_tuning DIR: says why the interpreter of that build is not tuned, if it is not.
+# report_tuning DIR: says if the training of that build has failed.
 report_tuning() {
-	for notice in "$1/notice" "$1/tuning/notice"; do
-		[ ! -e "$notice" ] || say "$(cat "$notice")"
-	done
+	[ ! -e "$1/tuning/notice" ] || say "$(cat "$1/tuning/notice")"
 }
 
 # build PRESET [TARGET]
 build() {
 	[ -t 1 ] || [ "$verb" != test ] || say "building build/$1"
-	[ "$1" != release ] || fetch_lua
 	if ! configure "$1" || ! compile "$@"; then
 		printf 'dev: the %s build failed\n' "$1" >&2
 		[ -z "$test_log" ] || cat "$log" >>"$test_log"

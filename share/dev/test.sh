@@ -70,7 +70,6 @@ run_tests() {
 			install_clients
 		fi
 		if [ -n "$all" ]; then
-			fetch_lua # before the package and the release build both want it
 			start_beside
 		else
 			run_c_tests "$@"

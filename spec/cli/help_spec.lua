@@ -10,7 +10,7 @@ describe("lunode on the command line", function()
   it("prints its version, which is CMake's", function()
     local code, out, err = lunode.run { "version" }
     assert.same({ 0, "" }, { code, err })
-    local version = out:match("^lunode (%d+%.%d+%.%d+) %(Lua 5%.4%), %l+ interpreter, commit %x+\n$")
+    local version = out:match("^lunode (%d+%.%d+%.%d+) %(Lua 5%.4%.%d+%), %l+ interpreter, commit %x+\n$")
     assert.is_truthy(version, out)
     assert.equal(version, tmp.read("CMakeLists.txt"):match("project%(lunode VERSION (%S+)"))
     assert.equal(out, select(2, lunode.run { "--version" }))

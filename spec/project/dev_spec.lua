@@ -90,7 +90,7 @@ describe("./dev", function()
       seconds = 100,
     }
     assert.equal(1, code)
-    assert.matches("module lua5.4 or .*module libxxhash.*module libsodium", err)
+    assert.matches("module lua5.1 or .*module libxxhash.*module libsodium", err)
   end)
 
   it("says what to install as root where there is no sudo", function()

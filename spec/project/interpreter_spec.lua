@@ -310,36 +310,55 @@ describe("the training", function()
   end)
 end)
 
-describe("a build without Lua's source", function()
-  it("uses the system's library, and says so", function()
-    local dir = tmp.dir()
-    local out = output {
-      "cmake", "--preset", "release", "-B", dir, "-G", "Ninja", "-DLUNODE_LUA_SOURCE=" .. dir .. "/none", seconds = 110,
+describe("Lua's source", function()
+  -- Returns CMake's exit code, and its errors on one line.
+  local function configure(preset, source)
+    local code, _, err = process.run {
+      "cmake", "--preset", preset, "-B", tmp.dir(), "-G", "Ninja", "-DLUNODE_LUA_SOURCE=" .. source, seconds = 110,
     }
-    assert.matches("using the system's Lua", out)
-    assert.matches("using the system's Lua", tmp.read(dir .. "/notice"))
-    local commands = output { "ninja", "-C", dir, "-t", "commands", "lunode" }
-    local archive = assert(commands:match "%-o bin/lunode [^\n]- (%S*liblua5%.4%.a) +%-Wl,%-%-wrap=luaD_throw")
-    -- errors() sees a throw only if the linker resolves the call.
-    assert.matches(":ldebug%.o: +U luaD_throw\n", output { "nm", "-A", "--quiet", archive })
+    return code, (err:gsub("%s+", " "))
+  end
+
+  local function source_of(minor, release)
+    local dir = tmp.dir()
+    tmp.write(dir .. "/lvm.c", "")
+    tmp.write(dir .. "/lua.h",
+      ('#define LUA_VERSION_MAJOR\t"5"\n#define LUA_VERSION_MINOR\t"%d"\n#define LUA_VERSION_RELEASE\t"%d"\n')
+        :format(minor, release))
+    return dir
+  end
+
+  it("is required by every kind of build, which names the remedy", function()
+    for _, preset in ipairs { "release", "debug" } do
+      local code, err = configure(preset, tmp.dir() .. "/none")
+      assert.equal(1, code)
+      assert.matches("needs the source of Lua 5%.4%.7 .*/none has no Lua source.*share/dev/fetch%-lua", err)
+    end
   end)
 
-  it("is also what an untested release of Lua gets", function()
-    local dir, source = tmp.dir(), tmp.dir()
-    tmp.write(source .. "/lvm.c", "")
-    tmp.write(source .. "/lua.h",
-      '#define LUA_VERSION_MAJOR\t"5"\n#define LUA_VERSION_MINOR\t"4"\n#define LUA_VERSION_RELEASE\t"99"\n')
-    output { "cmake", "--preset", "release", "-B", dir, "-G", "Ninja", "-DLUNODE_LUA_SOURCE=" .. source, seconds = 110 }
-    assert.matches("using the system's Lua.* needs Lua 5%.4%.4 or .* has 5%.4%.99", tmp.read(dir .. "/notice"))
+  it("is refused if it is older than 5.4.7, or not of 5.4", function()
+    for release, source in pairs { ["5.4.6"] = source_of(4, 6), ["5.5.0"] = source_of(5, 0) } do
+      local code, err = configure("debug", source)
+      assert.equal(1, code)
+      assert.matches("has " .. release .. " On Debian, download it", err, 1, true)
+    end
   end)
 
-  it("is what a failed download leaves, not an outdated or partial source", function()
+  it("is tuned only in a release that was tested", function()
+    local source = source_of(4, 99)
+    local code, err = configure("release", source)
+    assert.equal(1, code)
+    assert.matches("needs Lua 5%.4%.7 or .* has 5%.4%.99 .*LUNODE_TUNE=OFF", err)
+    assert.equal(0, configure("debug", source))
+  end)
+
+  it("stays as it was after a failed download", function()
     local bin, dir = tmp.dir(), tmp.dir()
     output { "chmod", "755", tmp.write(bin .. "/apt-get", "#!/bin/sh\nexit 100\n") }
     output { "mkdir", dir .. "/source" }
-    tmp.write(dir .. "/source/version", "5.4.0-1\n")
+    tmp.write(dir .. "/source/lua.h", "")
     local path = bin .. ":" .. os.getenv "PATH"
-    assert.equal(100, (process.run { "share/dev/tuning/fetch-lua", dir .. "/source", env = { PATH = path } }))
-    assert.equal("", output { "ls", "-A", dir })
+    assert.equal(100, (process.run { "share/dev/fetch-lua", dir .. "/source", env = { PATH = path } }))
+    assert.equal("source\nsource/lua.h\n", output { "find", dir, "-mindepth", "1", "-printf", "%P\n" })
   end)
 end)

@@ -1,7 +1,6 @@
 # Builds the binary as one link-time optimized program of the core, the bindings and Lua, guided by the profile of a
 # training run. The libraries and lunode.so keep their ordinary objects, so any linker can use them.
 
-set(LUNODE_LUA_SOURCE ${CMAKE_SOURCE_DIR}/build/lua-source CACHE PATH "Lua's src directory: see share/dev/tuning/fetch-lua")
 option(LUNODE_TRAIN "With LUNODE_TUNE, optimize with the profile of a training run" ON)
 set(TUNING ${CMAKE_BINARY_DIR}/tuning)
 set(PROGRAM_SOURCES bindings/lunode.c bindings/store/table_map.c ${CORE_SOURCES} ${BINDING_SOURCES})
@@ -19,35 +18,20 @@ endfunction()
 
 # The headers in this folder depend on Lua's internal names, which any release may change. Add a release here after
 # spec/project/tuning_spec.lua has passed with it.
-set(TESTED_LUA 5.4.4 5.4.6 5.4.7 5.4.8)
+set(TESTED_LUA 5.4.7 5.4.8)
 
-set(needs "")
-if(NOT CMAKE_C_COMPILER_ID STREQUAL GNU OR NOT EXISTS ${LUNODE_LUA_SOURCE}/lvm.c)
-  set(needs "gcc and ${LUNODE_LUA_SOURCE}")
-else()
-  file(STRINGS ${LUNODE_LUA_SOURCE}/lua.h parts REGEX "^#define LUA_VERSION_(MAJOR|MINOR|RELEASE)[ \t]")
-  list(TRANSFORM parts REPLACE "[^0-9]" "")
-  list(JOIN parts . release)
-  if(NOT release IN_LIST TESTED_LUA)
-    list(JOIN TESTED_LUA " or " tested)
-    set(needs "Lua ${tested}, and ${LUNODE_LUA_SOURCE} has ${release}")
-  endif()
+if(NOT LUA_RELEASE IN_LIST TESTED_LUA)
+  list(JOIN TESTED_LUA " or " tested)
+  message(FATAL_ERROR "The tuned interpreter needs Lua ${tested}:\n  ${LUNODE_LUA_SOURCE} has ${LUA_RELEASE}\n"
+                      "Put one of those releases there, or configure with -DLUNODE_TUNE=OFF.")
 endif()
-if(needs)
-  set(notice "using the system's Lua, which is slower: the tuned interpreter needs ${needs}")
-  message(STATUS ${notice})
-  file(WRITE ${CMAKE_BINARY_DIR}/notice "${notice}\n")
-  whole_program(lunode $<$<C_COMPILER_ID:GNU>:-flto=auto>)
-  target_link_libraries(lunode PRIVATE ${WRAPPED_LUA} m)
-  return()
+if(NOT CMAKE_C_COMPILER_ID STREQUAL GNU)
+  message(FATAL_ERROR "The tuned interpreter needs gcc. Delete ${CMAKE_BINARY_DIR} and build with CC=gcc, or configure "
+                      "with -DLUNODE_TUNE=OFF.")
 endif()
-file(REMOVE ${CMAKE_BINARY_DIR}/notice)
 
-file(GLOB LUA_SOURCES ${LUNODE_LUA_SOURCE}/l*.c)
-list(FILTER LUA_SOURCES EXCLUDE REGEX "/luac?\\.c$")
 list(APPEND LUA_SOURCES share/dev/tuning/string_table.c share/dev/tuning/young.c)
-set_source_files_properties(${LUA_SOURCES} PROPERTIES COMPILE_DEFINITIONS "LUA_USE_LINUX;LUA_COMPAT_5_3")
-set_property(SOURCE ${LUA_SOURCES} APPEND PROPERTY COMPILE_OPTIONS -iquote${LUNODE_LUA_SOURCE})
+set_source_files_properties(${LUA_SOURCES} PROPERTIES COMPILE_DEFINITIONS "${LUA_DEFINITIONS}")
 # The linker's --wrap does not apply within one link-time optimized program.
 set_property(SOURCE ${LUNODE_LUA_SOURCE}/ldebug.c APPEND PROPERTY COMPILE_DEFINITIONS luaD_throw=__wrap_luaD_throw)
 set_property(SOURCE bindings/lunode.c APPEND PROPERTY COMPILE_DEFINITIONS __real_luaD_throw=luaD_throw)
