@@ -8,6 +8,7 @@
 #include <math.h>
 #include <stdio.h>
 #include <string.h>
+#include <yajl/yajl_parse.h>
 
 /* ---- building values. The functions have the signatures of yajl's callbacks: 0 stops parsing. */
 
@@ -170,99 +171,7 @@ static int on_end(void *arg) {
     return put_value(b);
 }
 
-#ifdef LUNODE_YYJSON
-#include <yyjson.h>
-
-/* yyjson has no depth limit, and would allocate 16 bytes for each bracket before the builder sees
- * the first. Returns the offset of the first bracket that is too deep, or len. */
-static size_t find_too_deep(const char *text, size_t len, int max_depth) {
-    ptrdiff_t depth = 0;
-    for (size_t i = 0; i < len; i++) {
-        if (text[i] == '"') {
-            for (i++; i < len && text[i] != '"'; i++)
-                if (text[i] == '\\')
-                    i++;
-        } else if (text[i] == ']' || text[i] == '}') {
-            depth--;
-        } else if ((text[i] == '[' || text[i] == '{') && ++depth > max_depth) {
-            return i;
-        }
-    }
-    return len;
-}
-
-/* yajl takes form feeds and vertical tabs as white space. Returns text, or a copy on the stack with
- * tabs in their place, which are just as invalid inside a string. */
-static const char *replace_rare_spaces(lua_State *L, const char *text, size_t len) {
-    if (!memchr(text, '\f', len) && !memchr(text, '\v', len))
-        return text;
-    char *copy = lua_newuserdatauv(L, len, 0);
-    for (size_t i = 0; i < len; i++)
-        copy[i] = text[i] == '\f' || text[i] == '\v' ? '\t' : text[i];
-    return copy;
-}
-
-static const unsigned char *string_of(yyjson_val *value) {
-    return (const unsigned char *)yyjson_get_str(value);
-}
-
-/* input is the document's copy of the text, into which its numbers point. */
-static int build(struct builder *b, yyjson_val *value, const char *input) {
-    size_t i = 0, count = 0, len = yyjson_get_len(value);
-    yyjson_val *key = NULL, *member = NULL;
-    switch (yyjson_get_type(value)) {
-    case YYJSON_TYPE_NULL:
-        return on_null(b);
-    case YYJSON_TYPE_BOOL:
-        return on_boolean(b, yyjson_get_bool(value));
-    case YYJSON_TYPE_STR:
-        return on_string(b, string_of(value), len);
-    case YYJSON_TYPE_RAW:
-        b->reader->consumed = (size_t)(yyjson_get_raw(value) - input) + len;
-        return on_number(b, yyjson_get_raw(value), len);
-    default:
-        if (!open_container(b, yyjson_is_obj(value)))
-            return 0;
-        yyjson_arr_foreach(value, i, count, member) {
-            if (!build(b, member, input))
-                return 0;
-        }
-        yyjson_obj_foreach(value, i, count, key, member) {
-            if (!on_key(b, string_of(key), yyjson_get_len(key)) || !build(b, member, input))
-                return 0;
-        }
-        return on_end(b);
-    }
-}
-
-static bool parse(struct builder *b, const char *text, size_t len) {
-    b->reader->consumed = find_too_deep(text, len, b->limits.depth) + 1;
-    if (b->reader->consumed <= len)
-        return refuse_depth(b);
-    yyjson_read_err error;
-    yyjson_doc *doc = yyjson_read_opts((char *)replace_rare_spaces(b->L, text, len), len,
-                                       YYJSON_READ_NUMBER_AS_RAW, NULL, &error);
-    b->reader->memory = doc;
-    if (doc)
-        return build(b, yyjson_doc_get_root(doc), doc->str_pool);
-    if (error.code == YYJSON_READ_ERROR_MEMORY_ALLOCATION)
-        luaL_error(b->L, "%s", ln_status_text(-ENOMEM));
-    bool truncated = len == 0 || error.code == YYJSON_READ_ERROR_EMPTY_CONTENT ||
-                     error.code == YYJSON_READ_ERROR_UNEXPECTED_END;
-    if (truncated || error.pos >= len)
-        b->reader->consumed = len;
-    else /* an offending line break belongs to the line that it ends */
-        b->reader->consumed = error.pos + (text[error.pos] != '\n');
-    return refuse(b, truncated ? "parse error: premature EOF" : error.msg);
-}
-
-void ln_json_reader_free(struct ln_json_reader *reader) {
-    yyjson_doc_free(reader->memory);
-    *reader = (struct ln_json_reader){0};
-}
-
-#else
-#include <yajl/yajl_parse.h>
+/* ---- parsing */
 
 static int on_array(void *arg) {
     return open_container(arg, false);
@@ -312,7 +221,6 @@ void ln_json_reader_free(struct ln_json_reader *reader) {
         yajl_free(reader->memory);
     *reader = (struct ln_json_reader){0};
 }
-#endif
 
 bool ln_json_read(lua_State *L, struct ln_json_reader *reader, int types, const char *text,
                   size_t len, struct ln_json_limits limits) {

@@ -1,6 +1,4 @@
-/* Parses JSON into Lua values: with yyjson if LUNODE_YYJSON is defined, otherwise with yajl. Both
- * accept the same documents and give the same values; only the messages and offsets of errors
- * differ. */
+/* Parses JSON into Lua values, with yajl. */
 #ifndef LUNODE_JSON_READER_H
 #define LUNODE_JSON_READER_H
 
@@ -20,7 +18,7 @@ struct ln_json_limits {
 
 /* Starts as all zeros. The caller owns it, so that a Lua error during parsing leaks nothing. */
 struct ln_json_reader {
-    void *memory;    /* the library's parser or document */
+    void *memory;    /* yajl's parser */
     char error[64];  /* why the document was rejected */
     size_t consumed; /* bytes that were read until then */
     bool too_large;  /* the reason is the limit of tables or of keys */

@@ -116,10 +116,10 @@ describe("./dev", function()
 
   it("installs the alternative that apt offers, and finishes an installation that is interrupted", function()
     local tree = copy_with_own_policy()
-    program("dpkg-query", 'for p; do case $p in *yyjson* | *yajl* | libllhttp* | redis-server) ;; *) '
+    program("dpkg-query", 'for p; do case $p in *llhttp* | redis-server) ;; *) '
       .. 'echo "$p=installed" ;; esac; done')
     program("sudo", 'exec "$@"')
-    program("apt-cache", 'case $2 in libyyjson-dev) echo "  Candidate: (none)" ;; *) echo "  Candidate: 1" ;; esac')
+    program("apt-cache", 'case $2 in libllhttp-dev) echo "  Candidate: (none)" ;; *) echo "  Candidate: 1" ;; esac')
     program("systemctl", 'echo "$@" >>calls')
     program("apt-get", [[
       case $* in *update | *--download-only*) exit ;; esac
@@ -130,7 +130,7 @@ describe("./dev", function()
       env = { PATH = bin .. ":/usr/bin:/bin", LUNODE_NO_INSTALL = false },
     }
     assert.same({ 1, "dev: interrupted; no installation was left unfinished\n" }, { code, err })
-    assert.equal("libyajl-dev redis-server\ndisable redis-server.service\n", tmp.read(tree .. "/calls"))
+    assert.equal("node-llhttp redis-server\ndisable redis-server.service\n", tmp.read(tree .. "/calls"))
     assert.is_nil((tmp.read(tree .. "/policy")))
   end)
 

@@ -5,9 +5,6 @@ local misuse = require "spec.support.misuse"
 local msgpack = require "lunode.msgpack"
 local prng = require "spec.support.prng"
 
--- The two parser libraries word their syntax errors differently.
-local YAJL = select(2, json.decode "1 2"):find "trailing garbage" ~= nil
-
 local function same_again(text)
   local value, err = json.decode(text)
   assert.is_nil(err)
@@ -181,29 +178,25 @@ describe("json", function()
       ["[[1]"] = "premature EOF (line 1, byte 4)", ['{"a":'] = "premature EOF (line 1, byte 5)",
       [""] = "premature EOF (line 1, byte 0)", ['"a\xff"'] = "UTF8 string. (line 1, byte 3)",
       ["[1e400,1]"] = "too large (line 1, byte 6)", [("["):rep(200)] = "in each other (line 1, byte 101)",
-      ['["a\nb"]'] = "string" .. (YAJL and "." or "") .. " (line 1, byte 3)",
+      ['["a\nb"]'] = "string. (line 1, byte 3)",
+      ["1,2"] = "trailing garbage (line 1, byte 2)",
+      ["1] [2"] = "trailing garbage (line 1, byte 2)",
+      ["] [1"] = "in JSON text (line 1, byte 1)",
+      ["[1 2]"] = "',' or ']' (line 1, byte 4)",
+      ['{"a" 1}'] = "by a colon  (line 1, byte 6)",
+      ["[1,]"] = "in JSON text (line 1, byte 4)",
+      ["[truer]"] = "in json text. (line 1, byte 6)",
+      ["[nul]"] = "in json text. (line 1, byte 4)",
+      ["[1.]"] = "required after the  (line 1, byte 3)",
+      ["-Infinity"] = "required after the  (line 1, byte 1)",
+      ['{"\\q":1}'] = "before a character w (line 1, byte 3)",
+      ['[\t"\\"\t"]'] = "inside string. (line 1, byte 5)",
     } do
       assert.equal("EPROTO", refused(message, text))
     end
-    for text, messages in pairs { -- yajl's, then yyjson's
-      ["1,2"] = { "trailing garbage (line 1, byte 2)", "after document (line 1, byte 2)" },
-      ["1] [2"] = { "trailing garbage (line 1, byte 2)", "after document (line 1, byte 2)" },
-      ["] [1"] = { "in JSON text (line 1, byte 1)", "root value (line 1, byte 1)" },
-      ["[1 2]"] = { "',' or ']' (line 1, byte 4)", "closing bracket (line 1, byte 4)" },
-      ['{"a" 1}'] = { "by a colon  (line 1, byte 6)", "after object key (line 1, byte 6)" },
-      ["[1,]"] = { "in JSON text (line 1, byte 4)", "comma is not allowed (line 1, byte 3)" },
-      ["[truer]"] = { "in json text. (line 1, byte 6)", "closing bracket (line 1, byte 6)" },
-      ["[nul]"] = { "in json text. (line 1, byte 4)", "such as 'null' (line 1, byte 2)" },
-      ["[1.]"] = { "required after the  (line 1, byte 3)", "(line 1, byte 4)" },
-      ["-Infinity"] = { "required after the  (line 1, byte 1)", "after minus sign (line 1, byte 2)" },
-      ['{"\\q":1}'] = { "before a character w (line 1, byte 3)", "escaped character in string (line 1, byte 4)" },
-      ['[\t"\\"\t"]'] = { "inside string. (line 1, byte 5)", "control character in string (line 1, byte 6)" },
-    } do
-      assert.equal("EPROTO", refused(messages[YAJL and 1 or 2], text))
-    end
   end)
 
-  it("accepts the same unusual documents with either library", function()
+  it("accepts unusual documents", function()
     assert.same({ 1, 2 }, json.decode "\f[1,\v2]\f")
     refused("string", '["\f"]')
     refused("string", '["\v"]')
