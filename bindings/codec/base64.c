@@ -1,58 +1,62 @@
-/* lunode.base64: bytes as text of 64 letters, and back. Types in lunode.meta.lua. */
+/* lunode.base64: bytes as text of 64 letters, and back, by OpenSSL. Types in lunode.meta.lua. */
 #include "common.h"
 
-static const char alphabet[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+#include <openssl/evp.h>
+#include <string.h>
 
-/* The six bits of a letter; of what is none, more than that. */
-static unsigned value_of(unsigned c) {
-    if (c >= 'A' && c <= 'Z')
-        return c - 'A';
-    if (c >= 'a' && c <= 'z')
-        return c - 'a' + 26;
-    if (c >= '0' && c <= '9')
-        return c - '0' + 52;
-    return c == '+' || c == '-' ? 62 : c == '/' || c == '_' ? 63 : 64; /* base64url too */
-}
+/* What one call of OpenSSL converts, whose lengths are of type int. */
+enum { CHUNK_BYTES = 768, CHUNK_LETTERS = 1024 };
 
 static int base64_encode(lua_State *L) {
-    size_t len;
+    size_t len, size = 0;
     const unsigned char *bytes = (const unsigned char *)luaL_checklstring(L, 1, &len);
-    size_t groups = len / 3 + (len % 3 != 0);
     luaL_Buffer buffer;
-    char *out = luaL_buffinitsize(L, &buffer, groups * 4);
-    for (size_t i = 0; i < len; i += 3, out += 4) {
-        size_t left = len - i;
-        unsigned bits = (unsigned)bytes[i] << 16;
-        bits |= left > 1 ? (unsigned)bytes[i + 1] << 8 : 0;
-        bits |= left > 2 ? bytes[i + 2] : 0;
-        out[0] = alphabet[bits >> 18];
-        out[1] = alphabet[bits >> 12 & 63];
-        out[2] = left > 1 ? alphabet[bits >> 6 & 63] : '=';
-        out[3] = left > 2 ? alphabet[bits & 63] : '=';
+    size_t capacity = (len + 2) / 3 * 4 + 1; /* OpenSSL appends a NUL */
+    unsigned char *out = (unsigned char *)luaL_buffinitsize(L, &buffer, capacity);
+    for (size_t at = 0; at < len; at += CHUNK_BYTES) {
+        int count = len - at < CHUNK_BYTES ? (int)(len - at) : CHUNK_BYTES;
+        size += (size_t)EVP_EncodeBlock(out + size, bytes + at, count);
     }
-    luaL_pushresultsize(&buffer, groups * 4);
+    luaL_pushresultsize(&buffer, size);
     return 1;
+}
+
+/* Those of base64 and of base64url. */
+static const bool is_letter[256] = {
+    ['A' ... 'Z'] = true, ['a' ... 'z'] = true, ['0' ... '9'] = true, ['+'] = true,
+    ['/'] = true,         ['-'] = true,         ['_'] = true,
+};
+
+/* OpenSSL decodes only whole groups of four standard letters. So this passes it the letters up to
+ * the next "=", at most a chunk, and completes their last group. Advances *text, and returns the
+ * number of bytes that were decoded. Up to three more bytes of `out` are overwritten. */
+static size_t decode_chunk(const unsigned char **text, const unsigned char *end,
+                           unsigned char *out) {
+    unsigned char letters[CHUNK_LETTERS + 3];
+    const unsigned char *at = *text;
+    size_t count = 0;
+    while (at < end && count < CHUNK_LETTERS) {
+        unsigned char c = *at++;
+        if (is_letter[c])
+            letters[count++] = c == '-' ? '+' : c == '_' ? '/' : c;
+        else if (c == '=')
+            break;
+    }
+    *text = at;
+    memset(letters + count, 'A', 3);
+    if (count > 0)
+        (void)EVP_DecodeBlock(out, letters, (int)((count + 3) / 4 * 4));
+    return count * 3 / 4;
 }
 
 static int base64_decode(lua_State *L) {
     size_t len, size = 0;
     const unsigned char *text = (const unsigned char *)luaL_checklstring(L, 1, &len);
+    const unsigned char *end = text + len;
     luaL_Buffer buffer;
-    char *out = luaL_buffinitsize(L, &buffer, len / 4 * 3 + 3);
-    unsigned bits = 0, count = 0;
-    for (size_t i = 0; i < len; i++) {
-        unsigned value = value_of(text[i]);
-        if (text[i] == '=') /* the bits before padding are filler, also if another text follows */
-            count = 0;
-        if (value > 63)
-            continue;
-        bits = bits << 6 | value;
-        count += 6;
-        if (count >= 8) {
-            count -= 8;
-            out[size++] = (char)(bits >> count & 255);
-        }
-    }
+    unsigned char *out = (unsigned char *)luaL_buffinitsize(L, &buffer, len / 4 * 3 + 6);
+    while (text < end)
+        size += decode_chunk(&text, end, out + size);
     luaL_pushresultsize(&buffer, size);
     return 1;
 }

@@ -1,9 +1,8 @@
-/* lunode.openssl: digests, HMAC and signatures by OpenSSL, which is loaded at the first use. Types
- * in lunode.meta.lua. lunode.crypto checks the arguments and chooses the algorithms.
+/* lunode.openssl: digests, HMAC and signatures by OpenSSL. Types in lunode.meta.lua.
+ * lunode.crypto checks the arguments and chooses the algorithms.
  *
  * OpenSSL's error queue is left empty, because TLS connections on this thread read it. */
 #include "common.h"
-#include "openssl_library.h"
 
 #include <limits.h>
 #include <openssl/core_names.h>
@@ -23,57 +22,10 @@ enum {
     ED25519_SIZE = 32,
 };
 
-/* clang-format off */
-#define FUNCTIONS(X) \
-    X(BIO_free) X(BIO_new_mem_buf) X(BN_bin2bn) X(BN_bn2binpad) X(BN_clear_free) \
-    X(ECDSA_SIG_free) X(ECDSA_SIG_get0_r) X(ECDSA_SIG_get0_s) X(ECDSA_SIG_new) X(ECDSA_SIG_set0) \
-    X(ERR_clear_error) X(ERR_peek_error) X(ERR_reason_error_string) X(EVP_DigestFinal_ex) \
-    X(EVP_DigestInit_ex) X(EVP_DigestSign) X(EVP_DigestSignInit_ex) X(EVP_DigestUpdate) \
-    X(EVP_DigestVerify) X(EVP_DigestVerifyInit_ex) X(EVP_MAC_CTX_free) X(EVP_MAC_CTX_new) \
-    X(EVP_MAC_fetch) X(EVP_MAC_final) X(EVP_MAC_free) X(EVP_MAC_init) X(EVP_MAC_update) \
-    X(EVP_MD_CTX_free) X(EVP_MD_CTX_new) X(EVP_PKEY_CTX_free) X(EVP_PKEY_CTX_new_from_name) \
-    X(EVP_PKEY_CTX_new_from_pkey) X(EVP_PKEY_free) X(EVP_PKEY_fromdata) X(EVP_PKEY_fromdata_init) \
-    X(EVP_PKEY_get0_type_name) X(EVP_PKEY_get_bits) X(EVP_PKEY_get_group_name) \
-    X(EVP_PKEY_get_raw_public_key) X(EVP_PKEY_get_size_t_param) \
-    X(EVP_PKEY_pairwise_check) X(EVP_get_digestbyname) X(OSSL_PARAM_BLD_free) \
-    X(OSSL_PARAM_BLD_new) X(OSSL_PARAM_BLD_push_BN) X(OSSL_PARAM_BLD_push_octet_string) \
-    X(OSSL_PARAM_BLD_push_utf8_string) X(OSSL_PARAM_BLD_to_param) X(OSSL_PARAM_free) \
-    X(PEM_read_bio_PUBKEY) X(PEM_read_bio_PrivateKey) X(PEM_read_bio_X509) X(X509_free) \
-    X(X509_get_pubkey) X(d2i_ECDSA_SIG) X(i2d_ECDSA_SIG)
-/* clang-format on */
-
-static struct {
-/* NOLINTNEXTLINE(bugprone-macro-parentheses) */
-#define POINTER(name) __typeof__(&(name)) name;
-    FUNCTIONS(POINTER)
-#undef POINTER
-    bool is_loaded;
-} lib;
-
-static void *find(lua_State *L, void *library, const char *name) {
-    void *function = dlsym(library, name);
-    if (!function)
-        luaL_error(L, "lunode.crypto needs OpenSSL 3: %s", dlerror());
-    return function;
-}
-
-static void load(lua_State *L) {
-    if (lib.is_loaded)
-        return;
-    struct ln_detail detail;
-    void *library = open_openssl("lunode.crypto", &detail);
-    if (!library)
-        luaL_error(L, "%s", detail.text);
-#define LOAD(name) *(void **)&lib.name = find(L, library, #name);
-    FUNCTIONS(LOAD)
-#undef LOAD
-    lib.is_loaded = true;
-}
-
 /* Empties the error queue, and returns the reason of its first error. */
 static const char *take_reason(void) {
-    const char *reason = lib.ERR_reason_error_string(lib.ERR_peek_error());
-    lib.ERR_clear_error();
+    const char *reason = ERR_reason_error_string(ERR_peek_error());
+    ERR_clear_error();
     return reason ? reason : "no reason given";
 }
 
@@ -100,8 +52,8 @@ static int hasher_close(lua_State *L) {
     struct hasher *h = luaL_checkudata(L, 1, HASHER_TYPE);
     if (h->digest || h->mac)
         ln_native_remove(HASHER_KIB);
-    lib.EVP_MD_CTX_free(h->digest);
-    lib.EVP_MAC_CTX_free(h->mac);
+    EVP_MD_CTX_free(h->digest);
+    EVP_MAC_CTX_free(h->mac);
     *h = (struct hasher){0};
     return 0;
 }
@@ -118,8 +70,7 @@ static int hasher_update(lua_State *L) {
     struct hasher *h = check_hasher(L);
     size_t len;
     const unsigned char *bytes = check_bytes(L, 2, &len);
-    int ok = h->mac ? lib.EVP_MAC_update(h->mac, bytes, len)
-                    : lib.EVP_DigestUpdate(h->digest, bytes, len);
+    int ok = h->mac ? EVP_MAC_update(h->mac, bytes, len) : EVP_DigestUpdate(h->digest, bytes, len);
     if (!ok)
         return fail(L, "compute the digest");
     lua_settop(L, 1);
@@ -135,8 +86,8 @@ static int hasher_finish(lua_State *L) {
     unsigned char sum[EVP_MAX_MD_SIZE];
     size_t mac_len = 0;
     unsigned digest_len = 0;
-    int ok = h->mac ? lib.EVP_MAC_final(h->mac, sum, &mac_len, sizeof sum)
-                    : lib.EVP_DigestFinal_ex(h->digest, sum, &digest_len);
+    int ok = h->mac ? EVP_MAC_final(h->mac, sum, &mac_len, sizeof sum)
+                    : EVP_DigestFinal_ex(h->digest, sum, &digest_len);
     size_t len = h->mac ? mac_len : digest_len;
     hasher_close(L);
     if (!ok)
@@ -148,24 +99,23 @@ static int hasher_finish(lua_State *L) {
 }
 
 static bool start_hmac(struct hasher *h, const char *name, const unsigned char *key, size_t len) {
-    EVP_MAC *hmac = lib.EVP_MAC_fetch(NULL, "HMAC", NULL);
-    h->mac = hmac ? lib.EVP_MAC_CTX_new(hmac) : NULL;
-    lib.EVP_MAC_free(hmac);
+    EVP_MAC *hmac = EVP_MAC_fetch(NULL, "HMAC", NULL);
+    h->mac = hmac ? EVP_MAC_CTX_new(hmac) : NULL;
+    EVP_MAC_free(hmac);
     OSSL_PARAM params[] = {
         OSSL_PARAM_utf8_string(OSSL_MAC_PARAM_DIGEST, (char *)name, strlen(name)), OSSL_PARAM_END};
-    return h->mac && lib.EVP_MAC_init(h->mac, key, len, params);
+    return h->mac && EVP_MAC_init(h->mac, key, len, params);
 }
 
 static bool start_digest(struct hasher *h, const char *name) {
-    h->digest = lib.EVP_MD_CTX_new();
-    return h->digest && lib.EVP_DigestInit_ex(h->digest, lib.EVP_get_digestbyname(name), NULL);
+    h->digest = EVP_MD_CTX_new();
+    return h->digest && EVP_DigestInit_ex(h->digest, EVP_get_digestbyname(name), NULL);
 }
 
 static int openssl_hasher(lua_State *L) {
     const char *name = luaL_checkstring(L, 1);
     size_t len = 0;
     const unsigned char *key = lua_isnoneornil(L, 2) ? NULL : check_bytes(L, 2, &len);
-    load(L);
     struct hasher *h = lua_newuserdatauv(L, sizeof *h, 1);
     *h = (struct hasher){0};
     luaL_setmetatable(L, HASHER_TYPE);
@@ -184,7 +134,7 @@ struct key {
 
 static int key_close(lua_State *L) {
     struct key *key = luaL_checkudata(L, 1, KEY_TYPE);
-    lib.EVP_PKEY_free(key->pkey);
+    EVP_PKEY_free(key->pkey);
     key->pkey = NULL;
     return 0;
 }
@@ -197,7 +147,6 @@ static struct key *check_key(lua_State *L) {
 }
 
 static struct key *new_key(lua_State *L) {
-    load(L);
     struct key *key = lua_newuserdatauv(L, sizeof *key, 0);
     *key = (struct key){0};
     luaL_setmetatable(L, KEY_TYPE);
@@ -230,25 +179,25 @@ static int openssl_from_pem(lua_State *L) {
     int kind = luaL_checkoption(L, 2, NULL, kinds);
     struct key *key = new_key(L);
     key->is_private = kind == PRIVATE;
-    BIO *input = lib.BIO_new_mem_buf(text, (int)len);
+    BIO *input = BIO_new_mem_buf(text, (int)len);
     if (!input)
         return fail(L, "read the key");
     if (kind == PRIVATE) {
-        key->pkey = lib.PEM_read_bio_PrivateKey(input, NULL, no_password, NULL);
+        key->pkey = PEM_read_bio_PrivateKey(input, NULL, no_password, NULL);
     } else if (kind == PUBLIC) {
-        key->pkey = lib.PEM_read_bio_PUBKEY(input, NULL, no_password, NULL);
+        key->pkey = PEM_read_bio_PUBKEY(input, NULL, no_password, NULL);
     } else {
-        X509 *certificate = lib.PEM_read_bio_X509(input, NULL, no_password, NULL);
-        key->pkey = certificate ? lib.X509_get_pubkey(certificate) : NULL;
-        lib.X509_free(certificate);
+        X509 *certificate = PEM_read_bio_X509(input, NULL, no_password, NULL);
+        key->pkey = certificate ? X509_get_pubkey(certificate) : NULL;
+        X509_free(certificate);
     }
-    lib.BIO_free(input);
+    BIO_free(input);
     return return_key(L, key->pkey != NULL);
 }
 
 /* Converts the table at index 2, from the names of parameters to strings. Does not raise. */
 static OSSL_PARAM *build_params(lua_State *L, const char *type) {
-    OSSL_PARAM_BLD *builder = lib.OSSL_PARAM_BLD_new();
+    OSSL_PARAM_BLD *builder = OSSL_PARAM_BLD_new();
     BIGNUM *numbers[MAX_NUMBERS]; /* the builder borrows them */
     int count = 0;
     bool ok = builder != NULL;
@@ -259,21 +208,21 @@ static OSSL_PARAM *build_params(lua_State *L, const char *type) {
         size_t len;
         const char *name = lua_tostring(L, -2), *value = lua_tolstring(L, -1, &len);
         if (strcmp(name, OSSL_PKEY_PARAM_GROUP_NAME) == 0) {
-            ok = lib.OSSL_PARAM_BLD_push_utf8_string(builder, name, value, len);
+            ok = OSSL_PARAM_BLD_push_utf8_string(builder, name, value, len);
         } else if (strcmp(name, OSSL_PKEY_PARAM_PUB_KEY) == 0 || strcmp(type, "ED25519") == 0) {
-            ok = lib.OSSL_PARAM_BLD_push_octet_string(builder, name, value, len);
+            ok = OSSL_PARAM_BLD_push_octet_string(builder, name, value, len);
         } else if (count < MAX_NUMBERS && len <= INT_MAX) {
-            BIGNUM *number = lib.BN_bin2bn((const unsigned char *)value, (int)len, NULL);
+            BIGNUM *number = BN_bin2bn((const unsigned char *)value, (int)len, NULL);
             numbers[count++] = number;
-            ok = number && lib.OSSL_PARAM_BLD_push_BN(builder, name, number);
+            ok = number && OSSL_PARAM_BLD_push_BN(builder, name, number);
         } else {
             ok = false;
         }
     }
-    OSSL_PARAM *params = ok ? lib.OSSL_PARAM_BLD_to_param(builder) : NULL;
-    lib.OSSL_PARAM_BLD_free(builder);
+    OSSL_PARAM *params = ok ? OSSL_PARAM_BLD_to_param(builder) : NULL;
+    OSSL_PARAM_BLD_free(builder);
     while (count > 0)
-        lib.BN_clear_free(numbers[--count]);
+        BN_clear_free(numbers[--count]);
     return params;
 }
 
@@ -284,29 +233,29 @@ static int openssl_from_params(lua_State *L) {
     struct key *key = new_key(L);
     key->is_private = is_private;
     OSSL_PARAM *params = build_params(L, type);
-    EVP_PKEY_CTX *context = lib.EVP_PKEY_CTX_new_from_name(NULL, type, NULL);
+    EVP_PKEY_CTX *context = EVP_PKEY_CTX_new_from_name(NULL, type, NULL);
     int parts = is_private ? EVP_PKEY_KEYPAIR : EVP_PKEY_PUBLIC_KEY;
-    bool ok = params && context && lib.EVP_PKEY_fromdata_init(context) == 1 &&
-              lib.EVP_PKEY_fromdata(context, &key->pkey, parts, params) == 1;
-    lib.EVP_PKEY_CTX_free(context);
-    lib.OSSL_PARAM_free(params);
+    bool ok = params && context && EVP_PKEY_fromdata_init(context) == 1 &&
+              EVP_PKEY_fromdata(context, &key->pkey, parts, params) == 1;
+    EVP_PKEY_CTX_free(context);
+    OSSL_PARAM_free(params);
     return return_key(L, ok);
 }
 
 static int openssl_is_pair(lua_State *L) {
     struct key *key = check_key(L);
-    EVP_PKEY_CTX *context = lib.EVP_PKEY_CTX_new_from_pkey(NULL, key->pkey, NULL);
-    lua_pushboolean(L, context && lib.EVP_PKEY_pairwise_check(context) == 1);
-    lib.EVP_PKEY_CTX_free(context);
-    lib.ERR_clear_error();
+    EVP_PKEY_CTX *context = EVP_PKEY_CTX_new_from_pkey(NULL, key->pkey, NULL);
+    lua_pushboolean(L, context && EVP_PKEY_pairwise_check(context) == 1);
+    EVP_PKEY_CTX_free(context);
+    ERR_clear_error();
     return 1;
 }
 
 static int openssl_rsa_exponent(lua_State *L) {
     struct key *key = check_key(L);
     size_t exponent = 0;
-    bool fits = lib.EVP_PKEY_get_size_t_param(key->pkey, OSSL_PKEY_PARAM_RSA_E, &exponent);
-    lib.ERR_clear_error();
+    bool fits = EVP_PKEY_get_size_t_param(key->pkey, OSSL_PKEY_PARAM_RSA_E, &exponent);
+    ERR_clear_error();
     lua_pushinteger(L, (lua_Integer)exponent);
     return fits ? 1 : 0;
 }
@@ -315,7 +264,7 @@ static int openssl_ed25519_public(lua_State *L) {
     struct key *key = check_key(L);
     unsigned char bytes[ED25519_SIZE];
     size_t len = sizeof bytes;
-    if (lib.EVP_PKEY_get_raw_public_key(key->pkey, bytes, &len) != 1)
+    if (EVP_PKEY_get_raw_public_key(key->pkey, bytes, &len) != 1)
         return fail(L, "read the public key");
     lua_pushlstring(L, (const char *)bytes, len);
     return 1;
@@ -326,10 +275,10 @@ static int openssl_describe(lua_State *L) {
         return 0;
     struct key *key = check_key(L);
     char curve[64];
-    bool has_curve = lib.EVP_PKEY_get_group_name(key->pkey, curve, sizeof curve, NULL);
-    const char *type = lib.EVP_PKEY_get0_type_name(key->pkey);
-    int bits = lib.EVP_PKEY_get_bits(key->pkey);
-    lib.ERR_clear_error();
+    bool has_curve = EVP_PKEY_get_group_name(key->pkey, curve, sizeof curve, NULL);
+    const char *type = EVP_PKEY_get0_type_name(key->pkey);
+    int bits = EVP_PKEY_get_bits(key->pkey);
+    ERR_clear_error();
     lua_createtable(L, 0, 4);
     ln_set_string(L, "type", type ? type : "unknown");
     ln_set_string(L, "curve", has_curve ? curve : NULL);
@@ -346,14 +295,14 @@ static int openssl_sign(lua_State *L) {
     size_t len, size = MAX_SIGNATURE;
     const unsigned char *message = check_bytes(L, 3, &len);
     unsigned char signature[MAX_SIGNATURE];
-    EVP_MD_CTX *context = lib.EVP_MD_CTX_new();
+    EVP_MD_CTX *context = EVP_MD_CTX_new();
     bool ok = context &&
-              lib.EVP_DigestSignInit_ex(context, NULL, digest, NULL, NULL, key->pkey, NULL) == 1 &&
-              lib.EVP_DigestSign(context, signature, &size, message, len) == 1;
-    lib.EVP_MD_CTX_free(context);
+              EVP_DigestSignInit_ex(context, NULL, digest, NULL, NULL, key->pkey, NULL) == 1 &&
+              EVP_DigestSign(context, signature, &size, message, len) == 1;
+    EVP_MD_CTX_free(context);
     if (!ok)
         return fail(L, "sign with this key");
-    lib.ERR_clear_error();
+    ERR_clear_error();
     lua_pushlstring(L, (const char *)signature, size);
     return 1;
 }
@@ -363,14 +312,14 @@ static int openssl_verify(lua_State *L) {
     const char *digest = luaL_checkstring(L, 2);
     size_t len, size;
     const unsigned char *message = check_bytes(L, 3, &len), *signature = check_bytes(L, 4, &size);
-    EVP_MD_CTX *context = lib.EVP_MD_CTX_new();
-    bool is_ready = context && lib.EVP_DigestVerifyInit_ex(context, NULL, digest, NULL, NULL,
-                                                           key->pkey, NULL) == 1;
-    bool is_valid = is_ready && lib.EVP_DigestVerify(context, signature, size, message, len) == 1;
-    lib.EVP_MD_CTX_free(context);
+    EVP_MD_CTX *context = EVP_MD_CTX_new();
+    bool is_ready =
+        context && EVP_DigestVerifyInit_ex(context, NULL, digest, NULL, NULL, key->pkey, NULL) == 1;
+    bool is_valid = is_ready && EVP_DigestVerify(context, signature, size, message, len) == 1;
+    EVP_MD_CTX_free(context);
     if (!is_ready)
         return fail(L, "verify with this key");
-    lib.ERR_clear_error();
+    ERR_clear_error();
     lua_pushboolean(L, is_valid);
     return 1;
 }
@@ -378,12 +327,11 @@ static int openssl_verify(lua_State *L) {
 static int openssl_p256_from_der(lua_State *L) {
     size_t len;
     const unsigned char *der = check_bytes(L, 1, &len);
-    load(L);
     unsigned char raw[2 * P256_SIZE];
-    ECDSA_SIG *pair = lib.d2i_ECDSA_SIG(NULL, &der, (long)len);
-    bool ok = pair && lib.BN_bn2binpad(lib.ECDSA_SIG_get0_r(pair), raw, P256_SIZE) > 0 &&
-              lib.BN_bn2binpad(lib.ECDSA_SIG_get0_s(pair), raw + P256_SIZE, P256_SIZE) > 0;
-    lib.ECDSA_SIG_free(pair);
+    ECDSA_SIG *pair = d2i_ECDSA_SIG(NULL, &der, (long)len);
+    bool ok = pair && BN_bn2binpad(ECDSA_SIG_get0_r(pair), raw, P256_SIZE) > 0 &&
+              BN_bn2binpad(ECDSA_SIG_get0_s(pair), raw + P256_SIZE, P256_SIZE) > 0;
+    ECDSA_SIG_free(pair);
     if (!ok)
         return fail(L, "convert the signature");
     lua_pushlstring(L, (const char *)raw, sizeof raw);
@@ -395,19 +343,18 @@ static int openssl_p256_to_der(lua_State *L) {
     const unsigned char *raw = check_bytes(L, 1, &len);
     if (len != (size_t)2 * P256_SIZE)
         return 0;
-    load(L);
     unsigned char der[MAX_SIGNATURE], *end = der;
-    ECDSA_SIG *pair = lib.ECDSA_SIG_new();
-    BIGNUM *r = lib.BN_bin2bn(raw, P256_SIZE, NULL);
-    BIGNUM *s = lib.BN_bin2bn(raw + P256_SIZE, P256_SIZE, NULL);
+    ECDSA_SIG *pair = ECDSA_SIG_new();
+    BIGNUM *r = BN_bin2bn(raw, P256_SIZE, NULL);
+    BIGNUM *s = BN_bin2bn(raw + P256_SIZE, P256_SIZE, NULL);
     int size = 0;
-    if (pair && lib.ECDSA_SIG_set0(pair, r, s)) { /* it takes the numbers */
-        size = lib.i2d_ECDSA_SIG(pair, &end);
+    if (pair && ECDSA_SIG_set0(pair, r, s)) { /* it takes the numbers */
+        size = i2d_ECDSA_SIG(pair, &end);
     } else {
-        lib.BN_clear_free(r);
-        lib.BN_clear_free(s);
+        BN_clear_free(r);
+        BN_clear_free(s);
     }
-    lib.ECDSA_SIG_free(pair);
+    ECDSA_SIG_free(pair);
     if (size <= 0)
         return fail(L, "convert the signature");
     lua_pushlstring(L, (const char *)der, (size_t)size);

@@ -1,10 +1,11 @@
 #include "certificate.h"
 
-#include "openssl_loaded.h"
-
 #include <arpa/inet.h>
 #include <errno.h>
+#include <openssl/err.h>
+#include <openssl/x509v3.h>
 #include <string.h>
+#include <time.h>
 
 struct receiver {
     ln_certificate_fn fn;
@@ -68,12 +69,15 @@ static void report_alternative_names(const struct receiver *to, const X509 *cert
     GENERAL_NAMES_free(names);
 }
 
+int64_t ln_certificate_time(const ASN1_TIME *time) {
+    struct tm fields;
+    return ASN1_TIME_to_tm(time, &fields) == 1 ? timegm(&fields) : 0;
+}
+
 int ln_certificate_read(const uint8_t *der, size_t len, ln_certificate_fn fn, void *arg,
                         struct ln_tls_certificate *validity) {
     const struct receiver to = {fn, arg};
-    int rc = load_openssl(NULL);
-    if (rc != LN_OK)
-        return rc;
+    int rc = LN_OK;
     X509 *cert = d2i_X509(NULL, &der, (long)len);
     if (!cert) {
         rc = -EINVAL;
@@ -83,8 +87,8 @@ int ln_certificate_read(const uint8_t *der, size_t len, ln_certificate_fn fn, vo
     } else {
         report_common_name(&to, X509_get_subject_name(cert));
         report_alternative_names(&to, cert);
-        validity->not_before = unix_time(X509_get0_notBefore(cert));
-        validity->not_after = unix_time(X509_get0_notAfter(cert));
+        validity->not_before = ln_certificate_time(X509_get0_notBefore(cert));
+        validity->not_after = ln_certificate_time(X509_get0_notAfter(cert));
     }
     X509_free(cert);
     ERR_clear_error();

@@ -4,6 +4,8 @@
 
 #include "tls.h"
 
+#include <openssl/types.h>
+
 enum ln_certificate_field {
     LN_CERT_SUBJECT, /* this and the issuer as in RFC 2253, in UTF-8 */
     LN_CERT_ISSUER,
@@ -19,8 +21,12 @@ typedef void (*ln_certificate_fn)(enum ln_certificate_field field, const char *t
                                   void *arg);
 
 /* Calls fn for each field, and stores the validity period. LN_OK; -EINVAL if the bytes are not a
- * certificate in DER; -ENOMEM; -ENOSYS without OpenSSL. */
+ * certificate in DER; -ENOMEM. */
 int ln_certificate_read(const uint8_t *der, size_t len, ln_certificate_fn fn, void *arg,
                         struct ln_tls_certificate *validity);
+
+/* Converts to Unix time. A malformed time counts as the epoch, so such a certificate is reported as
+ * expired. */
+int64_t ln_certificate_time(const ASN1_TIME *time);
 
 #endif

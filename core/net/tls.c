@@ -1,10 +1,13 @@
 #include "tls.h"
 
-#include "openssl_loaded.h"
+#include "certificate.h"
 #include "system.h"
 
 #include <errno.h>
 #include <limits.h>
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+#include <openssl/x509v3.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -233,9 +236,6 @@ int ln_tls_open(const struct ln_tls_options *options, struct ln_detail *detail,
                 struct ln_tls **out) {
     if (options->simulated)
         return open_simulated(options, out);
-    int rc = load_openssl(detail);
-    if (rc != LN_OK)
-        return rc;
     struct ln_tls *tls = calloc(1, sizeof *tls);
     ERR_clear_error();
     if (!tls)
@@ -244,7 +244,7 @@ int ln_tls_open(const struct ln_tls_options *options, struct ln_detail *detail,
     tls->plain = options->plain;
     tls->any_name = options->verify == LN_TLS_CHAIN;
     tls->ctx = SSL_CTX_new(options->server ? TLS_server_method() : TLS_client_method());
-    rc = tls->ctx && wire_method() ? take_files(tls->ctx, options, detail) : -ENOMEM;
+    int rc = tls->ctx && wire_method() ? take_files(tls->ctx, options, detail) : -ENOMEM;
     if (rc == LN_OK)
         rc = set_alpn(tls, options);
     if (rc != LN_OK) {
@@ -257,7 +257,8 @@ int ln_tls_open(const struct ln_tls_options *options, struct ln_detail *detail,
 }
 
 static void narrow_validity(struct ln_tls_certificate *out, const X509 *cert) {
-    int64_t from = unix_time(X509_get0_notBefore(cert)), to = unix_time(X509_get0_notAfter(cert));
+    int64_t from = ln_certificate_time(X509_get0_notBefore(cert));
+    int64_t to = ln_certificate_time(X509_get0_notAfter(cert));
     out->not_before = from > out->not_before ? from : out->not_before;
     out->not_after = to < out->not_after ? to : out->not_after;
 }

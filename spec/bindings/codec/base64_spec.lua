@@ -29,6 +29,22 @@ describe("lunode.base64", function()
     assert.equal("ffo", base64.decode "Zg==Zm8=")
   end)
 
+  it("decodes long texts in lines, of both alphabets, and with padding anywhere", function()
+    local random = require("spec.support.prng").new(1)
+    for _ = 1, 50 do
+      local parts, texts = {}, {}
+      for i = 1, 3 do
+        local bytes = {}
+        for j = 1, random:between(0, 3) * 768 + random:between(0, 4) do bytes[j] = string.char(random:between(0, 255)) end
+        parts[i] = table.concat(bytes)
+        texts[i] = base64.encode(parts[i]):gsub(("."):rep(random:between(1, 76)), "%0\r\n\0\255")
+      end
+      local text = table.concat(texts)
+      assert.equal(table.concat(parts), base64.decode(text))
+      assert.equal(table.concat(parts), base64.decode((text:gsub("[+/]", { ["+"] = "-", ["/"] = "_" }))))
+    end
+  end)
+
   it("passes over what is no letter of it", function()
     assert.equal("foobar", base64.decode "Zm9v\r\nYmFy\n")
     assert.equal("", base64.decode "*")
