@@ -9,9 +9,10 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-/* Loads mimalloc. If that fails, under a sanitizer, and under a limit on the address space, malloc
- * serves all blocks. REQUIRES: ln_heap_realloc has not been called. */
-void ln_heap_open(void);
+/* Loads mimalloc, and returns NULL, or why that failed. Under a sanitizer, and under a limit on the
+ * address space, malloc serves all blocks instead. REQUIRES: ln_heap_realloc has not been called.
+ */
+const char *ln_heap_open(void);
 
 /* As a lua_Alloc. `old` must be exact, because it tells which allocator owns the block, or 0: the
  * standard interpreter ignores it, so some C modules do not keep track of it. */

@@ -5,7 +5,7 @@ configured() {
 		{ [ -e "build/$1/build.ninja" ] || [ -e "build/$1/Makefile" ]; }
 }
 
-# Runs CMake every time: an optional library (RocksDB) may have been installed since the last build.
+# Runs CMake every time: a library may have been installed or upgraded since the last build.
 configure() {
 	configured "$1" || rm -rf "build/$1" # of a tree that was copied or moved, or half done
 	quietly cmake --preset "$1" -G Ninja

@@ -218,6 +218,17 @@ describe("the Lua heap", function()
     assert.equal(tostring(not (is_sanitized or is_limited)) .. "\n", is_packed)
   end)
 
+  it("needs mimalloc, and says so if that cannot be loaded", function()
+    if is_sanitized or output { "sh", "-c", "ulimit -v" } ~= "unlimited\n" then
+      return pending "malloc serves all blocks here"
+    end
+    local dir = tmp.dir()
+    tmp.write(dir .. "/" .. tmp.read(lunode.bin):match "libmimalloc%.so%.%d+", "not a library")
+    local code, out, err = process.run { lunode.bin, "version", env = { LD_LIBRARY_PATH = dir } }
+    assert.same({ 1, "" }, { code, out })
+    assert.matches("^lunode: .*libmimalloc.*; install mimalloc's shared library\n$", err)
+  end)
+
   it("keeps the collector's pause that a script has set", function()
     assert.equal("120\n", run [[
       collectgarbage("incremental", 120)

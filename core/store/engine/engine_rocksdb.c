@@ -9,7 +9,7 @@
 static int engine_check(struct ln_detail *detail) {
     return ln_detail_set(
         detail, -ENOSYS,
-        "this lunode was built without RocksDB: install librocksdb-dev and build again, or choose another engine");
+        "this lunode was built without RocksDB: build it with -DLUNODE_ROCKSDB=ON, or choose another engine");
 }
 
 /* An existing directory names its engine itself, so open is reached without a check. */
