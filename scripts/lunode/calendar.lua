@@ -4,6 +4,17 @@ local M = {}
 
 local DAY = 86400
 
+---Days since the epoch. A month or a day outside its range counts on from the year or the month.
+---@param year integer
+---@param month integer  13 is January of the next year
+---@param day integer
+---@return integer
+function M.days(year, month, day)
+  local months = year * 12 + month - 3 -- counted from March, so that the leap day ends the year
+  year = months // 12
+  return year * 365 + year // 4 - year // 100 + year // 400 + (months % 12 * 153 + 2) // 5 + day - 719469
+end
+
 ---Does not check that the date exists.
 ---@param fields string  "YYYYMMDDhhmmss"
 ---@return integer seconds
@@ -11,10 +22,8 @@ function M.seconds(fields)
   local function field(first, last)
     return tonumber(fields:sub(first, last), 10)
   end
-  local month = field(5, 6)
-  local year = field(1, 4) - (month < 3 and 1 or 0) -- counted from March, so that the leap day ends the year
-  local days = year * 365 + year // 4 - year // 100 + year // 400 + (153 * ((month + 9) % 12) + 2) // 5 + field(7, 8)
-  return (days - 719469) * DAY + field(9, 10) * 3600 + field(11, 12) * 60 + field(13, 14)
+  local days = M.days(field(1, 4), field(5, 6), field(7, 8))
+  return days * DAY + field(9, 10) * 3600 + field(11, 12) * 60 + field(13, 14)
 end
 
 ---The day is found as in "chrono-Compatible Low-Level Date Algorithms" (Hinnant, 2013): years begin in March there.

@@ -1,13 +1,14 @@
 -- Timers with a schedule: their times in zones and at DST changes, and their runs across restarts.
 
 local calendar = require "lunode.service.jobs.calendar"
+local days = require("lunode.calendar").days
 local kit = require "spec.service.kit"
 local service = require "lunode.service"
 local zones = require "lunode.service.jobs.zone"
 
 local function utc(text)
   local year, month, day, hour, minute = text:match "(%d+)-(%d+)-(%d+) (%d+):(%d+)"
-  return zones.days(year + 0, month + 0, day + 0) * 86400 + hour * 3600 + minute * 60
+  return days(year + 0, month + 0, day + 0) * 86400 + hour * 3600 + minute * 60
 end
 
 describe("a schedule", function()
@@ -48,7 +49,7 @@ describe("a schedule", function()
       for month, day, hour, minute, second, year, offset in
         dump:read "a":gmatch " (%a+) +(%d+) (%d+):(%d+):(%d+) (%d+) UT =[^\n]*gmtoff=(%-?%d+)" do
         month = ("JanFebMarAprMayJunJulAugSepOctNovDec"):find(month) // 3 + 1
-        local time = zones.days(year + 0, month, day + 0) * 86400 + hour * 3600 + minute * 60 + second
+        local time = days(year + 0, month, day + 0) * 86400 + hour * 3600 + minute * 60 + second
         assert.equal(offset + 0, (zones.period(zone, time)), ("%s at %d"):format(name, time))
         count = count + 1
       end

@@ -1,5 +1,6 @@
 -- Schedules of timers: a time of day or a cron expression, in a time zone. Parses them, and finds their next time.
 
+local calendar = require "lunode.calendar"
 local zones = require "lunode.service.jobs.zone"
 
 local M = {}
@@ -63,10 +64,10 @@ end
 
 -- The first match from a local time on, both in seconds since the local epoch.
 local function first_match(self, from)
-  local year, sets = zones.year_before(from), self.sets
+  local year, sets = calendar.split(from), self.sets
   for month = 1, 12 * MAX_YEARS do
-    local first = zones.days(year, month, 1)
-    local last = sets[4][(month - 1) % 12 + 1] and zones.days(year, month + 1, 0) or first - 1
+    local first = calendar.days(year, month, 1)
+    local last = sets[4][(month - 1) % 12 + 1] and calendar.days(year, month + 1, 0) or first - 1
     for day = math.max(first, from // 86400), last do
       local by_date, by_weekday = sets[3][day - first + 1], sets[5][(day + 4) % 7]
       local time = (by_date and by_weekday or self.is_either_day and (by_date or by_weekday))

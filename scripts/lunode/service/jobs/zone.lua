@@ -1,5 +1,7 @@
 -- Time zones from the system's tzdata: TZif files of version 2 and later (RFC 8536). Never uses the process's own zone.
--- The simulator shares this module with its nodes, so it requires no other.
+-- The simulator shares this module with its nodes, so it requires only modules that are shared too.
+
+local calendar = require "lunode.calendar"
 
 local M = {}
 
@@ -12,24 +14,6 @@ local NAME, OFFSET = "^%a+()", "^([+-]?)(%d+):?(%d*):?(%d*)()"
 ---@field rules { month: integer, week: integer, weekday: integer, time: integer, offset: integer }[]  of later years;
 ---  `time` is in seconds from midnight UTC
 ---@field year integer  the next one to which the rules have to be applied
-
----Days since the epoch. Counts from March, so that a leap day is the last day of its year.
----@param year integer
----@param month integer  13 is January of the next year
----@param day integer
----@return integer
-function M.days(year, month, day)
-  local months = year * 12 + month - 3
-  year = months // 12
-  return year * 365 + year // 4 - year // 100 + year // 400 + (months % 12 * 153 + 2) // 5 + day - 719469
-end
-
----A year that starts before this time, by at most a few years.
----@param time integer
----@return integer
-function M.year_before(time)
-  return 1969 + time // 31556952
-end
 
 local function seconds_of(text, at)
   local sign, hours, minutes, seconds, past = text:match(OFFSET, at)
@@ -65,7 +49,8 @@ local function parse(bytes)
     zone.starts[i + 1] = (">i8"):unpack(bytes, at + (i - 1) * 8)
     zone.offsets[i + 1] = (">i4"):unpack(bytes, first_type + 6 * bytes:byte(at + times * 8 + i - 1))
   end
-  zone.rules, zone.year = rules_of(bytes:match "\n([^\n]*)\n$"), M.year_before(math.max(zone.starts[times + 1], 0))
+  zone.rules = rules_of(bytes:match "\n([^\n]*)\n$")
+  zone.year = calendar.split(math.max(zone.starts[times + 1], 0)) - 1 -- a local year may lag behind UTC's
   return zone
 end
 
@@ -87,9 +72,9 @@ end
 
 local function add_year(zone)
   for _, rule in ipairs(zone.rules) do
-    local day = M.days(zone.year, rule.month, 1)
+    local day = calendar.days(zone.year, rule.month, 1)
     day = day + (rule.weekday - day - 4) % 7 + (rule.week - 1) * 7
-    day = day < M.days(zone.year, rule.month + 1, 1) and day or day - 7 -- week 5 is the last one
+    day = day < calendar.days(zone.year, rule.month + 1, 1) and day or day - 7 -- week 5 is the last one
     if day * 86400 + rule.time > zone.starts[#zone.starts] then
       zone.offsets[#zone.starts + 1] = rule.offset
       zone.starts[#zone.starts + 1] = day * 86400 + rule.time

@@ -1,6 +1,7 @@
 -- The clock and the random numbers of Lua's standard library for one life of a simulated node: they follow the world's
 -- clock and seed. The time zone is UTC, so that a seed runs alike on every machine.
 
+local calendar = require "lunode.calendar"
 local collections = require "lunode.collections"
 local errors = require "lunode.sim.lua.errors"
 local own_files = require "lunode.own_files"
@@ -49,11 +50,9 @@ function M.determinism(node)
   }
 end
 
--- As os.time(date) in UTC, with the days counted from March, so that a leap day is the last day of its year.
+-- As os.time(date) in UTC.
 local function utc_time(date)
-  local months = date.year * 12 + date.month - 3
-  local year = months // 12
-  local days = year * 365 + year // 4 - year // 100 + year // 400 + (months % 12 * 153 + 2) // 5 + date.day - 719469
+  local days = calendar.days(date.year, date.month, date.day)
   return math.tointeger(days * 86400 + (date.hour or 12) * 3600 + (date.min or 0) * 60 + (date.sec or 0))
 end
 
