@@ -1,5 +1,6 @@
 -- The binary's Lua compiles a `break` correctly. Lua 5.4.4 does not if the loop has a value to close, and a closure
 -- uses one of its variables: it later closes whatever has taken that value's place on the stack.
+-- luacheck: ignore 512 (each loop ends with its break)
 
 local lunode = require "spec.support.lunode"
 local store = require "lunode.store"

@@ -35,9 +35,9 @@ describe("lunode.base64", function()
       local parts, texts = {}, {}
       for i = 1, 3 do
         local bytes = {}
-        for j = 1, random:between(0, 3) * 768 + random:between(0, 4) do bytes[j] = string.char(random:between(0, 255)) end
+        for j = 1, random:int(0, 3) * 768 + random:int(0, 4) do bytes[j] = string.char(random:int(0, 255)) end
         parts[i] = table.concat(bytes)
-        texts[i] = base64.encode(parts[i]):gsub(("."):rep(random:between(1, 76)), "%0\r\n\0\255")
+        texts[i] = base64.encode(parts[i]):gsub(("."):rep(random:int(1, 76)), "%0\r\n\0\255")
       end
       local text = table.concat(texts)
       assert.equal(table.concat(parts), base64.decode(text))
