@@ -26,6 +26,8 @@ local FILES = [[
 ]]
 
 programs.describe { commit = RELEASE, files = FILES, exceptions = {
+  ["building.md does what it says, in line 20"] = "`lunode version` prints Lua's release",
+  ["install.md does what it says, in line 9"] = "`lunode version` prints Lua's release",
 } }
 
 describe("a project that `lunode new` of 0.11.0 has created passes its spec:", function()
