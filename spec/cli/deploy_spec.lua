@@ -417,14 +417,6 @@ describe("lunode deploy on a cluster of lunode up", function()
     assert.not_matches("other code", run("cluster", "groups", "--node", host .. ":7000"))
   end)
 
-  it("leaves a finished backup in place if the member then fails to send its releases", function()
-    local dir = project { ["c.lua"] = NODE }
-    local run = up(dir, "c.lua", "--members", "1")
-    assert.matches("^0 ", run("attach", "cluster/n1", "-e", 'require("lunode.node.release.store").encode = error'))
-    assert.matches("^0 .*the copy has all data, but no releases", run("backup", "cluster/n1", "copy"))
-    assert.matches("^0 ", run("check", "copy"))
-  end)
-
   it("has backups that open, although an earlier version gave them the rows of a bare driver", function()
     local dir = project { ["s.lua"] = "a syntax error" }
     data.sh("tar -xzf spec/formats/service-as-driver.tar.gz -C %s", dir)

@@ -171,6 +171,63 @@ describe("lunode up", function()
     assert.matches("^1 .*members is not empty", run("backup", "cluster", "members"))
   end)
 
+  describe("runs the restored backup of its directory, beside the original, and again after a restart:", function()
+    local BOTH = [[return require("lunode.node").define { name = "both", start = function(self)
+      local state = { sum = 0 }
+      local function add() state.sum = state.sum + 1 return true end
+      local raft = self:replicate { state = state, forward = true, apply = add }
+      self:serve {
+        write = function() self.store:put("own", self.id) assert(raft:propose "add") end,
+        read = function() raft:read() return ("%s %d"):format(self.store:get "own", state.sum) end,
+      }
+    end }]]
+    local OWN = [[return require("lunode.node").define { name = "own", start = function(self)
+      self:serve {
+        write = function() self.store:put("own", self.id) return true end,
+        read = function() return self.store:get "own" end,
+      }
+    end }]]
+    local KINDS = {
+      { name = "kv", write = "redis(A):incr 'n'", read = "redis(A):get 'n'", expected = { '"2"', '"2"' } },
+      { name = "sharded kv", words = { "--groups", "2" }, write = "redis(A):incr 'a', redis(A):incr 'b'",
+        read = "redis(A):get 'a' .. redis(A):get 'b'", expected = { '"22"', '"22"' } },
+      { name = "a service", script = [[return require("lunode.service").define { name = "sum",
+          write = { write = function(ctx) ctx.store:put("n", (ctx.store:get "n" or 0) + 1) end },
+          read = { read = function(ctx) return ctx.store:get "n" end },
+        }]], expected = { "2", "2" } },
+      { name = "a custom node", script = OWN, expected = { '"n1"', '"n2"' } },
+      { name = "a custom node with Raft and its own rows", script = BOTH, expected = { '"n1 2"', '"n2 2"' } },
+    }
+    for _, kind in ipairs(KINDS) do
+      it(kind.name, function()
+        local here = workspace()
+        local run = runner(here)
+        local script = kind.script and { tmp.write(here.dir .. "/node.lua", kind.script) } or {}
+        local function on_members(port, code)
+          local results = {}
+          for i = 1, 2 do
+            local address = ("'%s:%d'"):format(here.host, port + i - 1)
+            results[i] = run("repl", "-e", (code:gsub("A", address))):match "^0 (.*)\n"
+          end
+          return results
+        end
+        local words = { "--members", "2", table.unpack(kind.words or {}) }
+        here.start(table.unpack(table.move(script, 1, 1, #words + 1, words)))
+        on_members(7001, kind.write or "peer(A):write()")
+        assert.matches("^0 ", run("backup", "cluster", "copy"))
+        assert.matches("^0 ", run("restore", "copy", "again"))
+        for _ = 1, 2 do
+          local address = here.host .. ":8001"
+          local up = lunode.start { cwd = here.dir, "up", "--data", "again", "--listen", address, script[1] }
+          wait.till(function() return assert(up:is_alive(), up:stderr()) and up:stdout():find "Ctrl%-C\n$" end, 120)
+          assert.same(kind.expected, on_members(8001, kind.read or "peer(A):read()"))
+          up:kill "TERM"
+          assert.equal(0, up:wait(120))
+        end
+      end)
+    end
+  end)
+
   it("prints commands that a shell accepts, whatever the name of the directory", function()
     local here = workspace()
     tmp.write(here.dir .. "/idle.lua", 'return require("lunode.node").define { name = "idle", start = function() end }')
@@ -254,7 +311,7 @@ describe("lunode up", function()
     here.refuses(1, "needs a sharded service", "whole.lua", "--groups", "2")
     here.refuses(1, "the limit is 100 nodes", "--groups", "40")
     here.refuses(1, "give a lower port", "--listen", here.host .. ":65530")
-    here.refuses(1, "is not empty, and `lunode up` did not create it", "--data", ".")
+    here.refuses(1, "is not empty, and neither `lunode up` nor a restore", "--data", ".")
     here.refuses(2, "%-%-members", "--members", "0")
     here.refuses(2, "loopback", "--listen", "0.0.0.0:7001")
     here.refuses(2, "options for the nodes go after %-%-", "--cross-slot", "yes")

@@ -388,7 +388,7 @@ describe("a continuous backup", function()
     local code, _, err = lunode.run { "restore", "--to", ("@%.3f"):format(lost + 0.1), out, tmp.dir() .. "/x" }
     assert.equal(1, code)
     assert.matches("covers nothing after", err)
-    code, _, err = lunode.run { "backup", node.dir, tmp.dir() .. "/plain" }
+    code, _, err = lunode.run { "backup", "--stale", node.dir, tmp.dir() .. "/plain" }
     assert.equal(0, code)
     assert.matches("may lack writes after", err)
     other:start()

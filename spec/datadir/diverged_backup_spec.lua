@@ -35,8 +35,8 @@ it("the backup of a diverged member is refused, whether it runs or not", functio
 
   up:kill "TERM"
   up:wait(120)
-  assert.matches("^1 .*back up another member", run("backup", "cluster/n3", "stopped-3"))
+  assert.matches("^1 .*back up another member", run("backup", "--stale", "cluster/n3", "stopped-3"))
   assert.matches("data differ from other members", run("check", "cluster/n3"))
-  assert.not_matches("differ", run("backup", "cluster/n1", "stopped-1"))
+  assert.not_matches("differ", run("backup", "--stale", "cluster/n1", "stopped-1"))
   assert.matches('"orphans":0', run("check", "--format", "json", "cluster/n1/raft")) -- a field of 0.6.0
 end)

@@ -2,6 +2,7 @@
 local dataset = require "spec.support.dataset"
 local groups = require "spec.support.groups"
 local lunode = require "spec.support.lunode"
+local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
 local redis = require "spec.support.redis"
 local tmp = require "lunode.test.tmp"
@@ -119,8 +120,8 @@ describe("lunode export", function()
     fails("only a part of a sharded deployment %(slot 8192 is missing%)", backup .. "/g1")
   end)
 
-  it("writes a cluster member's data, and warns if the member is stopped", function()
-    local listen = "127.0.0.1:" .. require("lunode.test.ports").free()
+  it("writes the data of a cluster's only member, also if it is stopped", function()
+    local listen = "127.0.0.1:" .. ports.free()
     local node = lunode.kv { "--id", "n1", "--cluster-listen", listen, "--cluster-init", "n1=" .. listen }
     wait.till(function()
       return node:client():call("SET", "a", 1).ok
@@ -130,7 +131,27 @@ describe("lunode export", function()
     assert.equal("1", load(dir)("GET", "a"))
     fails("the node is not sharded; run this on its machine", node.host .. ":" .. node.port)
     node:stop()
-    assert.matches("warning: .* stopped member", select(2, export(node.dir)))
+    assert.equal("1", load((export(node.dir)))("GET", "a"))
+  end)
+
+  it("needs --stale for a member that cannot confirm that it is current", function()
+    local listen = { "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free() }
+    local founders = ("n1=%s,n2=%s"):format(listen[1], listen[2])
+    local node = lunode.kv { "--id", "n1", "--cluster-listen", listen[1], "--cluster-init", founders }
+    local other = lunode.kv { "--id", "n2", "--cluster-listen", listen[2], "--cluster-init", founders }
+    wait.till(function() return node:client():call("SET", "a", 1).ok end, 60)
+    other:stop()
+    fails("could not confirm that it is up to date.* %-%-stale", node.dir)
+    node:stop()
+    fails("a member that is not running.* %-%-stale", node.dir)
+    assert.equal("1", load((export(node.dir, "--stale")))("GET", "a"))
+  end)
+
+  it("writes a file that only its owner can read", function()
+    local node = lunode.kv()
+    node:client():call("SET", "secret", 1)
+    local _, mode = process.run { "stat", "-c", "%a", export(node.dir) .. "/dump.rdb" }
+    assert.equal("600\n", mode)
   end)
 
   it("says what is wrong with a source", function()

@@ -87,7 +87,6 @@ for _, name in ipairs { "cluster", "production", "groups" } do
       tmp.write(dir .. "/page.sh", shell_page.with_retries(whole))
       local code, out, err = shell_page.run { "bash", "page.sh", cwd = dir, env = env }
       err = err:gsub("[^\n]* Killed [^\n]*\n", "") -- the shell notices
-      err = err:gsub("lunode: warning: the member could not confirm [^\n]*\n", "") -- a backup during an election
       local printed = {}
       for text in out:gsub(dir:gsub("%p", "%%%0"), ""):gmatch("(.-)" .. MARK .. "\n") do
         printed[#printed + 1] = text

@@ -36,10 +36,9 @@ rows.real(it, "an online backup restores every acknowledged write", {
     cluster:fill(20, 3200)
     cluster:write(5)
     local member = select(-1, cluster:roles())
-    cluster:till("a backup without a warning", function() -- it has one if it meets an election
-      data.sh("rm -rf %s", cluster.dir .. "/backup")
-      local out = operator.succeed(cluster, "backup", member.dir, "backup")
-      return not out:find "could not confirm", out
+    cluster:till("a backup", function() -- it fails if an election takes several seconds
+      local code, out = cluster:lunode("backup", member.dir, "backup")
+      return code == 0, out
     end)
     cluster:insist("a write that the history and the backup lack", function(call)
       return call("append", "first", "<late>")
@@ -65,7 +64,13 @@ local function restore_stopped(cluster, member, signal)
   cluster:check()
   cluster:stop(member, signal)
   local before = data.contents(member.dir)
-  operator.succeed(cluster, "backup", member.dir, "backup")
+  if cluster.kind.size > 1 then
+    local code, out = cluster:lunode("backup", member.dir, "backup")
+    assert.same({ 1, "--stale" }, { code, out:match "%-%-stale" }, out)
+    operator.succeed(cluster, "backup", "--stale", member.dir, "backup")
+  else
+    operator.succeed(cluster, "backup", member.dir, "backup")
+  end
   assert.equal(before, data.contents(member.dir))
   operator.restore(cluster, member)
   cluster:check()
@@ -100,7 +105,7 @@ rows.real(it, "so does that of a killed node", {
   end,
 })
 
-rows.real(it, "without a leader, a backup warns, and is refused if the state is lost", {
+rows.real(it, "without a leader, a backup needs --stale, and is refused if the state is lost", {
   standalone = rows.NO_MEMBERS,
   ["bare driver"] = NO_CONSOLE,
   clustered = function(cluster)
@@ -111,7 +116,9 @@ rows.real(it, "without a leader, a backup warns, and is refused if the state is 
     for _, other in ipairs { cluster:others(member) } do
       cluster:stop(other, "KILL")
     end
-    assert.matches("could not confirm that it is up to date", operator.succeed(cluster, "backup", member.dir, "stale"))
+    local refused, reason = cluster:lunode("backup", member.dir, "stale")
+    assert.same({ 1, false }, { refused, data.exists(cluster.dir .. "/stale") }, reason)
+    assert.matches("may lack writes after", operator.succeed(cluster, "backup", "--stale", member.dir, "stale"))
     cluster:stop(member, "KILL")
     data.sh("cd %s && rm -rf data-0 raft/data-0 raft/db", member.dir)
     os.remove(member.dir .. "/console.sock")
@@ -120,7 +127,7 @@ rows.real(it, "without a leader, a backup warns, and is refused if the state is 
       return data.exists(member.dir .. "/console.sock")
     end)
     cluster:till("the refusal", function()
-      local code, out = cluster:lunode("backup", member.dir, "empty")
+      local code, out = cluster:lunode("backup", "--stale", member.dir, "empty")
       assert.equal(1, code, out)
       return out:find "back up another member", out
     end)

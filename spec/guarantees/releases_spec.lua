@@ -67,7 +67,7 @@ rows.real(it, "after a deploy: an online, stopped or continuous backup, or BGSAV
     for _, member in ipairs(cluster) do
       cluster:stop(member)
     end
-    assert.equal(0, (cluster:lunode("backup", first.dir, "stopped")))
+    assert.equal(0, (cluster:lunode("backup", "--stale", first.dir, "stopped")))
     local backups = { "running", "stopped", follower and "log" or nil, family == "kv" and "n1/backup-1" or nil }
     for _, backup in ipairs(backups) do
       first.dir, first.init = ("%s/from-%s"):format(cluster.dir, backup:match "[^/]*$"), first.id .. "=" .. first.bus

@@ -19,7 +19,7 @@ end
 
 function M.online(cluster, dir)
   local rewind = cluster.history:mark()
-  local backup = cluster:till("a backup without a warning", function() -- it has one if it meets an election
+  local backup = cluster:till("a backup", function() -- it fails if an election takes several seconds
     local backup = tmp.dir()
     local code, out
     if cluster.kind.is_sharded then
@@ -27,7 +27,7 @@ function M.online(cluster, dir)
     else
       code, out = cluster:lunode("backup", cluster[1].dir, backup .. "/g1")
     end
-    if code ~= 0 or out:find "could not confirm" then
+    if code ~= 0 then
       return nil, out
     end
     return backup

@@ -24,12 +24,14 @@ scripts of SCRIPT LOAD are not exported. The source is one of:
   unix:PATH  the console socket of a running node
   HOST:PORT  any node of a sharded deployment; all shards are exported
 
-FILE must not exist, and appears only when it is complete. Its directory needs free space for the file and for a
-temporary backup. Redis 7.0 loads the file, unless hash fields expire, which needs Redis 7.4 or Valkey 9.
+FILE must not exist, and appears only when it is complete. Only its owner can read it. Its directory needs free space
+for the file and for a temporary backup. Redis 7.0 loads the file, unless hash fields expire, which needs Redis 7.4 or
+Valkey 9.
 
 options:
   --for SERVER          the server that will load the file: redis-7 (default; Redis 7.0 to 8.6, Valkey 7 and 8),
                         redis-8.8, valkey-9.0 or valkey-9.1
+  --stale               export a member that is stopped or cut off, although it may lack acknowledged writes
 %s
 
 %s
@@ -44,7 +46,9 @@ exit codes:
   2    usage error
   130  interrupted]]):format(options.help(dial_options.options, 20), dial_options.help)
 
-local OPTIONS = dial_options.add_to { ["for"] = arguments.choice(sorted.keys(outputs.DIALECTS)) }
+local OPTIONS = dial_options.add_to {
+  ["for"] = arguments.choice(sorted.keys(outputs.DIALECTS)), stale = arguments.FLAG,
+}
 
 ---@param words string[]  the whole command line; words[1] is the subcommand
 ---@return integer code
@@ -66,7 +70,8 @@ function M.main(words)
     if node then
       source = assert(node.group and node.listen or node.dir)
     end
-    return export.run(source, names[2], given["for"] or "redis-7", dial_options.read(given), on_interrupt, poll)
+    local server = given["for"] or "redis-7"
+    return export.run(source, names[2], server, dial_options.read(given), given.stale, on_interrupt, poll)
   end)
 end
 

@@ -23,8 +23,9 @@ time that the backup does not cover is refused; `lunode check BACKUP` prints the
 When run as root, the command makes DATA belong to the first non-root owner of DATA itself, its parent, or BACKUP.
 
 To restore a cluster, start the first member with a --cluster-init that lists only that member. It bootstraps a cluster
-from DATA, and the other members use --join with empty directories. From the output of `lunode cluster backup OUT`,
-restore each OUT/GROUP in this way.
+from DATA, and the other members use --join: with empty directories, or those of a custom node each with its own
+restored backup. From the output of `lunode cluster backup OUT`, restore each OUT/GROUP in this way. If BACKUP is of
+the directory of `lunode up`, run `lunode up --data DATA`.
 
 options:
   --to MOMENT  "2026-12-18 14:03", optionally with seconds and a fraction, in this machine's time zone or followed by Z,

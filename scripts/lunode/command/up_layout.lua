@@ -9,7 +9,7 @@ local posix = require "lunode.posix"
 local M = {}
 
 local MANIFEST = "cluster.json"
-local FORMAT = 1
+local FORMAT, WITH_FOUNDERS = 1, 2
 
 M.MAX_NODES = 100
 
@@ -29,10 +29,12 @@ M.RESERVED = {
 ---@field groups integer   1: not sharded
 ---@field host string
 ---@field port integer
+---@field has_founders boolean?  the first member of each group starts it from a restored backup, and the others join
 
 ---@class lunode.cli.up.node
 ---@field id string
 ---@field group string?  nil: not sharded
+---@field is_first boolean  in its group
 ---@field listen string
 ---@field members string  the address for the other members
 ---@field redis string?   kv: for cluster-aware clients; service: for Redis clients
@@ -76,6 +78,7 @@ function M.nodes(layout)
   for i = 1, layout.members * layout.groups do
     nodes[i] = {
       id = "n" .. i, group = layout.groups > 1 and "g" .. (i - 1) // layout.members + 1 or nil,
+      is_first = (i - 1) % layout.members == 0,
       listen = address_of(layout, "listen", i), members = address_of(layout, "members", i),
       redis = (layout.service or layout.groups > 1) and address_of(layout, "redis", i) or nil,
       status = address_of(layout, "status", i), http = layout.service and address_of(layout, "http", i),
@@ -103,9 +106,12 @@ end
 ---@param dir string  of the cluster
 ---@return string[] options
 function M.node_options(layout, node, dir)
-  local initial = {}
+  local initial, founder = {}, nil
   for _, other in ipairs(M.nodes(layout)) do
-    initial[#initial + 1] = other.group == node.group and other.id .. "=" .. other.members or nil
+    if other.group == node.group and (other.is_first or not layout.has_founders) then
+      initial[#initial + 1] = other.id .. "=" .. other.members
+      founder = founder or other
+    end
   end
   local words = {}
   local function add(name, value)
@@ -117,7 +123,11 @@ function M.node_options(layout, node, dir)
   add("--listen", node.listen)
   add("--data", dir .. "/" .. node.id)
   add("--cluster-listen", node.members)
-  add("--cluster-init", table.concat(initial, ","))
+  if layout.has_founders and not node.is_first then
+    add("--join", founder.members)
+  else
+    add("--cluster-init", table.concat(initial, ","))
+  end
   add("--http", node.status)
   add("--http-listen", node.http)
   add("--redis-listen", layout.service and node.redis)
@@ -140,24 +150,33 @@ function M.etcd_command(layout, dir)
   }
 end
 
+---Reads a file in the format of the manifest. Runs in a task.
+---@param path string
+---@return lunode.cli.up.layout? layout
+---@return string? err, lunode.code? code
+function M.read_file(path)
+  local text, err, code = file.read(path)
+  if not text then
+    return nil, err, code
+  end
+  local layout = M.check(json.decode(text))
+  return layout, not layout and ("%s is corrupt or from a newer release; choose another --data"):format(path) or nil
+end
+
 ---Reads the manifest. Runs in a task.
 ---@param dir string
 ---@return lunode.cli.up.layout? layout  nil without an error: the directory is missing or empty
 ---@return string? err
 function M.read(dir)
-  local path = dir .. "/" .. MANIFEST
-  local text, err, code = file.read(path)
-  if code == "ENOENT" then
-    local names = fs.names(dir)
-    if names and names[1] then
-      return nil, ("%s is not empty, and `lunode up` did not create it; choose another --data"):format(dir)
-    end
-    return nil
-  elseif not text then
-    return nil, err
+  local layout, err, code = M.read_file(dir .. "/" .. MANIFEST)
+  if code ~= "ENOENT" then
+    return layout, err
   end
-  local layout = M.check(json.decode(text))
-  return layout, not layout and ("%s is corrupt or from a newer release; choose another --data"):format(path) or nil
+  local names = fs.names(dir)
+  if names and names[1] then
+    return nil, ("%s is not empty, and neither `lunode up` nor a restore of its backup has created it; choose another "
+      .. "--data"):format(dir)
+  end
 end
 
 ---The layout of a directory, if it belongs to `lunode up`. Runs in a task.
@@ -190,8 +209,8 @@ function M.up_to_date(nodes)
       return node
     end
   end
-  return nil, ("no member is running, and a stopped one may lack recent writes; run `lunode up` first, or give the "
-    .. "directory of one member, such as %s"):format(nodes[1].dir)
+  return nil, ("no member is running, and a stopped one may lack recent writes; run `lunode up` first, or give "
+    .. "--stale and the directory of one member, such as %s"):format(nodes[1].dir)
 end
 
 ---@param stored any  a decoded manifest
@@ -200,13 +219,25 @@ function M.check(stored)
   local function is_between(field, low, high)
     return math.type(stored[field]) == "integer" and stored[field] >= low and stored[field] <= high
   end
-  if not (type(stored) == "table" and stored.format == FORMAT and is_between("members", 1, M.MAX_NODES)
-    and is_between("groups", 1, M.MAX_NODES) and is_between("port", 1, 65535) and type(stored.host) == "string"
+  if not (type(stored) == "table" and is_between("format", FORMAT, WITH_FOUNDERS)
+    and is_between("members", 1, M.MAX_NODES) and is_between("groups", 1, M.MAX_NODES)
+    and is_between("port", 1, 65535) and type(stored.host) == "string"
     and type(stored.service or stored.custom or "") == "string") then
     return nil
   end
   return { service = stored.service, custom = stored.custom, members = stored.members, groups = stored.groups,
-    host = stored.host, port = stored.port }
+    host = stored.host, port = stored.port, has_founders = stored.format == WITH_FOUNDERS }
+end
+
+---Writes a file in the format of the manifest. Runs in a task.
+---@param path string
+---@param layout lunode.cli.up.layout
+---@return string? err
+function M.write_file(path, layout)
+  return select(2, file.write(path, json.encode({
+    format = layout.has_founders and WITH_FOUNDERS or FORMAT, service = layout.service, members = layout.members,
+    groups = layout.groups, host = layout.host, port = layout.port, custom = layout.custom,
+  }, "  ") .. "\n"))
 end
 
 ---Creates the directory with its manifest. Runs in a task.
@@ -218,10 +249,7 @@ function M.create(dir, layout)
   if not ok then
     return err
   end
-  return select(2, file.write(dir .. "/" .. MANIFEST, json.encode({
-    format = FORMAT, service = layout.service, members = layout.members, groups = layout.groups, host = layout.host,
-    port = layout.port, custom = layout.custom,
-  }, "  ") .. "\n"))
+  return M.write_file(dir .. "/" .. MANIFEST, layout)
 end
 
 ---Undoes `create` after a failed first start, so that the next run may choose another layout. Keeps everything if a

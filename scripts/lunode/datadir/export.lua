@@ -9,6 +9,8 @@ local must = files.must
 
 local M = {}
 
+local PRIVATE = tonumber("600", 8) -- the file has all data, and the source may be readable only by its owner
+
 local LOADERS = {
   [outputs.BASE_VERSION] = "Redis 5.0 and later, and Valkey", [outputs.VERSION_7] = "Redis 7.0 and later, and Valkey",
   [outputs.FIELD_EXPIRY_VERSION] = "Redis 7.4 and later, because hash fields expire; for Valkey, use --for",
@@ -30,6 +32,7 @@ local function export(job, path, server, poll)
     progress:say(("%s, %s"):format(files.count(so_far.keys, "key"), files.size(so_far.bytes)))
   end)
   must(not poll(), "interrupted")
+  must(posix.chmod(draft, PRIVATE))
   must(os.rename(draft, path))
   must(posix.sync(job.scratch .. "/.."))
   print(("exported %s and %d function %s to %s: %s in %.1f s"):format(files.count(result.keys, "key"), result.libraries,
@@ -46,10 +49,11 @@ end
 ---@param path string
 ---@param server string  a key of outputs.DIALECTS
 ---@param as lunode.cli.caller
+---@param accepts_stale boolean?
 ---@param on_interrupt fun(fn: fun())
 ---@param poll fun(): boolean
 ---@return integer code, boolean? is_done
-function M.run(source, path, server, as, on_interrupt, poll)
+function M.run(source, path, server, as, accepts_stale, on_interrupt, poll)
   if posix.lstat(path) then
     return files.complain(path .. " already exists; delete it, or give another name")
   end
@@ -57,7 +61,10 @@ function M.run(source, path, server, as, on_interrupt, poll)
   if not scratch then
     return files.complain(("cannot write %s: %s"):format(path, tostring(why):match "[^:]*$":sub(2)))
   end
-  local job = { source = source, scratch = scratch, as = as, on_interrupt = on_interrupt, directories = {} }
+  local job = {
+    source = source, scratch = scratch, as = as, accepts_stale = accepts_stale, on_interrupt = on_interrupt,
+    directories = {},
+  }
   local ok, err = pcall(export, job, path, server, poll)
   for _, opened in ipairs(job.directories) do
     err = err and opened:explain(err)

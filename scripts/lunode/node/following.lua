@@ -34,6 +34,7 @@ local LOOK = 0.1 -- seconds between looks at the log
 local SIGN = 5 -- seconds
 local WATERMARKS = 0.5 -- seconds between watermarks
 local CONFIRM = 5 -- seconds that a copy waits for a member to catch up
+local CONFIRM_RETRY = 0.1 -- seconds
 
 -- What was sent so long ago, in seconds, has arrived, or never will.
 local ARRIVAL = 10
@@ -116,6 +117,18 @@ function M.retain(source, ctx, index)
   return last
 end
 
+-- An attempt fails at once during an election, which must not fail a backup.
+local function catch_up(driver)
+  local deadline = loop.now() + CONFIRM
+  while not readiness.confirm(driver, deadline - loop.now()) do
+    if driver.closed or loop.now() + CONFIRM_RETRY >= deadline then
+      return false
+    end
+    task.sleep(CONFIRM_RETRY)
+  end
+  return true
+end
+
 ---Makes a backup once the node has every acknowledged write. Runs in a task.
 ---@param runtime lunode.node.runtime
 ---@param ... any  as for `copies:serve`
@@ -123,7 +136,7 @@ end
 ---  member is partitioned or behind, and that is the time of its last entry
 function M.backup(runtime, ...)
   local time, driver = now_ms(), runtime.driver
-  local is_stale = driver ~= nil and not readiness.confirm(driver, CONFIRM)
+  local is_stale = driver ~= nil and not catch_up(driver)
   -- It has lost its state, or has it only in its log. Before the first election there is no state to lose.
   if driver and is_stale and driver.applied == 0 and driver:term() > 0 then
     error({ code = "ENOLEADER", message = "this member has applied no entry and cannot catch up with a leader, so the "

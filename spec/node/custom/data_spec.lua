@@ -234,11 +234,12 @@ describe("the data of a custom node", function()
     end)
   end
 
-  it("is backed up with a warning if the member cannot confirm that its state machine is up to date", function()
+  it("is backed up only with --stale if the member cannot confirm that its state machine is up to date", function()
     local address = "127.0.0.1:" .. ports.free()
     local member = start("self:replicate { apply = print, snapshot = function() return '' end, restore = print }",
       "--id", "n1", "--cluster-listen", address, "--cluster-init", "n2=127.0.0.1:" .. ports.free() .. ",n1=" .. address)
-    says(0, "could not confirm that it is up to date", "backup", "data", "out")
+    says(1, "could not confirm that it is up to date", "backup", "data", "out")
+    says(0, "could not confirm that it is up to date", "backup", "--stale", "data", "out")
     stop(member)
   end)
 

@@ -26,12 +26,12 @@ function M.make(run)
   end
 end
 
--- The main chunk of a node that runs from a backup, as the only member of a new cluster.
-local function restored(given, settings, found)
+-- The main chunk of a node that runs from a backup.
+local function restored(given, settings, cluster, found)
   require("lunode.logger").sink = function() end
   local member = assert(require("lunode.node.custom.member").start {
     file = given.file, read = given.read, id = given.id, dir = ".", listen = "127.0.0.1:7000", on_failure = error,
-    cluster = { listen = "127.0.0.1:7001", init = { [given.id] = "127.0.0.1:7001" } },
+    cluster = cluster,
     settings = require("lunode.node.settings").given(settings, function() end),
   })
   require("lunode.task").spawn(function()
@@ -44,25 +44,51 @@ local function restored(given, settings, found)
   end)
 end
 
----Each backup has all that was acknowledged before it began, and its journal is a prefix of the final one.
+-- Starts a node from the backup, which founds a cluster or joins that of `founder`.
+local function restore(run, number, backup, founder)
+  local world, found, cluster = run.world, {}, {}
+  local given = run.cluster.configs[backup.id]
+  local node = world:node("restored" .. number, restored, { given, run.settings, cluster, found })
+  cluster.listen = node.address .. ":7001"
+  if founder then
+    cluster.join = founder.address
+  else
+    cluster.init = { [backup.id] = cluster.listen }
+  end
+  node.disk:restore { { name = "./store", journal = backup.journal, records = backup.journal.records, corrupt = {} } }
+  assert(world:run_until(function() return found.store end, 30), "a restored backup does not start")
+  found.id, found.name, found.address = backup.id, node.name, cluster.listen
+  return found
+end
+
+---Each backup has all that was acknowledged before it began, and its journal is a prefix of the final one. If the next
+---backup is another member's, it joins the restored cluster: it keeps its own rows, and gets the founder's journal.
 ---@param journal string?
 function M.check(run, journal)
-  local world = run.world
+  local world, founder = run.world, nil
   for number, backup in ipairs(run.backups) do
-    local found = {}
-    local node = world:node("restored" .. number, restored, { run.cluster.configs[backup.id], run.settings, found })
-    node.disk:restore { { name = "./store", journal = backup.journal, records = backup.journal.records, corrupt = {} } }
-    assert(world:run_until(function() return found.store end, 30), "a restored backup does not start")
+    local found = restore(run, number, backup, founder)
     for i = 1, backup.marks do
       local mark = run.marks[i]
       assert(mark.id ~= backup.id or found.store:get("mark/" .. mark.name), "a backup lacks the write " .. mark.name)
     end
     assert(not journal or journal:sub(1, #found.journal) == found.journal, "a backup has another journal")
-    for i = 1, backup.entries do
-      assert((run.entries[i].length or 0) <= #found.journal, "a backup lacks the entry " .. run.entries[i].name)
-    end
     world:sometimes("a restored backup", true)
-    world:kill(node.name)
+    if founder then
+      assert(found.journal == founder.journal, "a restored member that has joined keeps its own machine")
+      world:kill(founder.name)
+    else
+      for i = 1, backup.entries do
+        assert((run.entries[i].length or 0) <= #found.journal, "a backup lacks the entry " .. run.entries[i].name)
+      end
+    end
+    local following = run.backups[number + 1]
+    if journal and not founder and following and following.id ~= backup.id then
+      founder = found
+    else
+      founder = nil
+      world:kill(found.name)
+    end
   end
 end
 
