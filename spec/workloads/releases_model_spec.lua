@@ -48,6 +48,62 @@ describe("an interrupted deploy", function()
   end
 end)
 
+describe("a deploy to the stopped members of a service", function()
+  local function start(name)
+    local world = sim.new { seed = 1 }
+    local run = operators.start(world, histories.kind(name))
+    run:deploy(run:new_app(), { is_quiet = true })
+    return run, run.cluster.members, world
+  end
+
+  for _, name in ipairs { "service", "service cluster", "sharded service" } do
+    it("takes effect at their start, and a rollback undoes it: " .. name, function()
+      local run, members, world = start(name)
+      run:cut_power()
+      assert.equal(0, run:deploy_stopped(run:new_app()))
+      run:check()
+      world:run(2)
+      assert.equal(("2"):rep(#members), table.concat(run:running()))
+      assert.equal(0, run:deploy(nil, { is_quiet = true }))
+      run:cut_power()
+      run:check()
+      assert.equal(("1"):rep(#members), table.concat(run:running()))
+    end)
+  end
+
+  it("takes no effect, also later, if the other members run without it", function()
+    local run, members, world = start "service cluster"
+    run:stop { members[3] }
+    assert.equal(0, (run:deploy_on(members[3], run:new_app())))
+    run:check()
+    world:run(3)
+    assert.matches("takes no effect: n1 runs without it", members[3].node:output "stderr")
+    run:cut_power()
+    run:check()
+    assert.same({ 1, 1, 1 }, run:running())
+  end)
+
+  it("is refused with a lower version", function()
+    local run = start "service"
+    run:deploy(run:new_app { version = 2 }, { is_quiet = true })
+    run:stop()
+    local code, output = run:deploy_on(run.cluster.members[1], nil)
+    assert.matches("^1 .*the rows of version 2", code .. " " .. output)
+  end)
+
+  it("yields to a deploy that the other members have committed", function()
+    local run, members, world = start "service cluster"
+    run:stop { members[3] }
+    assert.equal(0, (run:deploy_on(members[3], run:new_app())))
+    run:ask("get", { members[1], members[2] })
+    run:deploy(run:new_app(), { is_quiet = true })
+    run:cut_power()
+    run:check()
+    world:run(3)
+    assert.same({ 3, 3, 3 }, run:running())
+  end)
+end)
+
 describe("a rollback of a service", function()
   it("undoes the second deploy if only one group has committed it", function()
     local world = sim.new { seed = 1 }

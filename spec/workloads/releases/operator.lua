@@ -378,15 +378,15 @@ function methods:deploy_stopped(app)
   local refusals, states, is_service = 0, self.model:after(app), self.kind.family == "service"
   for _, member in ipairs(self.cluster.members) do
     local code, output = self:deploy_on(member, app)
-    assert(code == 1 or code == (is_service and 3 or 0), "a deploy to a stopped member fails: " .. output)
+    assert(code == 1 or code == 0, "a deploy to a stopped member fails: " .. output)
     local has_no_release = output:find "console"
     assert(code ~= 1 or not app or app.flaw or has_no_release, "a command is refused without a reason: " .. output)
     refusals = refusals + (code == 1 and 1 or 0)
   end
-  if refusals < #self.cluster.members and not is_service then -- the log of a service keeps the old code
-    self.model:commit(states, refusals == 0)
+  if refusals < #self.cluster.members then -- a service's file may be behind its log after an interrupted deploy
+    self.model:commit(states, refusals == 0 and not (is_service and self.is_unfinished))
   end
-  self.is_unfinished = self.is_unfinished or is_service or refusals > 0
+  self.is_unfinished = self.is_unfinished or refusals > 0
   return refusals
 end
 

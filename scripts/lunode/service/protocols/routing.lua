@@ -214,18 +214,28 @@ local function route_or_refuse(member, call, refusal)
   end
 end
 
+-- A member that has just started with corrected code is about to replace the logged code that does not load.
+local function awaits_correction(member)
+  return member.machine.code_failure ~= nil and loop.now() < member.gate.started + member.patience
+    and member.upgrades:is_offering()
+end
+
 local function wait_and_route(member, call)
   local groups = member.groups
   -- Users may be changed before there are slots.
   local refusal = groups and (call.name ~= users.CHANGE or groups:is_new()) and groups:wait_for_store()
-  route_or_refuse(member, call, refusal or member.gate:wait())
+  refusal = refusal or member.gate:wait()
+  while not refusal and awaits_correction(member) do
+    task.sleep(0.01)
+  end
+  route_or_refuse(member, call, refusal)
 end
 
 ---@param member lunode.service.member
 ---@param call lunode.service.call
 function M.start(member, call)
   call.args.n = call.args.n or #call.args
-  if member.gate.is_open and (not member.groups or member.groups:has_store()) then
+  if member.gate.is_open and member.machine.code and (not member.groups or member.groups:has_store()) then
     return route_or_refuse(member, call)
   end
   task.spawn(wait_and_route, member, call)
