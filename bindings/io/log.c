@@ -183,6 +183,8 @@ static void on_synced(struct ln_log_sync *s, int status, uint64_t index) {
 static int log_sync(lua_State *L) {
     struct log_box *box = check_log(L);
     ln_check_callback(L, 2);
+    if (!lua_isnoneornil(L, 3))
+        ln_log_add_writers(box->log, check_index(L, 3));
     struct sync_box *sync = lua_newuserdatauv(L, sizeof *sync, 2);
     *sync = (struct sync_box){.process = box->process, .ref = LUA_NOREF, .log = box->log};
     lua_pushvalue(L, 2);

@@ -153,6 +153,7 @@ int ln_log_close(struct ln_log *log, ln_log_close_fn fn, void *arg) {
     log->close_arg = arg;
     ln_job_cancel(&log->flush_job);
     ln_job_cancel(&log->gather_job);
+    ln_timer_stop(&log->writers.timer);
     ln_job_cancel(&log->complete_job);
     int rc = end_writing(log);
     if (log->next_fd >= 0) /* nothing is in it */

@@ -151,6 +151,10 @@ struct ln_log_sync { /* fields are the log's until fn is called */
  * it fails, fn is not called. */
 int ln_log_sync(struct ln_log *log, struct ln_log_sync *sync, ln_log_sync_fn fn);
 
+/* Counts clients that wait for the next sync, and will probably write again when it has ended. On a
+ * slow disk, the sync after that one waits for them, for at most half the duration of a sync. */
+void ln_log_add_writers(struct ln_log *log, uint64_t count);
+
 /* Why the log has ended, or why the last call failed. */
 const char *ln_log_detail(const struct ln_log *log);
 

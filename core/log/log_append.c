@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 enum { MOST_UNWRITTEN = 4 << 20, RESERVE = 64 * 1024, SMALLEST_TAIL = 4096 };
+enum { ZEROS_AHEAD = 512 * 1024, SMALL_WRITE = ZEROS_AHEAD / 16 };
 
 /* Entries leave so much free at the end of a segment. */
 static uint64_t reserve_of(const struct ln_log *log, const struct ln_log_record *r) {
@@ -56,11 +57,24 @@ static void trim_tail(struct ln_log *log) {
     }
 }
 
+/* The first write to a preallocated block changes the file's extents, so its sync must also commit
+ * the file system's journal. Writing zeros ahead leaves that to one sync in many. It doubles the
+ * bytes that reach the disk, so it pays only for small writes whose sync is awaited. A simulated
+ * disk has no extents. */
+static int write_ahead(struct ln_log *log, size_t len) {
+    if (!log->waiters || len > SMALL_WRITE || log->end <= log->zeroed || ln_is_simulated(log->fd))
+        return LN_OK;
+    log->zeroed = log->end + ZEROS_AHEAD < log->capacity ? log->end + ZEROS_AHEAD : log->capacity;
+    return ln_log_write_zeros(log->fd, log->end, log->zeroed);
+}
+
 int ln_log_write_tail(struct ln_log *log) {
     size_t len = (size_t)(log->end - log->written);
     if (len == 0)
         return LN_OK;
     int rc = ln_log_write(log->fd, log->tail + (log->written - log->tail_start), len, log->written);
+    if (rc == LN_OK)
+        rc = write_ahead(log, len);
     if (rc != LN_OK)
         return ln_log_fail(log, rc, "writing to the log");
     log->written = log->end;
@@ -119,7 +133,7 @@ static int next_segment(struct ln_log *log, size_t size, uint64_t reserve) {
     log->asked = false;
     log->number++;
     log->capacity = capacity;
-    log->written = log->tail_start = log->tail_keep = 0;
+    log->written = log->zeroed = log->tail_start = log->tail_keep = 0;
     put_header(log);
     return LN_OK;
 }

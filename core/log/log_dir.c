@@ -170,8 +170,7 @@ int ln_log_dir_set_aside(int dir_fd) {
 
 /* ---- segments */
 
-/* Where a file system cannot preallocate: what is written is allocated, too. */
-static int write_zeros(int fd, uint64_t from, uint64_t to) {
+int ln_log_write_zeros(int fd, uint64_t from, uint64_t to) {
     static const char zeros[ZEROS];
     int rc = LN_OK;
     for (uint64_t at = from; rc == LN_OK && at < to; at += ZEROS)
@@ -189,7 +188,8 @@ int ln_log_allocate(int fd, uint64_t size) {
         return rc;
     if (LN_SYS(fstat, fd, &st) != 0)
         return -errno;
-    return write_zeros(fd, (uint64_t)st.st_size, size);
+    /* This file system cannot preallocate, but writing allocates too. */
+    return ln_log_write_zeros(fd, (uint64_t)st.st_size, size);
 }
 
 int ln_log_segment_make(int dir_fd, uint64_t number, uint64_t size, bool *fatal, int *fd) {

@@ -40,6 +40,9 @@ int ln_log_segment_remove(int dir_fd, uint64_t number);
 /* The whole of it, whatever the system does in one go. */
 int ln_log_write(int fd, const char *data, size_t len, uint64_t offset);
 
+/* Writes zeros from the offset `from` up to the offset `to`. */
+int ln_log_write_zeros(int fd, uint64_t from, uint64_t to);
+
 /* Up to len bytes; *got is less only at the end of the file. */
 int ln_log_pread(int fd, char *data, size_t len, uint64_t offset, size_t *got);
 

@@ -14,6 +14,16 @@ struct ln_log_scrub {
     uint64_t previous_end;   /* of the segment before; 0: it was not read */
 };
 
+/* Clients, as ln_log_add_writers counts them. */
+struct ln_log_writers {
+    uint64_t waiting;  /* for the next sync */
+    uint64_t covered;  /* by the sync in progress, or else by the last one */
+    uint64_t expected; /* the next sync begins when this many wait, or when the timer fires */
+    unsigned pause;    /* how many syncs do not wait, after a wait that was in vain */
+    unsigned paused;   /* how many of those are left */
+    struct ln_timer timer;
+};
+
 struct ln_log {
     struct ln_loop *loop;
     char *dir;
@@ -33,6 +43,7 @@ struct ln_log {
     int fd;
     uint64_t capacity;
     uint64_t written, end; /* offsets: the file has what is before, memory has all */
+    uint64_t zeroed;       /* offset: the blocks before it have been written at least once */
     char *tail;            /* the bytes from tail_start up to end */
     size_t tail_cap;
     uint64_t tail_start;
@@ -47,6 +58,7 @@ struct ln_log {
     int64_t gather_until; /* the next sync may be put off up to this time */
     uint64_t gathered;    /* `end` when it was last put off */
     bool gathering;       /* gather_job is queued */
+    struct ln_log_writers writers;
 
     struct ln_async async;
     bool async_on, thread_on, held;

@@ -5,6 +5,7 @@
 #include <errno.h>
 
 enum { GATHER_BYTES = 8192, GATHER_NANOSECONDS = 1000000 };
+enum { SLOW_SYNC_NANOSECONDS = 500000, LONGEST_WAIT_NANOSECONDS = 10000000, LONGEST_PAUSE = 63 };
 
 /* Before its header is written, a segment has no position of its own: a record that says all
  * before it was on disk must not seem to say that the header was. */
@@ -120,7 +121,45 @@ void ln_log_begin_sync(struct ln_log *log) {
         return;
     log->sync_position = written;
     log->sync_index = log->facts.last;
+    log->writers.covered = log->writers.waiting;
+    log->writers.waiting = 0;
+    ln_timer_stop(&log->writers.timer);
     ln_log_thread_sync(&log->thread, log->fd, written);
+}
+
+void ln_log_add_writers(struct ln_log *log, uint64_t count) {
+    log->writers.waiting += count;
+}
+
+/* If more than a quarter of the released clients have not written again, they do not write back to
+ * back, and the wait only delays the others. It is then tried less and less often. */
+static void on_writers_late(struct ln_timer *timer) {
+    struct ln_log *log = LN_OWNER(struct ln_log, writers.timer, timer);
+    struct ln_log_writers *w = &log->writers;
+    if (w->waiting + w->covered / 4 < w->expected)
+        w->paused = w->pause = (w->pause * 2 + 1) & LONGEST_PAUSE;
+    ln_log_will_flush(log);
+}
+
+/* A sync that begins before the released clients have written again leaves them to the next one.
+ * The clients then form two groups that take turns, and each write waits for two syncs. */
+static void expect_writers(struct ln_log *log, int64_t last_sync) {
+    struct ln_log_writers *w = &log->writers;
+    int64_t wait =
+        last_sync / 2 < LONGEST_WAIT_NANOSECONDS ? last_sync / 2 : LONGEST_WAIT_NANOSECONDS;
+    w->expected = w->waiting + w->covered;
+    if (w->paused > 0)
+        w->paused--;
+    else if (last_sync >= SLOW_SYNC_NANOSECONDS && w->expected > 1)
+        (void)ln_timer_start(log->loop, &w->timer, wait, 0, on_writers_late);
+}
+
+static bool awaits_writers(struct ln_log_writers *w) {
+    if (ln_timer_active(&w->timer) && w->waiting >= w->expected) {
+        ln_timer_stop(&w->timer);
+        w->pause /= 2;
+    }
+    return ln_timer_active(&w->timer);
 }
 
 /* Clients that a sync has released tend to write again at once. So the next sync, if it is small,
@@ -137,8 +176,11 @@ static void on_gather(struct ln_job *job) {
     ln_log_will_flush(log);
 }
 
-/* Returns whether the flush is left to the next iteration. The loop does not sleep before that. */
+/* Returns whether the flush is left to a later iteration. The loop sleeps before that only while
+ * writers are expected. */
 static bool keep_gathering(struct ln_log *log) {
+    if (awaits_writers(&log->writers))
+        return true;
     if (ln_loop_now(log->loop) < log->gather_until && log->end > log->gathered &&
         log->end - log->written < GATHER_BYTES && first_unsynced(log)) {
         log->gathered = log->end;
@@ -171,6 +213,7 @@ static void on_async(struct ln_async *async) {
     }
     if (log->status == LN_OK) {
         remove_old(log);
+        expect_writers(log, done.last_sync);
         begin_gathering(log, done.last_sync);
         if (!keep_gathering(log))
             (void)ln_log_flush(log);

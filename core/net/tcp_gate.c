@@ -70,3 +70,8 @@ void ln_gate_shift(struct ln_held *held, uint64_t len) {
     for (unsigned i = 0; i < held->parts; i++)
         held->part[i].from += len;
 }
+
+void ln_gate_skip(struct ln_held *held, uint64_t from, uint64_t len) {
+    if (held->parts == 0 && held->known == from)
+        held->known += len;
+}

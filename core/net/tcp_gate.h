@@ -56,6 +56,10 @@ static inline uint64_t ln_gate_passed(const struct ln_held *held) {
 /* The stream has inserted len bytes at ln_gate_passed, which are not to be held. */
 void ln_gate_shift(struct ln_held *held, uint64_t len);
 
+/* Lets the len bytes at position `from` pass a closed gate. It has no effect unless all earlier
+ * bytes of the stream have passed, because their order is kept. */
+void ln_gate_skip(struct ln_held *held, uint64_t from, uint64_t len);
+
 /* The stream goes away. */
 void ln_gate_leave(struct ln_held *held);
 

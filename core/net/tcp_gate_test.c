@@ -92,10 +92,26 @@ static void a_stream_that_goes_is_not_told(void **state) {
     assert_ptr_equal(gate.streams.next, &gate.streams);
 }
 
+static void bytes_pass_a_closed_gate_only_if_all_earlier_ones_have(void **state) {
+    (void)state;
+    struct ln_gate gate;
+    struct ln_held held = {0};
+    ln_gate_init(&gate);
+    ln_gate_hold(&gate, 1);
+    ln_gate_skip(&held, 0, 5);
+    ln_gate_skip(&held, 5, 5);
+    ln_gate_skip(&held, 12, 5); /* the two bytes before them have to wait */
+    assert_int_equal(ln_gate_pass(&gate, &held, 17), 10);
+    ln_gate_skip(&held, 17, 5);
+    assert_int_equal(ln_gate_pass(&gate, &held, 22), 10);
+    ln_gate_leave(&held);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(no_byte_leaves_before_its_mark_and_all_leave_after_the_last),
         cmocka_unit_test(a_stream_that_goes_is_not_told),
+        cmocka_unit_test(bytes_pass_a_closed_gate_only_if_all_earlier_ones_have),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

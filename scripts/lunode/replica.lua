@@ -386,15 +386,16 @@ end
 ---@param batch lunode.batch  the entry's commands, which are removed from the batch
 ---@param time integer
 ---@param seed integer
+---@param writers? integer  how many clients have sent the commands
 ---@return integer? index  nil if it failed and on_failure was called
-function methods:record(batch, time, seed)
+function methods:record(batch, time, seed, writers)
   local index = append(self, batch:take(pack(HEAD, time, seed)))
   if index then
     self.applied = index
     self.store:advance(index)
     if self.sync == "always" then
       self.hold(index)
-      self:sync_log()
+      self:sync_log(writers)
     end
   end
   return index
@@ -451,7 +452,8 @@ local function synced(self, index)
 end
 
 ---Starts syncing the entries appended since the last sync, if any. Proposals are committed when the sync completes.
-function methods:sync_log()
+---@param writers? integer  as for `sync` of lunode.log
+function methods:sync_log(writers)
   if not self.unsynced or self.failed then
     return
   end
@@ -466,7 +468,7 @@ function methods:sync_log()
     else
       synced(self, index)
     end
-  end)
+  end, writers)
   if not ok then
     self:fail(failure)
   end

@@ -35,4 +35,9 @@ common.mutations("the kv workload finds the injected bug:", {
     violation = "is down or behind",
     directed = { "spec/raft/storage/unreadable_spec.lua", "keeps its identity", "to be equal" },
   },
+  {
+    name = "a read passes the sync of its own key",
+    module = "lunode.kv.path.unsynced", from = "self.young[key] or self.old[key] or 0", to = "self.old[key] or 0",
+    violation = "a read has shown an unsynced write",
+  },
 }, require "spec.workloads.kv", "spec/workloads/kv/pins.lua")

@@ -396,6 +396,7 @@ M.CHANGE = log_commands.add("acl", function(ctx, args)
   local self = ctx.node.acl
   ctx.node.executor:require_declarations() -- a replay must read the rules with the same commands
   ctx.node.gate:was_applied(args)
+  ctx.node.unsynced:touch_all() -- a read that succeeds would show the new permissions
   local deleted, fault = self.users:apply(ctx.db.store, args, function(...)
     self:take(...)
   end)

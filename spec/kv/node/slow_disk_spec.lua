@@ -26,6 +26,34 @@ local function send_aside(world, ...)
   return told
 end
 
+describe("clients that write back to back on a disk whose syncs take 10 ms", function()
+  local function writes_per_second(world, count)
+    local writes = 0
+    kit.server(world, "always", 1 << 20)
+    world:run(0.1)
+    world:fault { kind = "disk_latency", nodes = { "server" }, seconds = 0.01 }
+    for i = 1, count do
+      world:node("writer" .. i, function()
+        kit.connect(function(send)
+          local function write()
+            writes = writes + 1
+            send({ "INCR", "key" .. i }, write)
+          end
+          write()
+        end, function() end)
+      end)
+      world:run(0.004) -- so that they begin during different syncs
+    end
+    writes = 0
+    world:run(1)
+    return writes
+  end
+
+  sim_it("share one sync, instead of taking turns in two groups", SEEDS, function(world)
+    assert.is_true(writes_per_second(world, 4) > 4 * 60)
+  end)
+end)
+
 describe("a disk that takes seconds for a sync", function()
   sim_it("with always: nobody is told of a write before it is on disk, those who read it included", SEEDS,
     function(world)

@@ -66,7 +66,7 @@ function M.new(world)
   local upgrade = world:stream "upgrade"
   self.switch_at = self.topology ~= "standalone" and upgrade:chance(0.2) and upgrade:between(2, 5) or nil
   if self.topology == "standalone" then
-    self.sync = rng:pick { "always", "everysec" }
+    self.sync = rng:pick { false, "everysec" } or nil -- the default syncs before each reply
     add_group(self, "a", 1, 0)
   elseif self.topology == "replicated" then
     self.has_disk_damage = rng:chance(0.5)

@@ -13,6 +13,7 @@ local operator = require "spec.workloads.kv.operator"
 local pipelines = require "spec.workloads.kv.pipelines"
 local server = require "spec.workloads.kv.server"
 local slot = require "lunode.slot"
+local witness = require "spec.workloads.kv.witness"
 
 local SECONDS, QUIET = 7, 2 -- heavy faults let few commands through, so some come afterwards
 
@@ -69,6 +70,11 @@ local function start_clients(run)
     start_client(run, "counter" .. i, calls.increment)
     start_client(run, "appender" .. i, append)
     start_client(run, "registers" .. i, use_registers)
+  end
+  if run.deployment.topology == "standalone" and not run.deployment.sync then
+    start_client(run, "witnessed", witness.write)
+    start_client(run, "witness1", witness.read)
+    start_client(run, "witness2", witness.read)
   end
 end
 
@@ -176,7 +182,7 @@ return function(world)
     types = rng:chance(0.3) and noise.TYPES or { rng:pick(noise.TYPES), rng:pick(noise.TYPES) },
     has_databases = not deployment.etcd and rng:chance(0.3),
     lists = { tag .. "w", tag .. "x", tag .. "y", tag .. "z" }, transactions = history.new { world = world },
-    histories = {}, health = watch,
+    histories = {}, health = watch, witness = witness.new(),
   }
   if deployment.switch_at then
     run.types = { "hash", run.types[1] } -- the type whose rows change with the format

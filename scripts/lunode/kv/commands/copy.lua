@@ -146,6 +146,7 @@ command.command("SWAPDB", {
       end
       ctx.db:swap(a, b)
       ctx.node.blocking:touch_all()
+      ctx.node.unsynced:touch_all()
     end
     return resp.OK
   end,
