@@ -64,7 +64,7 @@ describe("users with generated rules", function()
     require "lunode.kv" -- it defines the commands
     local rules = require "lunode.acl.rules"
     for has_format, expected in pairs { [false] = "-@all +select|1", [true] = "-@all -select" } do
-      local _ <close> = require("lunode.kv.getkeys").follow_format { format_10 = has_format }
+      local _ <close> = require("lunode.kv.getkeys").follow_format { revokes_first_arguments = has_format }
       local user = assert(rules.change("u", nil, { "+select|1", "-select" }, require "lunode.kv.acl_check"))
       assert.equal(expected, rules.commands(user.selectors[1]))
     end

@@ -107,7 +107,7 @@ describe("the registry of commands", function()
     require "lunode.kv"
     local names = {}
     for _, entry in ipairs(command.list()) do
-      names[#names + 1] = entry.options.gated == 7 and entry.name or nil
+      names[#names + 1] = entry.options.gated == "commands_of_8" and entry.name or nil
     end
     assert.equal("delex delifeq hgetdel hgetex hsetex msetex", table.concat(names, " "),
       "a new command needs `gated = true`")

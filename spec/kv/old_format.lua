@@ -1,22 +1,19 @@
 -- Makes a running node execute its commands as in an earlier keys format.
 
-local keys = require "lunode.kv.keys"
+local formats = require "lunode.kv.formats"
 
 local M = {}
 
-local SWITCH = "use_format_" .. keys.FORMAT -- that each new entry calls
-
 -- Puts exactly the formats up to `format` in force, until `release`.
 function M.hold(db, format)
-  for number = 4, tonumber(keys.FORMAT) do
-    db["format_" .. number] = number <= format
-  end
-  db[SWITCH] = function() end
+  formats.set(db, format)
+  db.format_in_force, db.has_newest_format = format, false
+  db.use_format = function() end -- each new entry calls it
 end
 
 -- Lets the next entry switch to the current format.
 function M.release(db)
-  db[SWITCH] = nil
+  db.use_format = nil
 end
 
 return M

@@ -1,5 +1,5 @@
 -- Checks that nothing of a kv command outlives it.
-local keys = require "lunode.kv.keys"
+local formats = require "lunode.kv.formats"
 
 local M = {}
 
@@ -26,9 +26,9 @@ function M.leftover(node)
       end
     end
   end
-  for format = 5, tonumber(keys.FORMAT) do
-    if node.db["format_" .. format] and not node.db["format_" .. format - 1] then
-      return ("db.format_%d without the format before it; use spec.kv.old_format"):format(format)
+  for name, since in pairs(formats.CHANGES) do
+    if node.db[name] ~= (since <= node.db.format_in_force) then
+      return ("db.%s does not follow the format; use spec.kv.old_format"):format(name)
     end
   end
   if (node.executor.watched or node.db.number > 0) and not node.ctx.does_more then

@@ -13,13 +13,13 @@ common.mutations("the kv workload finds the injected bug:", {
   },
   {
     name = "a sorted set that a range command empties leaves its rank rows behind",
-    module = "lunode.kv.data.zset", from = "c.count > 0 or db.format_5", to = "c.count > 0",
+    module = "lunode.kv.data.zset", from = "c.count > 0 or db.drops_emptied_ranks", to = "c.count > 0",
     violation = "rows belong to no key",
     directed = { "spec/kv/cluster/caches_spec.lua", "keep no rank rows", "to be equal" },
   },
   {
     name = "an undone command rewrites the collections that a member has cached",
-    module = "lunode.kv.data.collection", from = "c.was_dirty or not self.db.format_5", to = "true",
+    module = "lunode.kv.data.collection", from = "c.was_dirty or not self.db.undo_keeps_clean", to = "true",
     violation = "the digests of .* differ",
   },
   {

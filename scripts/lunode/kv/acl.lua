@@ -45,7 +45,7 @@ local metatable = { __name = "lunode.kv.acl", __index = methods }
 function M.new(node)
   -- A stored rule outlives its command, which another member or a later start may have.
   local stored = setmetatable({ is_command = function(name)
-    return node.db and node.db.format_6 or check.is_command(name)
+    return node.db and node.db.keeps_unknown_rules or check.is_command(name)
   end }, { __index = check })
   local users = stores.new(ROW, setmetatable({ stored = stored }, { __index = check }), "~* &* +@all")
   users:set_password(node.requirepass)
@@ -271,7 +271,7 @@ function methods:refusal_in_script(as, entry, args, will_not_run)
     local name = caller and caller.user_name or as.user.name -- the log has only the rules
     self:note(caller, fault, "lua", fault == "command" and entry.name or args[at], name)
     return IN_SCRIPT[fault]
-  elseif will_not_run or not self.node.ctx:is_7_4() then -- 0.1.0 has checked only the outer command and its keys
+  elseif will_not_run or not self.node.ctx:has_change "checks_inner_commands" then
     return nil
   end
   local inner, own = inner_of(entry, args, true)
@@ -320,11 +320,11 @@ local parsed = setmetatable({}, { __mode = "v" }) -- users by their logged rules
 
 -- Rules for unknown commands are dropped, so a user is valid only while the same commands exist.
 local function parse_logged(text)
-  local known, registered, pinned, has_format_7 = parsed[text], command.scope()
-  if not (known and known.registered == registered and known.pinned == pinned and known.has_format_7 == has_format_7)
+  local known, registered, pinned, is_redis_8 = parsed[text], command.scope()
+  if not (known and known.registered == registered and known.pinned == pinned and known.is_redis_8 == is_redis_8)
   then
     local user = rules.parse("", text, KEEPS_ALL_RULES)
-    known = { user = user, registered = registered, pinned = pinned, has_format_7 = has_format_7 }
+    known = { user = user, registered = registered, pinned = pinned, is_redis_8 = is_redis_8 }
     parsed[text] = known
   end
   return known.user
@@ -385,7 +385,7 @@ end
 ---@param user? lunode.acl.user  the same, parsed
 function methods:take(name, text, user)
   user = user or text and rules.parse(name, text, self.users.vocabulary)
-  text = not self.node.db.format_6 and user and rules.describe(user) or text
+  text = not self.node.db.keeps_unknown_rules and user and rules.describe(user) or text
   self.node.db:put_own(ROW .. name, text)
   self.users:set(name, text, user)
   update_sessions(self, name)

@@ -69,7 +69,7 @@ local M = {}
 ---@field refused? fun(refusal: any): table  returns the command definition to run if a call is refused
 ---@field may_replicate? boolean  a write pause delays the command
 ---@field touches? boolean  false if the command reports the keys that it changes itself (kv.path.changes)
----@field gated? boolean|7  older log entries cannot call it: those before keys format 7 or, if true, before format 4
+---@field gated? boolean|string  log entries without this change (formats.lua) cannot call it; true: commands_of_7_4
 
 ---@class lunode.kv.built_in_options: lunode.kv.command_options
 ---@field cost? function  one of kv.commands.script_costs, if the command does more work than its reply shows
@@ -254,8 +254,8 @@ local APPLIED = setmetatable({}, { __close = function()
   applying = nil
 end })
 
----Makes `find_logged` and `is_foreign` follow the format of a log entry, until the result is closed. An entry before
----format 7 must have the outcome that it has in release 0.4.0, for which the later names are unknown or custom.
+---Makes `find_logged` and `is_foreign` follow the format of a log entry, until the result is closed. In an entry
+---without `commands_of_8`, the names of Redis 8 are unknown or custom.
 ---@param db lunode.kv.db  to which the entry is applied
 ---@return table guard
 function M.follow_format(db)
@@ -269,11 +269,11 @@ end
 ---@return boolean
 function M.is_in_format(db, entry)
   local gated = entry.options.gated
-  return not gated or db.format_7 or gated ~= 7 and db.format_4
+  return not gated or db[gated == true and "commands_of_7_4" or gated]
 end
 
 local function unless_too_new(entry)
-  if applying and not applying.format_7 and entry and entry.options.gated == 7 then
+  if applying and entry and entry.options.gated == "commands_of_8" and not applying.commands_of_8 then
     return nil
   end
   return unless_unlogged(entry)
@@ -285,7 +285,7 @@ local FOREIGN = collections.set_of {
 }
 
 -- The rest of Redis 8.8 and Valkey 9.1.
-local FOREIGN_SINCE_7 = {}
+local FOREIGN_OF_8 = {}
 for name in ([[
   arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop arring
   arscan arseek arset client|capa client|import-source cluster|addslots cluster|addslotsrange cluster|bumpepoch
@@ -296,14 +296,14 @@ for name in ([[
   vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim xackdel xcfgset xdelex
   xidmprecord xnack
 ]]):gmatch "%S+" do
-  FOREIGN_SINCE_7[name] = true
+  FOREIGN_OF_8[name] = true
 end
 
 ---Whether Redis or Valkey has a command that the log here lacks. ACL rules and rename-command may name it.
 ---@param name string  in lower case
 ---@return boolean
 function M.is_foreign(name)
-  return FOREIGN[name] or (not applying or applying.format_7) and FOREIGN_SINCE_7[name] or false
+  return FOREIGN[name] or (not applying or applying.commands_of_8) and FOREIGN_OF_8[name] or false
 end
 
 -- Those that have another name now, or none, by the names that they had: the log goes on to call them so.
@@ -320,7 +320,7 @@ local function rename(name, new)
     return ("%q cannot be a command's name"):format(new)
   end
   local other = by_name[new:upper()]
-  local was_free = other and (other.options.gated == 7 or other.options.unlogged)
+  local was_free = other and (other.options.gated == "commands_of_8" or other.options.unlogged)
   if other and (other == entry or not was_free or other.called ~= other.name) then
     return "there is a command " .. new .. " already"
   elseif other then -- the name was free in an earlier release
@@ -399,9 +399,9 @@ function M.pin(commands)
 end
 
 ---Returns all that the results of `find_logged` and `is_foreign` depend on, for those who cache them.
----@return integer registered, table? pinned, boolean has_format_7
+---@return integer registered, table? pinned, boolean is_redis_8
 function M.scope()
-  return M.registered, pinned, not applying or applying.format_7
+  return M.registered, pinned, not applying or applying.commands_of_8
 end
 
 ---Whether a pinned command has the name of a built-in command.

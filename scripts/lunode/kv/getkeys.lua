@@ -11,8 +11,8 @@ local APPLIED = setmetatable({}, { __close = function()
 end })
 
 ---Makes `find` follow the format of a log entry, until the result is closed. Permissions, slots and watches depend on
----the keys, so an entry before format 10 needs those that release 0.7.0 finds. Clients' commands must not be checked
----in that way, so the caller may not yield meanwhile.
+---the keys, so an old entry needs the same ones that were found when it was logged. Clients' commands must not be
+---checked in that way, so the caller may not yield meanwhile.
 ---@param db lunode.kv.db  to which the entry is applied
 ---@return table guard
 function M.follow_format(db)
@@ -20,10 +20,11 @@ function M.follow_format(db)
   return APPLIED
 end
 
----Whether an entry before format 10 is being applied.
+---Whether an entry is being applied whose format lacks a change.
+---@param change string  a name of formats.lua
 ---@return boolean
-function M.is_before_format_10()
-  return applying ~= nil and not applying.format_10
+function M.lacks(change)
+  return applying ~= nil and not applying[change]
 end
 
 ---How the command uses a key: whether it may change it.
@@ -115,7 +116,7 @@ function M.find(entry, args)
     end
   end
   for _, option in ipairs(options.behind or {}) do
-    if M.is_before_format_10() then
+    if M.lacks "all_option_keys" then
       add_first_option(list, args, option)
     else
       add_option(list, args, option, options.behind)

@@ -1,14 +1,19 @@
 -- The node of this checkout for replay_spec.lua. It replays the log in DIR/data, and compares the outcomes with
 -- DIR/steps. It exits with 1 at the first difference, because later ones may only follow from that.
 --
---   lunode run spec/formats/replay/replaying_node.lua KIND DIR ADDRESS
+--   lunode run spec/formats/replay/replaying_node.lua KIND DIR ADDRESS [CHANGE FORMAT]
+--
+-- The last two arguments move a change of lunode.kv.formats to another format, for changes_spec.lua.
 
 local committed = require "lunode.kv.path.committed"
 local diff = require "lunode.test.diff"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 
-local kind, dir, address = ...
+local kind, dir, address, change, format = ...
+if change then
+  require("lunode.kv.formats").CHANGES[change] = tonumber(format)
+end
 
 local tracker = dofile("spec/formats/replay/rows.lua").tracker
 local steps = msgpack.decode(assert(io.open(dir .. "/steps")):read "a")

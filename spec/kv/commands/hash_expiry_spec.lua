@@ -248,7 +248,7 @@ local function compare_formats(seed)
     local value = sides[2].node.db.store:get(keys.row("k1", sides[2].node.db.kind))
     packed = packed + (value and keys.is_packed(value) and keys.first_deadline(value) and 1 or 0)
   end
-  assert.is_true(packed > 10 and sides[3].node.db.format_8 and not sides[1].node.db.format_8)
+  assert.is_true(packed > 10 and sides[3].node.db.small_hash_deadlines and not sides[1].node.db.small_hash_deadlines)
   local replayed = sides[2].node:replay()
   assert.same({ rows(sides[2].node) }, { rows(replayed) })
   replayed:close()

@@ -102,7 +102,7 @@ end
 function methods:has_current_format()
   for _, group in ipairs(self.groups) do
     local leader = not group.is_current and self:leader(group)
-    group.is_current = group.is_current or leader and leader.db.format_7
+    group.is_current = group.is_current or leader and leader.db.commands_of_8
     if not group.is_current then
       return false
     end

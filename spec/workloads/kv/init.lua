@@ -95,8 +95,8 @@ local function watch_rare_paths(run)
       world:sometimes("keys expire", node.db.expired > 0)
       world:sometimes("hash fields expire", node.db.expired_fields > 0)
       world:sometimes("hash fields expire across the switch to keys format 8",
-        node.db.format_8 and member.expired_in_7 and node.db.expired_fields > member.expired_in_7)
-      member.expired_in_7 = not node.db.format_8 and node.db.expired_fields > 0 and node.db.expired_fields
+        node.db.small_hash_deadlines and member.expired_in_7 and node.db.expired_fields > member.expired_in_7)
+      member.expired_in_7 = not node.db.small_hash_deadlines and node.db.expired_fields > 0 and node.db.expired_fields
         or member.expired_in_7
       world:sometimes("a script runs in slices", node.lasting and not node.lasting.is_hold)
       world:sometimes("an entry waits for a recording", node.cluster and node.writes.applier.waiting_since)

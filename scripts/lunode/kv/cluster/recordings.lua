@@ -179,7 +179,7 @@ function methods:lead(wait, entry, args)
     content = msgpack.encode { { executor.ordinal, { executor.part, true } } }
   end
   local id, committed = wait.id, wait.chunks[wait.id .. " " .. term]
-  local offset, is_split = committed and committed.bytes or 0, #content > CHUNK_BYTES and self.node.db.format_5
+  local offset, is_split = committed and committed.bytes or 0, #content > CHUNK_BYTES and self.node.db.split_recordings
   if is_split then -- one chunk at a time, so that none is missing between two others
     id = ("%s %d %d"):format(id, offset, #content)
   end

@@ -112,7 +112,7 @@ end
 
 -- As Redis 7.4 does. Before keys format 5, a logged script looks at the key first.
 local function checks_arguments_first(db)
-  return db.format_5 or not db.writing
+  return db.bit_arguments_first or not db.writing
 end
 
 -- Raises WRONGTYPE.
@@ -126,15 +126,15 @@ command.command("BITCOUNT", {
   cost = costs.measured, syntax = "key [start end [BYTE|BIT]]", complexity = complexity.STRING_RANGE,
   summary = "Counts the 1 bits of a string, or of a range of it",
   run = function(ctx, key, from, to, unit, ...)
-    local is_7_4 = checks_arguments_first(ctx.db)
-    if not is_7_4 and not is_string(ctx.db, key) then
+    local is_strict = checks_arguments_first(ctx.db)
+    if not is_strict and not is_string(ctx.db, key) then
       return 0
     elseif from and not to or ... then
       return errors.SYNTAX
     end
     local first, last = from and integer(from) or 0, to and integer(to) or -1
     local is_empty = first < 0 and last < 0 and first > last
-    local in_bits = (is_7_4 or not is_empty) and unit and counts_bits(unit)
+    local in_bits = (is_strict or not is_empty) and unit and counts_bits(unit)
     local value = strings.find(ctx.db, key, true)
     local length = strings.length(value)
     return value and not is_empty and strings.count_bits(ctx.db, value, range(length, first, last, in_bits)) or 0

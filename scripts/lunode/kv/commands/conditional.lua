@@ -33,7 +33,8 @@ function M.parse_msetex(args)
 end
 
 command.command("MSETEX", {
-  arity = -4, variadic = true, gated = 7, flags = { "write", "denyoom" }, numkeys = { 1, "OW update", step = 2 },
+  arity = -4, variadic = true, gated = "commands_of_8", flags = { "write", "denyoom" },
+  numkeys = { 1, "OW update", step = 2 },
   group = "string", tips = { "request_policy:multi_shard", "response_policy:all_succeeded" }, since = "8.4.0",
   syntax = ("numkeys (key value)... [NX|XX] [%s|KEEPTTL]"):format(deadline.SYNTAX), complexity = complexity.STRINGS,
   summary = "Stores strings under several keys with one expiry, optionally if all or none of them exist",
@@ -93,7 +94,7 @@ local function as_del(write, words)
 end
 
 command.command("DELEX", {
-  arity = -2, variadic = true, gated = 7, flags = { "write", "fast" }, keys = { 1, 1, 1 },
+  arity = -2, variadic = true, gated = "commands_of_8", flags = { "write", "fast" }, keys = { 1, 1, 1 },
   access = COMPARES .. " variable_flags", group = "string", since = "8.4.0",
   syntax = "key [IFEQ value|IFNE value|IFDEQ digest|IFDNE digest]", frees = true, cost = costs.measured,
   complexity = complexity.STRINGS,
@@ -120,8 +121,9 @@ command.command("DELEX", {
 })
 
 command.command("DELIFEQ", {
-  arity = 3, gated = 7, flags = { "write", "fast" }, keys = { 1, 1, 1 }, access = COMPARES, group = "string",
-  since = "9.0.0", syntax = "key value", frees = true, cost = costs.measured, complexity = complexity.STRINGS,
+  arity = 3, gated = "commands_of_8", flags = { "write", "fast" }, keys = { 1, 1, 1 }, access = COMPARES,
+  group = "string", since = "9.0.0", syntax = "key value", frees = true, cost = costs.measured,
+  complexity = complexity.STRINGS,
   summary = "Deletes a key if it holds the given string",
   imported = as_del,
   run = function(ctx, key, expected)

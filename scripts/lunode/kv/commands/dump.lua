@@ -62,7 +62,7 @@ command.command("DUMP", {
     local _, value = db:find(key)
     if value == nil then
       return nil
-    elseif ctx:is_7_4() then
+    elseif ctx:has_change "redis_payloads" then
       return outputs.payload(function(output)
         rdb_values.write(output, db, key, value, MOST)
       end, MOST, TOO_LARGE)
@@ -111,7 +111,7 @@ local function open_rdb(ctx, text)
   if not rdb.payload_version(text) then
     error(BAD_CHECKSUM, 0)
   end
-  ctx:require_7_4(BAD_CHECKSUM)
+  ctx:require_change("redis_payloads", BAD_CHECKSUM)
   local ok, value = pcall(rdb.read_payload, text, MOST)
   if not ok then -- any other error, such as a lack of memory, says nothing about the payload
     error(value == rdb_input.TOO_LARGE and EXPANDS_TOO_FAR or rdb_input.is_fault(value) and BAD_FORMAT or value, 0)

@@ -104,7 +104,7 @@ function M.add(db, libraries, replace)
   for _, one in ipairs(libraries) do
     for _, described in ipairs((resp.decode(one.described))) do
       local row = NAME_ROW .. described[1]
-      if db:stored(row) or db.format_4 and taken[described[1]:lower()] then
+      if db:stored(row) or db.caseless_functions and taken[described[1]:lower()] then
         error(errors.quoting("ERR Function %s already exists", described[1]), 0)
       end
       db:put_own(row, one.name)

@@ -183,7 +183,7 @@ add_subcommand("RESTORE", {
       return RESTORE_POLICY
     end
     local libraries = {}
-    for i, text in ipairs(function_dump.unpack(args[1], ctx.db.format_4)) do
+    for i, text in ipairs(function_dump.unpack(args[1], ctx.db.redis_payloads)) do
       libraries[i] = examine(ctx, text)
     end
     runners.of(ctx).cache:forget()

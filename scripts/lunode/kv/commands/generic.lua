@@ -24,7 +24,7 @@ local SUM = { "request_policy:multi_shard", "response_policy:agg_sum" }
 
 local function delete(ctx, key, args)
   local db, count = ctx.db, 0
-  if not (args or ctx.notifies and ctx:wants "g") and db.format_4 then
+  if not (args or ctx.notifies and ctx:wants "g") and db.chunked_strings then
     local existed = db:delete_row(key)
     if existed ~= nil then
       return existed and 1 or 0
@@ -137,7 +137,7 @@ local function random_start(ctx)
   if not db.writing then
     sampler.update(db)
     return NEIGHBOURS, sampler.position(db)
-  elseif db.format_5 then
+  elseif db.fair_random_key then
     return NEIGHBOURS, sampler.unweighted_position(db, random)
   end
   return 1, random(0, db:slots() - 1), random(0, 0xFFFFFFFF)

@@ -39,7 +39,7 @@ local parse_condition = grammar.new "[NX!|XX!|GT!|LT!] ..."
 
 -- Whether a key is a small hash whose deadlines can be read and changed in its row, without opening it.
 local function is_small(db, key)
-  return db.format_8 and db.hashes:count(db.now, key)
+  return db.small_hash_deadlines and db.hashes:count(db.now, key)
 end
 
 local function time_in(kind, db, at)
@@ -164,7 +164,7 @@ local function change_small(ctx, args, first, width, at, condition)
 end
 
 local function expire(ctx, name, unit, args)
-  ctx:require_7_4(errors.SYNTAX)
+  ctx:require_change("commands_of_7_4", errors.SYNTAX)
   local db, key = ctx.db, args[1]
   local in_row = is_small(db, key)
   local c = not in_row and db.collections:open(key, HASH) -- WRONGTYPE precedes the errors of the arguments
@@ -368,7 +368,7 @@ local parse_hsetex = options_parser("hsetex", 2, {
 })
 
 command.command("HSETEX", {
-  arity = -6, variadic = true, gated = 7, flags = { "write", "denyoom", "fast" }, keys = { 1, 1, 1 },
+  arity = -6, variadic = true, gated = "commands_of_8", flags = { "write", "denyoom", "fast" }, keys = { 1, 1, 1 },
   access = "RW update", group = "hash", since = "8.0.0",
   syntax = ("key [NX|XX] [FNX|FXX] [%s|KEEPTTL] FIELDS numfields (field value)..."):format(deadline.SYNTAX),
   complexity = complexity.NAMED_MEMBERS,
@@ -376,7 +376,7 @@ command.command("HSETEX", {
   run = function(ctx, args)
     local db, key, options, list = ctx.db, args[1], parse_hsetex(args, ctx.db.now)
     if options.at and options.at > db.now and not (options.fields or options.key)
-      and (db.format_8 and set_small(db, list, options.at) or set_large(db, list, options.at)) then
+      and (db.small_hash_deadlines and set_small(db, list, options.at) or set_large(db, list, options.at)) then
       if ctx.notifies then
         ctx:notify("h", "hset", key)
         ctx:notify("h", "hexpire", key)
@@ -402,7 +402,7 @@ command.command("HSETEX", {
 local parse_hgetex = options_parser("hgetex", 1, { expiry = "EX, PX, EXAT, PXAT or PERSIST" })
 
 command.command("HGETEX", {
-  arity = -5, variadic = true, gated = 7, flags = { "write", "fast" }, keys = { 1, 1, 1 },
+  arity = -5, variadic = true, gated = "commands_of_8", flags = { "write", "fast" }, keys = { 1, 1, 1 },
   access = "RW access update", notes = "Its options change the expiry", group = "hash", since = "8.0.0",
   syntax = ("key [%s|PERSIST] FIELDS numfields field..."):format(deadline.SYNTAX),
   complexity = complexity.NAMED_MEMBERS,
@@ -430,7 +430,7 @@ command.command("HGETEX", {
 })
 
 command.command("HGETDEL", {
-  arity = -5, variadic = true, gated = 7, flags = { "write", "fast" }, keys = { 1, 1, 1 },
+  arity = -5, variadic = true, gated = "commands_of_8", flags = { "write", "fast" }, keys = { 1, 1, 1 },
   access = "RW access delete", group = "hash", since = "8.0.0", syntax = "key FIELDS numfields field...", frees = true,
   complexity = complexity.NAMED_MEMBERS, summary = "Returns the values of the named hash fields, which it deletes",
   imported = function(write, words)

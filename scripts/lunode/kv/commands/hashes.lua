@@ -47,7 +47,7 @@ local function set_fields(ctx, key, field, value, args, _, event)
     error(HSET_ARITY, 0)
   end
   local added, created
-  if event and db.format_8 then
+  if event and db.small_hash_deadlines then
     added, _, created = db.hashes:put_expiring(db.now, key, nil, args or field, value)
   else
     added, _, created = db.put_packed(db.hashes, db.now, key, args or field, value)

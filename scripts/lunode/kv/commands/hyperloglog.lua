@@ -50,7 +50,7 @@ command.command("PFADD", {
   summary = "Records elements in a HyperLogLog sketch",
   run = function(ctx, args)
     local db, changed, created = ctx.db
-    if db.format_4 and not (ctx.notifies and ctx:wants "$") then
+    if db.chunked_strings and not (ctx.notifies and ctx:wants "$") then
       changed, created = db.rows:hll_add(args, keys.STRING)
     end
     if changed == nil then -- it has an expiry, or there is something wrong with it
@@ -92,7 +92,7 @@ end
 local function count(ctx, first, args)
   local db, estimate, changed = ctx.db
   if not args then
-    if db.writing and db.format_4 then
+    if db.writing and db.chunked_strings then
       estimate, changed = db.rows:hll_count(first, keys.STRING)
     end
     if changed then

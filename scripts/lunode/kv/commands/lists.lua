@@ -36,7 +36,7 @@ local function pusher(at_left)
       key = words(key)
       -- Before keys format 5, the layout of a new list did not depend on an element that came as a view.
       local c = collections.kept[key] and collections:open(key, LIST)
-        or list.create(db, key, (db.format_5 or args or type(element) == "string") and #words(element) or nil)
+        or list.create(db, key, (db.sized_lists or args or type(element) == "string") and #words(element) or nil)
       if args then
         list.push_all(db, c, at_left, args, 1)
       else
@@ -74,7 +74,7 @@ end
 -- nil: it is no small list, or it expires and all of its elements are wanted.
 local function pop_small(ctx, key, at_left, count)
   local db = ctx.db
-  local all = db.format_4 and db.lists:entries(db.now, key)
+  local all = db.small_results and db.lists:entries(db.now, key)
   count = all and math.min(count, #all)
   local left = all and db.lists:splice(db.now, key, at_left and 0 or #all - count, count)
   if not left then

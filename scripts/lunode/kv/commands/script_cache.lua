@@ -22,7 +22,7 @@ local MOST_COMPILED = buggify.value("kv compiled scripts", 2000, 1) -- scripts; 
 
 ---@class lunode.kv.script_cache
 ---@field state lunode.script_state
----@field is_7_4 boolean  keys format 4 was in force when it was made
+---@field scripts_of_7_4 boolean  that of the db when it was made
 ---@field has_server boolean  scripts have the global `server`
 ---@field known table<string, lunode.kv.script>      those that are in the rows, by SHA1
 ---@field functions table<string, lunode.kv.script>  the same for functions, by name
@@ -38,7 +38,7 @@ local metatable = { __name = "lunode.kv.script_cache", __index = methods }
 ---@return lunode.kv.script_cache
 function M.new(db, calls, has_server)
   local self = setmetatable({
-    db = db, calls = calls, state = nil, is_7_4 = db.format_4, has_server = has_server,
+    db = db, calls = calls, state = nil, scripts_of_7_4 = db.scripts_of_7_4, has_server = has_server,
     compiled = nil, -- sha → lunode.kv.script; "library " .. sha → id
     compiled_count = 0, known = nil, functions = nil, ids = nil, function_ids = nil,
   }, metatable)
@@ -61,7 +61,7 @@ function methods:renew()
     log = function(level, text)
       logger[LEVELS[level]]("script: %s", text)
     end,
-  }, self.is_7_4, self.has_server)
+  }, self.scripts_of_7_4, self.has_server)
   self.calls.state = self.state
 end
 
@@ -169,7 +169,7 @@ function methods:find_function(name)
   local one = self.functions[name]
   local library = not one and function_rows.find_by_function(self.db, name)
   if not library then
-    return one or self.is_7_4 and find_in_other_case(self, name) or nil
+    return one or self.db.caseless_functions and find_in_other_case(self, name) or nil
   end
   local compiled, is_sure = self:compile_library(library.text, name, false), not is_unsure(self)
   for _, its in ipairs(library.functions) do -- all of them, because reading the library costs as much for each

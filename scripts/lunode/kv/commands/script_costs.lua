@@ -43,7 +43,7 @@ end
 -- A cost that is `steps` from keys format 4 on, and the size of all keys before it.
 local function by_format(steps, an_element)
   return function(db, entry, args)
-    return math.min(db.format_4 and steps(db, entry, args)
+    return math.min(db.measured_costs and steps(db, entry, args)
       or sizes_of(db, entry, args, "", an_element or AN_ELEMENT, BYTES_A_STEP), MOST)
   end
 end
@@ -112,7 +112,7 @@ M.measured_and_stored = by_format(meta_row) -- `after` adds the elements that th
 ---@param reply any
 ---@return integer steps
 function M.after(db, entry, touched, reply)
-  if not db.format_4 then
+  if not db.measured_costs then
     return 0
   end
   local stored = entry.cost == M.measured_and_stored and math.type(reply) and reply or 0

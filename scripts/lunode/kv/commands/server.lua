@@ -5,6 +5,7 @@ local command = require "lunode.kv.command"
 local complexity = require "lunode.kv.complexity"
 local errors = require "lunode.kv.errors"
 local help = require "lunode.kv.help"
+local formats = require "lunode.kv.formats"
 local info = require "lunode.kv.commands.info"
 local keys = require "lunode.kv.keys"
 local loop = require "lunode.loop"
@@ -192,7 +193,8 @@ command.command("LOLWUT", {
       lines[row] = (table.concat(cells):gsub(" +$", ""))
     end
     local name = ctx:is_logged() and "lunode" or "lunode " .. version -- members can have different versions
-    local signature = ctx:is_7_4() and ("%s, as %s"):format(info.REDIS_VERSION, name) or "7.0.15, as lunode 0.1.0"
+    local signature = ctx:has_change "replies_of_7_4" and ("%s, as %s"):format(info.REDIS_VERSION, name)
+      or "7.0.15, as lunode " .. formats.FIRST_VERSION
     return resp.verbatim(("%s\nRedis ver. %s has it\n"):format(table.concat(lines, "\n"), signature))
   end,
 })

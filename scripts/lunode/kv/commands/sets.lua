@@ -319,7 +319,7 @@ end
 -- In place of what `key` held, which may be one of the sets.
 local function store(ctx, key, how, event, sets, most)
   local db = ctx.db
-  local is_small = db.format_4 and most <= keys.MOST_PACKED
+  local is_small = db.small_results and most <= keys.MOST_PACKED
   local count = sets and (is_small and store_small(db, key, how, sets) or store_large(db, key, how, sets)) or 0
   if count > 0 then
     ctx:notify("s", event, key)

@@ -175,7 +175,7 @@ local function sort(ctx, args, read_only)
   local db = ctx.db
   local options = parse(args, read_only)
   options.slot = ctx.node.executor:confined_slot(args[1])
-  options.in_script = args.in_script and ctx:is_7_4()
+  options.in_script = args.in_script and ctx:has_change "replies_of_7_4"
   local type = db:type(args[1])
   if type and not SORTABLE[type] then
     return errors.WRONGTYPE

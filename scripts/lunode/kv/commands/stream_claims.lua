@@ -35,7 +35,7 @@ end
 
 -- From keys format 5 on, the consumer is created even if it claims nothing.
 local function create_consumer(ctx, c, group, name)
-  if ctx.db.format_5 and not groups.consumer(ctx.db, c, group, name) then
+  if ctx.db.idle_consumers and not groups.consumer(ctx.db, c, group, name) then
     groups.meet(ctx.db, c, group, name, ctx)
   end
 end

@@ -60,7 +60,7 @@ end
 -- `at` is the position of the field that Redis 7.2 added. A consumer has one time, that of its last successful read or
 -- claim, which stands for both of Redis's.
 local function describe_consumer(ctx, fields, at)
-  if not ctx:is_7_4() then
+  if not ctx:has_change "replies_of_7_4" then
     table.move(fields, at + 2, #fields + 2, at)
   end
   return resp.map(fields)

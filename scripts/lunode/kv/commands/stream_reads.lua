@@ -226,7 +226,7 @@ local GROUP_KEYWORD = { "STREAMS", 4, "RO access" }
 
 -- A group or a consumer may be called STREAMS, so only the parser knows where the options end.
 local function keys_of_group_read(args)
-  if getkeys.is_before_format_10() then
+  if getkeys.lacks "all_option_keys" then
     return getkeys.after_keyword(args, GROUP_KEYWORD)
   end
   local _, _, _, _, _, _, _, at = pcall(parse_group_options, args, 1)
@@ -262,7 +262,7 @@ command.command("XREADGROUP", {
       local id = read.ids[i]
       local entries = id == ">" and entries_behind(db, c, group.last, read.count)
       local is_served = entries or id ~= ">"
-      if is_served or db.format_5 and not groups.consumer(db, c, group, read.consumer) then
+      if is_served or db.idle_consumers and not groups.consumer(db, c, group, read.consumer) then
         local consumer = groups.meet(db, c, group, read.consumer, ctx)
         local give = entries and deliver or is_served and repeat_pending
         has_reply = give and add_stream(key, is_map, give, ctx, read, c, group, consumer, entries or id) or has_reply

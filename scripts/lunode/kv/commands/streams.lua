@@ -213,7 +213,7 @@ command.command("XSETID", {
     local c = stream.open(db, args[1])
     if not c then
       return errors.NO_SUCH_KEY
-    elseif db.format_5 and id < stream.index(db, c).deleted then
+    elseif db.setid_checks_deleted and id < stream.index(db, c).deleted then
       return BELOW_DELETED
     end
     local top = stream.range(db, c, ids.ZERO, ids.LAST, 1, true)[1]

@@ -49,7 +49,7 @@ local TIMES = deadline.GRAMMAR
 local function set(ctx, key, text, condition, expected, get, unit, time)
   local db, expiry, previous = ctx.db, nil, nil
   if expected then
-    ctx:require_7_4(errors.SYNTAX)
+    ctx:require_change("options_of_7_4", errors.SYNTAX)
   end
   if time then
     expiry = deadline.parse("set", unit, time, ctx.now)

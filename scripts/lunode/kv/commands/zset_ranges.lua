@@ -148,7 +148,7 @@ local function keys_of(db, key, c, by, from, to, reverse, removes)
     return lex_key("", from), lex_key("", to)
   end
   local _, lowest = member_at(db, key, c, 0)
-  if (db.format_5 or not db.writing) and select(2, member_at(db, key, c, 0, true)) ~= lowest then
+  if (db.ranges_across_scores or not db.writing) and select(2, member_at(db, key, c, 0, true)) ~= lowest then
     return keys_of_run(db, key, c, from, to, reverse or false, removes)
   end
   return lex_key(lowest, from), lex_key(lowest, to)

@@ -269,7 +269,7 @@ local SCRIPT_ARITY = resp.error("ERR Wrong number of args calling Redis command 
 local function ranking(name, is_reverse)
   return function(ctx, key, member, args)
     if args then
-      ctx:require_7_4(SCRIPT_ARITY)
+      ctx:require_change("options_of_7_4", SCRIPT_ARITY)
       if args[4] or args[3]:upper() ~= "WITHSCORE" then
         error(args[4] and command.find_logged(name).wrong_arity or errors.SYNTAX, 0)
       end

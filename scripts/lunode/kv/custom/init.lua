@@ -60,7 +60,7 @@ end
 ---@param call integer  the number of the script's call that runs this command; 0 outside scripts
 ---@return string kind, any value, integer cost
 local function run_handler(ctx, entry, args, recording, call)
-  local room = recording and (ctx.db.format_5 and MAX_BYTES or MAX_UNSPLIT) - recording.bytes or MAX_BYTES
+  local room = recording and (ctx.db.split_recordings and MAX_BYTES or MAX_UNSPLIT) - recording.bytes or MAX_BYTES
   local cost, kind, value, step = 0, nil, nil, nil
   if recording and (room <= 0 or recording.mode == "trial" and not ctx.node.writes.recordings:has_room()) then
     recording:unit(ctx.node.executor.part) -- members then raise the same error, and do not wait for another trial
@@ -345,7 +345,7 @@ function M.prepare_once(ctx)
     return false, M.pin(declarations.NONE)
   end
   ctx.node.executor:note_needed()
-  return recording.mode ~= "trial" or ctx.db.format_6
+  return recording.mode ~= "trial" or ctx.db.shared_trials
 end
 
 ---Publishes for a script or a handler within a logged command. The number of subscribers differs between members and

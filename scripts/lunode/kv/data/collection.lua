@@ -157,7 +157,7 @@ local function grow(self, key, value)
   local db, type = self.db, keys.type(value)
   local c = new(self.command, true, key, type, keys.expiry(value), db.home or keys.slot(key), db:next_version(), 0,
     elements.first(db, value))
-  db.changes = db.changes - (db.format_6 and 1 or 0) -- a version alone changes no key
+  db.changes = db.changes - (db.exact_change_counts and 1 or 0) -- a version alone changes no key
   db.store:fresh(c.prefix)
   fill(self, c, value)
   c.packed, self.grown = value, self.command
@@ -464,7 +464,7 @@ end
 ---It failed: what it wrote is undone.
 function methods:rollback()
   -- A standalone node does not log the command, so it must not decide the form of a later value of the key.
-  while self.db.format_4 and self.young_commands[#self.young] == self.command do
+  while self.db.undo_forgets_growth and self.young_commands[#self.young] == self.command do
     self.young[#self.young] = nil
   end
   for i = 1, self.opened_count do
@@ -483,7 +483,7 @@ function methods:rollback()
         self.db.is_reordered = true
       end
       -- A member that did not have it cached writes nothing for it, so this one must not either.
-      c.dirty = c.was_dirty or not self.db.format_5
+      c.dirty = c.was_dirty or not self.db.undo_keeps_clean
       if c.dirty then
         self:make_dirty(c)
       elseif c.ranks then

@@ -45,7 +45,7 @@ local function open(db, place, counts)
   for type, name in pairs(BOXES) do
     own[name] = store:packed(kind, type)
     own.packed[type] = own[name]
-    if db.format_9 then
+    if db.emptying_keeps_version then
       own[name]:report_emptied()
     end
   end
@@ -194,7 +194,7 @@ function M.swap(db, first, second)
   list[first + 1], list[second + 1] = list[second + 1], list[first + 1]
   db.places = char(table.unpack(list))
   db.store:put(keys.DATABASES_ROW, db.places)
-  db.changed, db.changes = true, db.changes + (db.format_6 and 1 or 0) -- earlier entries replay without that
+  db.changed, db.changes = true, db.changes + (db.exact_change_counts and 1 or 0) -- earlier entries replay without that
   M.select(db, db.number)
 end
 

@@ -11,6 +11,7 @@ local databases = require "lunode.kv.data.databases"
 local deadlines = require "lunode.kv.data.field_deadlines"
 local errors = require "lunode.kv.errors"
 local expiries = require "lunode.kv.data.expiries"
+local formats = require "lunode.kv.formats"
 local keys = require "lunode.kv.keys"
 local resp = require "lunode.resp"
 local slot = require "lunode.slot"
@@ -33,7 +34,7 @@ local PLAIN = keys.STRING -- a string without expiry has nothing but its type in
 local M = {}
 
 ---The keys of one numbered database, as a command sees them.
----@class lunode.kv.db
+---@class lunode.kv.db: lunode.kv.changes  each change is a boolean here: whether it is in force
 ---@field store lunode.store_handle
 ---@field number integer   of the database that is selected
 ---@field now integer      milliseconds since the epoch, set by the node once per iteration
@@ -51,13 +52,8 @@ local M = {}
 ---@field elements lunode.elements  … and by number, a row each
 ---@field chunks lunode.chunks  … and many in a row
 ---@field packs boolean  small collections may be written as one row
----@field format_4 boolean  keys format 4 is in force: commands may write its layouts and have its outcomes
----@field format_5 boolean  keys format 5 is in force: commands have its outcomes (docs/internals/data-format.md)
----@field format_6 boolean  the same for keys format 6
----@field format_7 boolean  the same for keys format 7
----@field format_8 boolean  keys format 8 is in force: a small hash may have field deadlines
----@field format_9 boolean  keys format 9 is in force: commands have its outcomes
----@field format_10 boolean  the same for keys format 10
+---@field format_in_force integer  the store has it from the end of the entry on
+---@field has_newest_format boolean
 ---@field lists lunode.packed  small collections, by type: what these have, no collection is opened for
 ---@field sets lunode.packed
 ---@field zsets lunode.packed
@@ -108,6 +104,11 @@ local function check_format(store, replicated)
   return format
 end
 
+local function set_format(self, format)
+  self.format_in_force, self.has_newest_format = format, tostring(format) == keys.FORMAT
+  formats.set(self, format)
+end
+
 local function nothing() end
 
 local function resize_all(self)
@@ -126,10 +127,8 @@ end
 local function bind(self, store, format, replicated)
   self.store = store
   self.format = format
-  for number = 4, tonumber(keys.FORMAT, 10) do
-    self["format_" .. number] = tonumber(format, 10) >= number
-  end
-  self.packs = self.format_4 or format == keys.PACKED_FORMAT or not replicated
+  set_format(self, tonumber(format, 10))
+  self.packs = self.format_in_force >= tonumber(keys.PACKED_FORMAT, 10) or not replicated
   self.version, self.stored_version, self.due = 0, 0, {}
   local ok, err, code = databases.open(self)
   if not ok then
@@ -163,13 +162,8 @@ function M.open(store, replicated)
     store = nil,
     format = nil, -- of the keys, as the store has it
     packs = false,
-    format_4 = false,
-    format_5 = false,
-    format_6 = false,
-    format_7 = false,
-    format_8 = false,
-    format_9 = false,
-    format_10 = false,
+    format_in_force = 0,
+    has_newest_format = false,
     members = nil,
     elements = nil,
     chunks = nil,
@@ -352,7 +346,7 @@ function methods:write_row(row, old, value)
 end
 
 local function write(self, row, old, value)
-  if value and #value > MAX_INLINE and self.format_4 and keys.type(value) == keys.STRING
+  if value and #value > MAX_INLINE and self.chunked_strings and keys.type(value) == keys.STRING
     and keys.string_length(value) > MAX_INLINE then
     value = strings.write_chunks(self, row, old, self:text(value), keys.string_length(value), expiry_of(value))
   end
@@ -399,51 +393,19 @@ function methods:use_packed()
   end
 end
 
----Switches to keys format 4. The end of the entry stores that.
-function methods:use_format_4()
+---Switches to a keys format, unless that or a later one is in force. The end of the entry stores it.
+---@param format integer  at least formats.FIRST_NAMED
+function methods:use_format(format)
+  if format <= self.format_in_force then
+    return
+  end
   self:use_packed()
-  self.format_4 = true
-end
-
----Switches to keys format 5. The end of the entry stores that.
-function methods:use_format_5()
-  self:use_format_4()
-  self.format_5 = true
-end
-
----Switches to keys format 6. The end of the entry stores that.
-function methods:use_format_6()
-  self:use_format_5()
-  self.format_6 = true
-end
-
----Switches to keys format 7. The end of the entry stores that.
-function methods:use_format_7()
-  self:use_format_6()
-  self.format_7 = true
-end
-
----Switches to keys format 8. The end of the entry stores that.
-function methods:use_format_8()
-  self:use_format_7()
-  self.format_8 = true
-end
-
----Switches to keys format 9. The end of the entry stores that.
-function methods:use_format_9()
-  self:use_format_8()
-  self.format_9 = true
-  for _, own in ipairs(self.list) do
+  set_format(self, format)
+  for _, own in ipairs(self.emptying_keeps_version and self.list or {}) do
     for _, box in pairs(own.packed) do -- in any order
       box:report_emptied()
     end
   end
-end
-
----Switches to keys format 10. The end of the entry stores that.
-function methods:use_format_10()
-  self:use_format_9()
-  self.format_10 = true
 end
 
 ---A command has changed a collection's elements.
@@ -796,7 +758,7 @@ function methods:delete_row(key)
     if expiry and expiries.is_long(self, expiry) then
       expiries.changed(self, make_row(self.kind, (words(key))), expiry, nil)
     end
-  elseif existed == nil and self.format_4 then
+  elseif existed == nil and self.chunked_strings then
     local row, old = self:find((words(key)))
     if old and keys.is_chunked_string(old) then
       self:remove(row, old)
@@ -835,7 +797,7 @@ end
 function methods:set_expiry(key, at, text)
   require_writing(self)
   local existed, before, row = self.expire_key(self.rows, key, self.now,
-    self.format_4 and NOT_ONE_ROW or IS_COLLECTION, at, text)
+    self.chunked_strings and NOT_ONE_ROW or IS_COLLECTION, at, text)
   if existed == nil then -- it has or gets element rows, or its time has come
     local old
     row, old = self:find((words(key)))
@@ -1142,14 +1104,11 @@ local function save_own(self)
   end
 end
 
-local function format_in_force(self)
-  if self.format_10 then -- as nearly always
-    return "10"
-  end
-  for format = 9, 4, -1 do
-    if self["format_" .. format] then
-      return tostring(format)
-    end
+local function format_to_store(self)
+  if self.has_newest_format then -- as nearly always
+    return keys.FORMAT
+  elseif self.format_in_force >= formats.FIRST_NAMED then
+    return tostring(self.format_in_force)
   end
   return self.packs and keys.PACKED_FORMAT or self.format
 end
@@ -1164,7 +1123,7 @@ function methods:save_counts()
   if self.due[1] then
     expiries.save(self)
   end
-  local format = format_in_force(self)
+  local format = format_to_store(self)
   if format ~= self.format then
     self.store:put(keys.FORMAT_ROW, format)
     self.format = format

@@ -70,7 +70,7 @@ end
 ---@param db lunode.kv.db
 function M.rollback(db)
   local due, command = db.due, db.collections.command
-  for i = 1, db.format_5 and #due or 0 do
+  for i = 1, db.undo_drops_expiries and #due or 0 do
     local rows = due[due[i]]
     if rows.place == db.place and rows.command == command then
       table.move(rows, #rows + 1, 2 * #rows - rows.before, rows.before + 1)

@@ -138,7 +138,7 @@ end
 ---@param field string
 ---@param deadline integer
 function M.set(db, c, field, deadline)
-  assert(db.format_4 and deadline > 0, "a field deadline that cannot be stored")
+  assert(db.commands_of_7_4 and deadline > 0, "a field deadline that cannot be stored")
   local index = c.index or new_index(c)
   if c.more == 0 and not c.stored then
     db.store:fresh(index.by_field)
@@ -192,7 +192,7 @@ end
 ---@param before integer  the hash's `more` before the write
 ---@param deadline integer
 function M.index_packed(db, key, before, deadline)
-  assert(db.format_8, "a field deadline that cannot be stored")
+  assert(db.small_hash_deadlines, "a field deadline that cannot be stored")
   if before == 0 or deadline < before then
     db:index_deadline(keys.row(key, db.kind), before ~= 0 and before or nil, deadline)
   end

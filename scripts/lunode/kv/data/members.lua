@@ -135,7 +135,8 @@ function M.scan(ctx, args, type, part, value)
   if c == nil then
     return { "0", {} }
   end
-  local count, pattern, no_values = cursors.options(args, 3, type == keys.HASH and ctx:is_7_4() and "NOVALUES")
+  local own_option = type == keys.HASH and ctx:has_change "options_of_7_4" and "NOVALUES"
+  local count, pattern, no_values = cursors.options(args, 3, own_option)
   if not (c or pattern or no_values or type == keys.ZSET) then
     return { "0", rows }
   elseif c and c.count <= SMALL then

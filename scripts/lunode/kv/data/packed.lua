@@ -13,7 +13,7 @@ local M = {}
 ---@param values? boolean  each name is followed by its value, or by its score as a number
 ---@return any[]? entries  nil: the caller has to open the key
 function M.entries(db, key, type, values)
-  local entries = (db.format_4 or not db.writing) and db.packed[type]:entries(db.now, key, values)
+  local entries = (db.small_results or not db.writing) and db.packed[type]:entries(db.now, key, values)
   if entries then
     db.hits = db.hits + 1
   end
@@ -32,7 +32,7 @@ end
 ---@return lunode.kv.merge_input? input  nil: there is no such key
 function M.input(db, key, type)
   local count, value
-  if db.format_4 or not db.writing then
+  if db.small_results or not db.writing then
     count, value = db.packed[type]:count(db.now, key, true)
   end
   if count then
@@ -50,7 +50,7 @@ end
 ---@param first? integer  of its bytes (default 1)
 ---@return string? value  nil: the caller has to write a large collection
 function M.value(db, type, content, first)
-  return db.format_4 and db.packed[type]:pack(content, first) or nil
+  return db.small_results and db.packed[type]:pack(content, first) or nil
 end
 
 ---The same for a sorted set.

@@ -39,7 +39,7 @@ local NODE = 100 -- entries that go at once where trimming is approximate, as Re
 
 local function put_state(db, c)
   local index = c.index
-  if db.format_5 then
+  if db.exact_first_id then
     index.first = c.count > c.more and M.first(db, c) or index.last
   end
   db.store:put(c.prefix .. STATE, pack(STATE_FORMAT, index.first, index.last, index.deleted, index.gone))
@@ -177,7 +177,7 @@ function M.first(db, c)
   end
   local index = index_of(db, c)
   index.head = index.head or M.range(db, c, ZERO, ids.LAST, 1)[1]
-  if db.writing and not db.format_5 then -- as older members do
+  if db.writing and not db.exact_first_id then
     index.first = index.head
   end
   return index.head
@@ -212,7 +212,7 @@ end
 local function drop(db, c, count)
   local store, prefix, index = db.store, c.prefix, index_of(db, c)
   local start, past = prefix .. ENTRY, prefix .. PAST_ENTRIES
-  local from = start .. (db.format_5 and M.first(db, c) or index.first)
+  local from = start .. (db.exact_first_id and M.first(db, c) or index.first)
   local following
   if count <= FEW_ROWS then
     local list = store:collect(from, past, "keys", count + 1, #start)

@@ -231,7 +231,7 @@ function M.write(db, row, old, patches)
   if not is_chunked(value) then
     local start = payload_start(value)
     local reach = patches[#patches - 1] + #patches[#patches]
-    if not db.format_4 or math.max(#value - start + 1, reach) <= MAX_INLINE then
+    if not db.chunked_strings or math.max(#value - start + 1, reach) <= MAX_INLINE then
       for i = 1, #patches, 2 do
         value = bits.write(value, start - 1 + patches[i], patches[i + 1] --[[@as string]])
         db.touched = db.touched + #value

@@ -259,7 +259,7 @@ local function cut(db, c, z, from, to, limit, offset, reverse)
   if count > 0 then
     forget_ahead(z)
     c.count = c.count - count
-    if c.more > 0 and (c.count > 0 or db.format_5) then -- older formats leave an emptied set's rank rows behind
+    if c.more > 0 and (c.count > 0 or db.drops_emptied_ranks) then
       ranks.cut(db, c, low, high, count)
     end
   end

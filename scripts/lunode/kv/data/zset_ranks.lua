@@ -133,7 +133,7 @@ function M.cut(db, c, low, high, count)
   if not c.dirty then
     collections:make_dirty(c)
   end
-  if not db.format_4 then -- older members write these rows here, and the digests must agree
+  if not db.deferred_ranks then
     M.write(db, c)
   end
   local node = ranks:at(high)

@@ -49,8 +49,8 @@ end
 ---@param node table  a lunode.kv.node, with its db and timers
 function M.start(node)
   local from = ""
-  node.timers.orphans = not node.db.format_5 and loop.timer(INTERVAL, function(timer)
-    if not node.lasting and (node.db.format_5 or not node.cluster) then
+  node.timers.orphans = not node.db.drops_emptied_ranks and loop.timer(INTERVAL, function(timer)
+    if not node.lasting and (node.db.drops_emptied_ranks or not node.cluster) then
       -- It has never had a collection. A search of an empty store would also leave one range of all keys in the cache,
       -- which each write would have to update.
       if node.db.version == 0 then

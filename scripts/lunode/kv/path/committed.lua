@@ -166,7 +166,7 @@ local function step(node, request, bytes, position, logged_name, first, ...)
   else
     local args = own or type(first) == "table" and first or { first, ... }
     -- Custom commands are logged with a recording, so one that was added since must not replace a built-in command.
-    local _ <close> = not (request or node.writes.recordings) and node.db.format_6 and custom.pin ""
+    local _ <close> = not (request or node.writes.recordings) and node.db.only_logged_declarations and custom.pin ""
     local entry = log_commands.find(name, args[1])
     if node.writes.recordings and log_commands.may_record(entry) and not node.executor.is_legacy then
       run_recorded(node, request, database, bytes, position, args, "", "", name)
@@ -222,7 +222,7 @@ function M.apply(node, entry, requests)
   local ctx, db, executor = node.ctx, node.db, node.executor
   local bytes, position = entry.bytes or entry.payload, entry.at or 1
   local records = db.records
-  local _ <close> = not db.format_7 and command.follow_format(db)
+  local _ <close> = not db.commands_of_8 and command.follow_format(db)
   requests = requests or {}
   ctx.now, db.now, executor.seed = entry.time, entry.time, entry.seed
   db.records = false

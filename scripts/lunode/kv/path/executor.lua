@@ -373,7 +373,7 @@ end
 ---@return integer
 function methods:transaction_seed()
   local seed = self:command_seed()
-  return self.db.format_9 and context.mix(seed) or seed
+  return self.db.independent_seeds and context.mix(seed) or seed
 end
 
 ---The declarations with which a logged command runs.
@@ -381,7 +381,7 @@ end
 ---@return string
 function methods:declarations_of(logged)
   if logged == "" then
-    return self.db.format_6 and declarations.NONE or logged
+    return self.db.only_logged_declarations and declarations.NONE or logged
   end
   return declarations.resolve(self.db.store, logged)
 end

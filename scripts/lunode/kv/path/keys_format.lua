@@ -1,19 +1,23 @@
--- The log commands that switch the keys to formats 4 to 10 (kv.keys).
+-- The log commands that switch the keys to a format (kv.formats).
 --
 -- Entries of a standalone node carry no format, so the log itself must say where the switch happened: a replay then
--- gives earlier entries their original outcome. Members of a cluster switch by the format of an entry, or by this
--- command if a client needs format 7 before the leader uses it.
+-- gives earlier entries their original outcome. Members of a cluster switch by the format of an entry; their
+-- old logs may have the command for format 7 too.
 local batch = require "lunode.batch"
+local formats = require "lunode.kv.formats"
+local keys = require "lunode.kv.keys"
 local log_commands = require "lunode.kv.log_commands"
 
 local M = {}
 
+M.NEWEST = tonumber(keys.FORMAT, 10)
+
 local INSERTED = "inserted"
 
 local SWITCHES = {}
-for format = 4, 10 do
+for format = formats.FIRST_NAMED, M.NEWEST do
   SWITCHES[format] = log_commands.add("keys_format_" .. format, function(ctx, origin)
-    ctx.db["use_format_" .. format](ctx.db)
+    ctx.db:use_format(format)
     ctx.db.changed = true
     if origin == INSERTED then -- a command's seed follows from its position, which this command has shifted
       local executor = ctx.node.executor
@@ -22,11 +26,11 @@ for format = 4, 10 do
   end, { touches = false, frees = true })
 end
 
-M.SWITCHES, M.ENTRY = SWITCHES, SWITCHES[10]
+M.ENTRY = SWITCHES[M.NEWEST]
 
 ---Puts the switch in front of the commands of a cluster's entry, for a standalone node that replays them.
 ---@param commands string  an encoded batch
----@param format 4|5|6|7|8|9|10
+---@param format integer
 ---@return string
 function M.insert(commands, format)
   local first = batch.new()
