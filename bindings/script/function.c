@@ -190,7 +190,7 @@ void ln_script_run_library(lua_State *L) {
     if (s->is_7_4 && run->function[0] != '\0')
         ln_script_push_functions(L);
     else
-        ln_script_evaluate_library(L); /* release 0.1.0 charges its steps at each call */
+        ln_script_evaluate_library(L); /* old entries charge its steps at each call */
     lead_globals(L, LN_SCRIPT_GLOBALS);
     if (run->function[0] == '\0')
         return;

@@ -83,7 +83,7 @@ struct ln_script_run {
 enum { LN_SCRIPT_TEXT = 256 }; /* of an error, with its end */
 
 /* NULL: no memory. The host is borrowed. Without `is_7_4`, scripts see Redis 7.0.11 and a
- * redis.acl_check_cmd that permits everything, as in release 0.1.0. With `has_server`, the global
+ * redis.acl_check_cmd that permits everything, as old entries need. With `has_server`, the global
  * `server` is another name of `redis`, as in Valkey. */
 struct ln_script *ln_script_new(const struct ln_script_host *host, bool is_7_4, bool has_server);
 void ln_script_free(struct ln_script *s);

@@ -1,6 +1,6 @@
 -- Defines equal states, for the simulator and for all comparisons between members: each path of keys leads to the same
 -- value in both. 1 is not 1.0. It does not matter which tables are shared, because a restart separates a script's
--- constant from its uses in the state. Nor do the tags for encoders, which members of 0.6.0 lose.
+-- constant from its uses in the state. Nor do the tags for encoders, which old snapshots lack.
 
 local hash = require "lunode.hash"
 local json = require "lunode.json"

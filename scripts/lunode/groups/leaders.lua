@@ -94,7 +94,7 @@ function M.new(place, driver, topology)
       local status = topology:status_of(name)
       ids[name], health[name] = status.leader, status.health and next(status.health) and status.health or nil
     end
-    return ids, health -- release 0.1.0 ignores the second value
+    return ids, health
   end, function(_, ids, health)
     hear(topology, ids, type(health) == "table" and health or {})
   end)

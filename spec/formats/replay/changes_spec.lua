@@ -114,7 +114,8 @@ local HANDLERS = {
 local function outcome(name, has_change)
   local world = sim.new { seed = 1 }
   local format, case = formats.CHANGES[name], RUN[name]
-  local cluster = cluster_kit.cluster(world, case.observe == written and 3 or 1, { overlay = 64 << 20, prepare = function()
+  local size = case.observe == written and 3 or 1
+  local cluster = cluster_kit.cluster(world, size, { overlay = 64 << 20, prepare = function()
     require("lunode.kv.formats").CHANGES[name] = has_change and format or format + 1
     local driver = require "lunode.raft.driver"
     local open = driver.open

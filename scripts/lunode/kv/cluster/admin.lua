@@ -1,11 +1,12 @@
 -- RAFT: the commands that look after the cluster that a node is a member of. What they do is raft/admin.lua's.
 local command = require "lunode.kv.command"
 local complexity = require "lunode.kv.complexity"
+local formats = require "lunode.kv.formats"
 local help = require "lunode.kv.help"
 local orders = require "lunode.kv.path.order"
 local resp = require "lunode.resp"
 
-local VERSION = "0.1.0" -- that RAFT is there since
+local VERSION = formats.FIRST_VERSION -- that RAFT is there since
 local MOST_ASKED = 1000 -- questions to other members that wait for their answers
 
 local NO_CLUSTER = resp.error("ERR This instance is not a member of a cluster")

@@ -45,8 +45,8 @@ function methods:watch(store)
   end)
 end
 
--- Connections may have timed out during the command, and followers of earlier releases apply it in silence. So the
--- leader must not miss them for a while. One that was already cut off gets no such delay, or it might never step down.
+-- Connections may have timed out during the command, so the leader must not miss its followers for a while. One that
+-- was already cut off gets no such delay, or it might never step down.
 ---@private
 function methods:excuse_followers()
   local driver, began = self.driver, self.turn

@@ -1,5 +1,5 @@
--- DUMP and RESTORE. The payload is Redis's (lunode.redis.rdb). Release 0.1.0 had the format below, which RESTORE still
--- accepts. It is the only one while that release's log entries are replayed.
+-- DUMP and RESTORE. The payload is Redis's (lunode.redis.rdb). RESTORE also accepts lunode's first format, below.
+-- That is the only one in log entries without `redis_payloads` (formats.lua).
 --
 --   dump     = body checksum:u64be          checksum: lunode.hash of the body
 --   body     = "LUNO" version:u8 type:u8 content

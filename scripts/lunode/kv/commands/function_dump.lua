@@ -24,7 +24,7 @@ end
 
 ---Returns the code of the libraries in a payload. Raises an error reply if the payload is invalid.
 ---@param payload string
----@param any_version? boolean  accept the payloads of servers after Redis 7.0, which release 0.1.0 refuses
+---@param any_version? boolean  accept the payloads of servers after Redis 7.0, which old log entries must refuse
 ---@return string[]
 function M.unpack(payload, any_version)
   local version = rdb.payload_version(payload)

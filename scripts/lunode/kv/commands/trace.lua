@@ -1,5 +1,6 @@
 -- RAFT TRACE: follows commands on a key, as this member sees them. What it sees, kv.cluster.trace decides.
 local command = require "lunode.kv.command"
+local formats = require "lunode.kv.formats"
 local loop = require "lunode.loop"
 local numbers = require "lunode.kv.numbers"
 local resp = require "lunode.resp"
@@ -26,7 +27,7 @@ end
 
 command.command("RAFT|TRACE", {
   arity = -2, syntax = "[key seconds]", flags = { "admin", "noscript", "loading", "stale", "no_multi" },
-  group = "server", since = "0.1.0", complexity = "Linear in the number of recorded events",
+  group = "server", since = formats.FIRST_VERSION, complexity = "Linear in the number of recorded events",
   summary = "Traces the commands on a key (0 seconds stops the trace), or reports this member's events",
   run = function(ctx, key, text)
     local node = ctx.node

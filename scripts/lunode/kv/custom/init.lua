@@ -332,8 +332,8 @@ log_commands.add("recorded", function() end, { variadic = true, touches = false,
   log_commands.verify(log_commands.find(args[3], own[1]), own)
 end })
 
----Prepares a script's call of ONCE with a command that is not built in. Release 0.3.0 reads one step, that of call 0,
----for all such calls of a script.
+---Prepares a script's call of ONCE with a command that is not built in. Without `shared_trials`, a recording has one
+---step, that of call 0, for all such calls of a script.
 ---@param ctx lunode.kv.ctx
 ---@return boolean has_own_step
 ---@return table? guard  as from `pin`

@@ -3,12 +3,13 @@
 local answers = require "lunode.groups.answers"
 local command = require "lunode.kv.command"
 local complexity = require "lunode.kv.complexity"
+local formats = require "lunode.kv.formats"
 local help = require "lunode.kv.help"
 local orders = require "lunode.kv.path.order"
 local resp = require "lunode.resp"
 local task = require "lunode.task"
 
-local VERSION = "0.1.0" -- that GROUPS is there since
+local VERSION = formats.FIRST_VERSION -- that GROUPS is there since
 
 local NO_GROUPS = resp.error("ERR this node is in no group; start it with --topology and --group")
 

@@ -93,7 +93,7 @@ end
 function M.requires(text, fn)
   modules.each_worker(text, function(name) fn(name, "optional") end)
   M.literals(text, function(name, before, is_prefix)
-    local is_appended = before:find "%.%.require[%s(,]*$" -- 0.7.0 deploys this even if the module is missing
+    local is_appended = before:find "%.%.require[%s(,]*$" -- a stored release may lack such a module
     if not (is_appended or before:find "%f[%w_.:]require[%s(,]*$") then
       return
     elseif is_prefix then

@@ -86,7 +86,7 @@ local function end_visit(place, problem, is_refusal)
   end
 end
 
--- The address of a process that has answered a visit. An older version does not report it.
+-- The address of a process that has answered a visit. Only a cluster with a name reports it.
 local function own_address(who, visited)
   local address = who.address
   if not address then

@@ -1,5 +1,5 @@
 -- Asks a cluster one question before the own member is open. A guest proves the secret like a member, but need not know
--- the cluster's name, and leaves no trace there. A member of 0.6.0 refuses it.
+-- the cluster's name, and leaves no trace there.
 
 local auth = require "lunode.raft.links.auth"
 local configs = require "lunode.raft.core.config"

@@ -345,7 +345,7 @@ end
 function methods:start(address, own)
   local control = self.control
   address = not self.storage:has_joined() and address or nil
-  -- A server that is a member already must still restart. Any other stops here, as an older leader would add it.
+  -- A server that is a member already must still restart. Any other stops here, because no member could reach it.
   if address and configs.is_wildcard(self.advertised) and not control.core.config.members[control.id] then
     return loop.defer(function()
       control.fail("cannot join the cluster: " .. WILDCARD:format(self.advertised))

@@ -114,10 +114,10 @@ function M.new(list)
       ids[#ids + 1] = member.id
     end
   end
-  if release and release.generation == boundary then -- a leader of 0.8.0 keeps the line of an earlier deploy
+  if release and release.generation == boundary then -- a stored line may be that of an earlier deploy
     release.has_boundary = true
   end
-  if release and predecessor and release.generation == predecessor.generation then -- and so does one of 0.9.0
+  if release and predecessor and release.generation == predecessor.generation then -- and so may this one
     release.predecessor = predecessor.name
   end
   table.sort(ids)

@@ -20,7 +20,7 @@
 --
 -- Heartbeats, their responses and pre-vote requests carry the sender's `handicap` (health.lua), and timeout_now the one
 -- that the leader accepts. A heartbeat also has `match` and `match_term`: the last entry that the receiver has
--- acknowledged. Older releases send none of these.
+-- acknowledged.
 --
 -- A member with little disk space adds `free`, in bytes, and `full` to both kinds of response.
 --

@@ -4,7 +4,7 @@
 -- A healthy cluster sends nothing. After a slow sync or an irregular heartbeat, the voters probe each other about once
 -- a second, until nobody has a doubt left. Each probe carries its sender's opinion.
 --
--- The frames extend those of clock.lua, so a member of 0.9.0 or earlier answers them, and has no opinion:
+-- The frames extend those of clock.lua:
 --
 --   {"clock", monotonic time of the sender, false, opinion, padding}      {"clock", that time, wall time, report}
 
@@ -334,7 +334,7 @@ local function replace_leader(self, core, opinion, now)
       self.control.step { type = "transfer", to = successor }
     end
   elseif opinion.replace and now >= self.elects_at and self.health.handicap == 0 and not self.health.slow then
-    -- The transfer may wait behind the data on the leader's link, or the leader runs an earlier release.
+    -- The transfer may wait behind the data on the leader's link.
     logger.warn("raft: starting an election, because the leader %s is slow: %s", core.leader, opinion.slow[core.leader])
     self.control.step { type = "depose" }
   end

@@ -5,7 +5,7 @@
 --   {"admin", what}   {"admin", what}
 --
 -- Nodes have always sent admin requests as "told". The owner of a bare driver may tell anything, so there they have
--- frames of their own, which older releases ignore.
+-- frames of their own.
 
 local M = {}
 

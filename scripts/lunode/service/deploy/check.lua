@@ -148,7 +148,7 @@ local function add_table(list, machine, definition, before, table_)
   end
 end
 
----Refuses a unique index that would not be built, unless the old code has the same mistake, which 0.4.0 accepted.
+---Refuses a unique index that would not be built, unless the old code has the same mistake, as stored code may.
 ---@param old lunode.service
 ---@param new lunode.service
 ---@return string?
