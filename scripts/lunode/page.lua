@@ -32,6 +32,7 @@ local POLICY = "default-src 'none'; script-src 'self'; style-src 'self'; connect
 ---@field code? fun(): lunode.code_report
 ---@field keys? fun(query: table<string, string>): table  answers the key browser's query; without it, the page has no
 ---  key browser
+---@field knows_users? fun(): boolean  returns false while the node cannot tell yet who may see the page
 ---@field has_password? fun(): boolean  returns whether the page requires a password
 ---@field admits? fun(user: string, password: string): boolean  checks a user and a password
 ---@field is_private? fun(): boolean  without a password, serve the page only to the node's own machine
@@ -56,10 +57,12 @@ end
 
 -- Why somebody may not ask, with a status; or nothing.
 local function refusal(view, request)
-  if view.has_password and view.has_password() then
+  if view.knows_users and not view.knows_users() then
+    return { error = "the node is starting, or waits for a leader to confirm its users" }, 503
+  elseif view.has_password and view.has_password() then
     local password, user = authorization.of(request)
     if not (password and view.admits(user or "", password)) then
-      return { error = "the node's password is required" }, 401
+      return { error = "a user with all permissions and its password are required" }, 401
     end
   elseif view.is_private and view.is_private() and not is_local(request.peer) then
     return { error = "without a password (--requirepass), the status page accepts local clients only" }, 403
@@ -151,7 +154,7 @@ end
 ---@return lunode.page.history history
 function M.routes(view, ready)
   ignored.keys("page.routes", view,
-    { "about", "admits", "cluster", "code", "has_password", "is_private", "keys", "shards", "tables" })
+    { "about", "admits", "cluster", "code", "has_password", "is_private", "keys", "knows_users", "shards", "tables" })
   local history = histories.new()
   local function api(answer)
     return function(request)
@@ -167,6 +170,7 @@ function M.routes(view, ready)
     ["GET /page.css"] = serve_file "page.css",
     ["GET /page.js"] = serve_file "page.js",
     ["GET /charts.js"] = serve_file "charts.js",
+    ["GET /update.js"] = serve_file "update.js",
     ["GET /api/status"] = api(function()
       return status_of(view, ready)
     end),

@@ -154,6 +154,25 @@ sim_it("a node with users shows its page to those who may do everything", { seed
   end)
 end)
 
+sim_it("a member that does not know its users yet answers 503", { seeds = 1 }, function(world)
+  local statuses = {}
+  world:node("n1", function()
+    local node = assert(require("lunode.kv").start {
+      id = "n1", port = 6380, dir = "data", cluster = { listen = "127.0.0.1:7011", init = { n1 = "127.0.0.1:7011" } },
+    })
+    assert(require("lunode.metrics").listen("127.0.0.1:80", { view = require("lunode.kv.figures").view(node) }))
+    local routes, history = require("lunode.page").routes(require("lunode.kv.figures").view(node))
+    history:close()
+    statuses[1] = select(2, routes["GET /api/keys"] { headers = {}, peer = "127.0.0.1" })
+    require("lunode.task").spawn(function()
+      require("lunode.task").sleep(10)
+      statuses[2] = require("lunode.http").get("http://127.0.0.1/api/keys").status
+    end)
+  end)
+  assert(world:run_until(function() return statuses[2] end, 20))
+  assert.same({ 503, 200 }, statuses)
+end)
+
 sim_it("another site's name does not lead to the page", { seeds = 1 }, function(world)
   with_node(world, {}, function(get)
     assert(get("/api/keys", { Host = "rebound.example:80" }) == 403)

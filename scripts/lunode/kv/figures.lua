@@ -151,6 +151,9 @@ function M.view(node)
     keys = function(query)
       return find_keys(node, query)
     end,
+    knows_users = function()
+      return node.gate:knows_users()
+    end,
     has_password = function()
       return not node.acl:admits("", "")
     end,

@@ -1,6 +1,7 @@
 // Asks the node how it is, every few seconds, and shows it. Its charts are in charts.js.
 
 import { Chart, clock, make, show, show_age } from "./charts.js";
+import { update } from "./update.js";
 
 const count = value => value.toLocaleString("en");
 const $ = selector => document.querySelector(selector);
@@ -9,7 +10,7 @@ const HOUR = 3600;
 const MOST_KEYS = 500; // that are shown
 const MOST_PIECES = 20; // requests of one search
 
-let password = sessionStorage.getItem("password");
+let credentials = sessionStorage.getItem("credentials"); // "USER:PASSWORD"
 let started = null;
 let samples = [], charts = [], span = 900, last_answer = null, timer = null;
 
@@ -17,21 +18,39 @@ let samples = [], charts = [], span = 900, last_answer = null, timer = null;
 
 class Refused extends Error {}
 
-async function ask(path) {
-  const headers = password ? { Authorization: "Basic " + btoa(unescape(encodeURIComponent(":" + password))) } : {};
-  const response = await fetch("api/" + path, { headers, signal: AbortSignal.timeout(10000) });
-  const value = await response.json();
-  if (response.status === 401) {
+// Refused credentials are forgotten, so that polling does not repeat a failed login.
+function ask_for_login() {
+  if (credentials) $("#denied").hidden = false;
+  credentials = null;
+  sessionStorage.removeItem("credentials");
+  $("main").hidden = true;
+  if ($("#login").hidden) {
     $("#login").hidden = false;
-    $("main").hidden = true;
-    throw new Refused(password ? "Wrong password." : "");
-  } else if (!response.ok) throw new Refused(value.error || `The node returned HTTP status ${response.status}.`);
-  return value;
+    $("#password").focus();
+  }
 }
 
-function complain(text) {
-  $("#problem").textContent = text;
-  $("#problem").hidden = !text;
+async function ask(path) {
+  const sent = credentials;
+  const headers = sent ? { Authorization: "Basic " + btoa(unescape(encodeURIComponent(sent))) } : {};
+  const response = await fetch("api/" + path, { headers, signal: AbortSignal.timeout(10000) });
+  const value = await response.json();
+  if (response.ok) return value;
+  if (response.status !== 401) throw new Refused(`Problem: ${value.error || "HTTP status " + response.status}.`);
+  if (credentials && credentials !== sent) return ask(path); // the user has signed in meanwhile
+  ask_for_login();
+  throw new Refused("");
+}
+
+// Shows the banner, which is above the tabs, or hides it if there is no text.
+function complain(...texts) {
+  update($("#problem"), ...texts.filter(Boolean).map(text => make("p", {}, text)));
+  $("#problem").hidden = !texts.some(Boolean);
+}
+
+// Each fact is a node of its own, so that a change of one keeps a selection in another.
+function show_facts(element, ...facts) {
+  update(element, ...facts.filter(Boolean).flatMap((fact, i) => i ? [" · ", fact] : [fact]));
 }
 
 // ---------------------------------------------------------------- members
@@ -62,18 +81,32 @@ function name_of(member) {
     : make("b", {}, member.id);
 }
 
+const voters_of = cluster => cluster.members.filter(member => member.voter === "yes");
+const has_answered = member => member.role !== "?"; // a voter reports its role itself
+
+function quorum_of(cluster) {
+  const reachable = voters_of(cluster).filter(has_answered).length;
+  return `${reachable} of ${plural(cluster.voters, "voter")} reachable, ${cluster.quorum} needed`;
+}
+
+function cluster_problem(cluster) {
+  const voters = voters_of(cluster), missing = voters.filter(member => !has_answered(member));
+  if (!missing.length) return "";
+  const verdict = voters.length - missing.length < cluster.quorum ? "No quorum" : "Degraded";
+  return `${verdict}: ${quorum_of(cluster)}. This member cannot reach ${missing.map(member => member.id).join(", ")}.`;
+}
+
 function show_cluster(cluster) {
   $("#cluster").hidden = !cluster;
   if (!cluster) return;
   const leads = member => member.id === cluster.leader && member.role === "leader";
   const members = [...cluster.members].sort((a, b) => leads(b) - leads(a));
   const has_leader = members.length > 0 && leads(members[0]);
-  $("#term").textContent = has_leader
-    ? `Leader ${cluster.leader}, term ${cluster.term}. Quorum: ${cluster.quorum} of ${cluster.voters} voters.`
-    : `No leader. Quorum: ${cluster.quorum} of ${cluster.voters} voters.`;
+  update($("#term"), has_leader ? `Leader ${cluster.leader}, term ${cluster.term}. ` : "No leader. ",
+    quorum_of(cluster) + ".");
   const is_lost = member => member.state === "unreachable";
   const all_lost = members.slice(1).every(is_lost);
-  $("#members").replaceChildren(
+  update($("#members"),
     make("tr", {}, make("th"), make("th", {}, "Member"), make("th", {}, "State"),
       make("th", { class: "number" }, "Lag (entries)"), make("th", { class: "number" }, "Last contact"),
       make("th", { class: "spare" }, "Client address"), make("th", { class: "spare" }, "Version")),
@@ -81,7 +114,7 @@ function show_cluster(cluster) {
       const lost = is_lost(member), is_leader = leads(member);
       const state = is_leader && member.state === "ok" ? "leader" : member.state === "ok" ? member.role : member.state;
       const heard = member["last-contact-ms"];
-      return make("tr", { class: is_leader ? "leader" : lost ? "lost" : "" },
+      return make("tr", { "data-key": member.id, class: is_leader ? "leader" : lost ? "lost" : "" },
         make("td", { class: "link" }, has_leader ? link(place, members.length, lost, all_lost) : ""),
         make("td", {}, name_of(member)),
         make("td", { class: ["leader", "follower", "learner"].includes(state) ? "" : "bad" }, state),
@@ -105,7 +138,7 @@ function header(...names) {
 function group_row(group, color, is_own) {
   const members = group.members.flatMap(member => [make("span",
     { class: member.down ? "bad" : "", title: member.address }, member.id + (member.down ? " (down)" : "")), " "]);
-  return make("tr", {},
+  return make("tr", { "data-key": group.name },
     make("td", { class: "name " + color }, make("b", {}, group.name), is_own ? " (this node)" : ""),
     make("td", { class: ["degraded", "no leader"].includes(group.state) ? "bad" : "" }, group.state),
     make("td", {}, group.leader || "–"), make("td", { class: "number" }, count(group.slots)),
@@ -113,8 +146,8 @@ function group_row(group, color, is_own) {
 }
 
 function move_row(move) {
-  return make("tr", {}, make("td", {}, String(move.id)), make("td", {}, move.from + " → " + move.to),
-    make("td", {}, range(move.first, move.last)),
+  return make("tr", { "data-key": move.id }, make("td", {}, String(move.id)),
+    make("td", {}, move.from + " → " + move.to), make("td", {}, range(move.first, move.last)),
     make("td", { class: move.state === "blocked" ? "bad" : "" }, move.state),
     make("td", {}, make("progress", { max: 100, value: move.percent }), ` ${move.percent} %`));
 }
@@ -124,17 +157,16 @@ function show_shards(shards) {
   if (!shards) return;
   const groups = [...shards.groups].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
   const colors = new Map(groups.map((group, i) => [group.name, "group-" + i % COLORS]));
-  $("#shards .summary").textContent = [shards.name, plural(groups.length, "group"), "map version " + shards.version,
-    ETCD[shards.etcd], shards.unavailable > 0 && plural(shards.unavailable, "slot") + " unavailable"]
-    .filter(Boolean).join(" · ");
-  $("#shards ul").replaceChildren(...shards.problems.slice(0, 10).map(problem => make("li", {}, problem)));
-  $("#slots").replaceChildren(...shards.slots.map(([first, last, name]) =>
+  show_facts($("#shards .summary"), shards.name, plural(groups.length, "group"), "map version " + shards.version,
+    ETCD[shards.etcd], shards.unavailable > 0 && plural(shards.unavailable, "slot") + " unavailable");
+  update($("#shards ul"), ...shards.problems.slice(0, 10).map(problem => make("li", {}, problem)));
+  update($("#slots"), ...shards.slots.map(([first, last, name]) =>
     make("svg:rect", { class: colors.get(name), x: first, width: last - first + 1, height: 1 },
       make("svg:title", {}, `${name}: ${range(first, last)}`))));
-  $("#groups").replaceChildren(header("Group", "State", "Leader", "Slots", "Members"),
+  update($("#groups"), header("Group", "State", "Leader", "Slots", "Members"),
     ...groups.map(group => group_row(group, colors.get(group.name), group.name === shards.group)));
   $("#moves").parentElement.hidden = !shards.moves.length;
-  $("#moves").replaceChildren(header("Migration", "Groups", "Slot range", "State", "Progress"),
+  update($("#moves"), header("Migration", "Groups", "Slot range", "State", "Progress"),
     ...shards.moves.map(move_row));
 }
 
@@ -162,24 +194,25 @@ function day(seconds) {
 
 
 function fill(table, columns, rows) {
-  table.replaceChildren(
+  update(table,
     make("tr", {}, ...columns.map(column => make("th",
       { class: is_number(column.unit) ? "number" : column.spare ? "spare" : "" }, column.name))),
-    ...rows.map(row => make("tr", {}, ...columns.map((column, i) => cell(row[i], column)))));
+    ...rows.map(row => make("tr", { "data-key": row[0] }, ...columns.map((column, i) => cell(row[i], column)))));
 }
 
 function show_tables(tables) {
   if (tables.length && $("#own #tables")) $("#own").hidden = false;
-  $("#tables").replaceChildren(...tables.map(({ title, columns, rows }) => {
+  update($("#tables"), ...tables.map(({ title, columns, rows }) => {
     const table = make("table");
     if (rows.length) fill(table, columns, rows);
-    return make("section", {}, make("h2", {}, title), rows.length ? table : make("p", { class: "nothing" }, "None."));
+    return make("section", { "data-key": title }, make("h2", {}, title),
+      rows.length ? table : make("p", { class: "nothing" }, "None."));
   }));
 }
 
 function show_log(lines) {
-  if (!lines.length) return $("#tab-log table").replaceChildren(make("caption", { class: "nothing" }, "No messages."));
-  $("#tab-log table").replaceChildren(...lines.map(line => make("tr", {},
+  if (!lines.length) return update($("#tab-log table"), make("caption", { class: "nothing" }, "No messages."));
+  update($("#tab-log table"), ...lines.map(line => make("tr", { "data-key": line.time + line.text },
     make("td", { class: "time" }, day(line.time)),
     make("td", { class: "time" + (line.level === "error" || line.level === "warn" ? " bad" : "") }, line.level),
     make("td", { class: "code" }, line.text))));
@@ -217,7 +250,16 @@ const KEY_COLUMNS = [{ name: "Key", unit: "code" }, { name: "Type", unit: "text"
   { name: "TTL", unit: "number" }];
 const PARTS = { hash: "fields", list: "items", set: "members", zset: "members" };
 
-let search = null; // the one that runs, or has stopped: { match, cursor, keys, looked_at }
+let search = null; // the one that runs, or has stopped: { match, cursor, keys, looked_at, all, began }
+
+// The list is not refreshed, because a search may read the whole store. So the page says how old it is.
+function show_search() {
+  if (search?.all === undefined) return;
+  update($("#found"), `${count(search.keys.length)} found, ${count(search.looked_at)} of ${count(search.all)} scanned.`);
+  update($("#age"), `As of ${day(search.began)}, ${show_age(Date.now() / 1000 - search.began)} ago.`);
+  const is_cut = search.keys.length > MOST_KEYS || search.keys.length === MOST_KEYS && search.cursor;
+  update($("#limit"), is_cut ? `Only the first ${MOST_KEYS} keys are shown; narrow the search.` : "");
+}
 
 async function look(of) {
   $("#more").hidden = true;
@@ -230,7 +272,8 @@ async function look(of) {
     fill($("#tab-keys table"), KEY_COLUMNS, of.keys.slice(0, MOST_KEYS).map(key => [key.key, key.type,
       key.type === "string" ? show(key.bytes, "B") : count(key.elements) + " " + (PARTS[key.type] || "elements"),
       key.ttl === undefined ? "none" : show_age(key.ttl)]));
-    $("#found").textContent = `${count(of.keys.length)} found, ${count(of.looked_at)} of ${count(found.all)} scanned`;
+    of.all = found.all;
+    show_search();
     if (!of.cursor || of.keys.length >= 100 * (of.wanted || 1)) break;
   }
   $("#more").hidden = !of.cursor || of.keys.length >= MOST_KEYS;
@@ -238,7 +281,7 @@ async function look(of) {
 
 function start_search(event) {
   if (event) event.preventDefault();
-  search = { match: $("#match").value, keys: [], looked_at: 0, cursor: null };
+  search = { match: $("#match").value, keys: [], looked_at: 0, cursor: null, began: Date.now() / 1000 };
   look(search).catch(error => complain(error.message));
 }
 
@@ -249,14 +292,14 @@ function show_status(status) {
   started = status.started;
   const name = status.name || location.host;
   document.title = name + " – lunode";
-  $("#name").textContent = name;
-  $("#about").textContent = [status.kind, status.address !== status.name && status.address, "lunode " + status.version,
+  update($("#name"), name);
+  show_facts($("#about"), status.kind, status.address !== status.name && status.address, "lunode " + status.version,
     status.started && "up " + show_age(status.time - status.started),
     status.backup?.since && `backup covers ${day(status.backup.since)} to `
-      + (status.time - status.backup.to < 60 ? "now" : day(status.backup.to))].filter(Boolean).join(" · ");
-  $("#own h2").textContent = status.service ? "Service" : "Script";
-  if (status.service) $("#own").append($("#tables")); // they are the service's
-  $("#cluster h2").textContent = status.shards ? "Group " + status.shards.group : "Cluster";
+      + (status.time - status.backup.to < 60 ? "now" : day(status.backup.to)));
+  update($("#own h2"), status.service ? "Service" : "Script");
+  if (status.service && !$("#own #tables")) $("#own").append($("#tables")); // they are the service's
+  update($("#cluster h2"), status.shards ? "Group " + status.shards.group : "Cluster");
   show_shards(status.shards);
   show_cluster(status.cluster);
   show_tables(status.tables);
@@ -277,6 +320,7 @@ function show_tab() {
     link.setAttribute("aria-current", link === current);
     $("#tab-" + link.hash.slice(1)).hidden = link !== current;
   }
+  show_search();
 }
 
 async function refresh() {
@@ -285,26 +329,29 @@ async function refresh() {
     const since = samples.length ? "?since=" + samples[samples.length - 1][0] : "";
     const [status, history] = await Promise.all([ask("status"), ask("history" + since)]);
     last_answer = Date.now() / 1000;
-    $("#login").hidden = true;
+    $("#login").hidden = $("#denied").hidden = true;
     $("main").hidden = false;
     $("main").className = "";
-    complain(status.problem ? "Problem: " + status.problem + "." : "");
+    complain(status.cluster && cluster_problem(status.cluster),
+      status.shards?.unavailable > 0 && plural(status.shards.unavailable, "slot") + " unavailable.",
+      status.problem && "Problem: " + status.problem + ".");
     show_status(status);
     take_history(history);
   } catch (error) {
-    if (error instanceof Refused) complain(error.message);
-    else {
-      $("main").className = "stale";
-      complain("The node is not responding" + (last_answer ? ". Last update: " + clock(last_answer, true) : "") + ".");
-    }
+    $("main").className = "stale";
+    const reason = error instanceof Refused ? error.message : "The node is not responding.";
+    complain(reason, reason && last_answer && `Last update: ${day(last_answer)}.`);
+    show_search();
   }
-  if (!document.hidden && $("#login").hidden) timer = setTimeout(refresh, INTERVAL);
+  clearTimeout(timer); // another refresh may have ended meanwhile
+  if (!document.hidden) timer = setTimeout(refresh, INTERVAL);
 }
 
 $("#login").addEventListener("submit", event => {
   event.preventDefault();
-  password = $("#password").value;
-  sessionStorage.setItem("password", password);
+  credentials = $("#user").value + ":" + $("#password").value;
+  sessionStorage.setItem("credentials", credentials);
+  $("#denied").hidden = true;
   refresh();
 });
 $("#range").addEventListener("click", event => {

@@ -104,12 +104,14 @@ function M.view(member, id)
     tables = function()
       return tables(member)
     end,
+    knows_users = function()
+      return member.gate:may_use_own_users()
+    end,
     has_password = function()
-      return not member.gate:may_use_own_users() or access.refusal(member, {}, users.CHANGE) ~= nil
+      return access.refusal(member, {}, users.CHANGE) ~= nil
     end,
     admits = function(user, password)
-      return member.gate:may_use_own_users()
-        and not access.refusal(member, { user = user, password = password }, users.CHANGE)
+      return not access.refusal(member, { user = user, password = password }, users.CHANGE)
     end,
   }
 end
