@@ -115,8 +115,8 @@ describe("lunode run", function()
   end)
 
   it("prints all bytes of an error in the main chunk or in a task", function()
-    assert.matches("a\0b\nstack traceback:", (select(3, run "error 'a\\0b'")))
-    assert.matches("a\0b\nstack traceback:", (select(3, run "require('lunode.task').spawn(error, 'a\\0b')")))
+    assert.matches("a\\x00b\nstack traceback:", (select(3, run "error 'a\\0b'")))
+    assert.matches("a\\x00b\nstack traceback:", (select(3, run "require('lunode.task').spawn(error, 'a\\0b')")))
   end)
 
   it("lets an error object say what it is", function()
