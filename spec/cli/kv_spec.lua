@@ -51,8 +51,8 @@ describe("lunode kv", function()
     assert.equal(0, p:wait())
   end)
 
-  it("ends in good order at SIGTERM, SIGINT and SIGHUP, and keeps what was written", function()
-    for _, signal in ipairs { "TERM", "INT", "HUP" } do
+  it("ends in good order at SIGTERM and SIGINT, and keeps what was written", function()
+    for _, signal in ipairs { "TERM", "INT" } do
       local p, host, port = start { "--listen", "127.0.0.1:0", "--sync=no" }
       local client = redis.connect(host, port)
       assert.same({ ok = "OK" }, client:call("SET", signal, "kept"))
@@ -65,13 +65,13 @@ describe("lunode kv", function()
     assert.same({ "kept", "kept" }, redis.connect(host, port):call("MGET", "TERM", "INT"))
   end)
 
-  it("outlives its terminal where nohup has started it", function()
-    local p, host, port = start({ "--listen", "127.0.0.1:0" }, nil, { "sh", "-c", 'trap "" HUP; exec "$@"', "sh" })
+  it("outlives SIGHUP, also without a file to read again", function()
+    local p, host, port = start { "--listen", "127.0.0.1:0" }
     p:kill "HUP"
+    require("lunode.test.wait").till(function() return p:stderr():find "SIGHUP: the configuration was read" end, 30)
     assert.equal("PONG", redis.connect(host, port):call("PING").ok)
     p:kill "TERM"
     assert.equal(0, p:wait())
-    assert.is_nil(p:stderr():find("SIGHUP", 1, true))
   end)
 
   it("ends at once at a second SIGINT, though a client does not take its replies", function()

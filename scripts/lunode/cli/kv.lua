@@ -16,8 +16,8 @@ end
 M.help = ([[
 usage: lunode kv [OPTION…]
 
-Runs a Redis-compatible key-value node until SIGTERM, SIGINT or SIGHUP. If the node was started with --config or other
-files, SIGHUP reloads them instead: settings that can change at run time are applied, and the log lists the others.
+Runs a Redis-compatible key-value node until SIGTERM or SIGINT. SIGHUP reloads the config file and the node's other
+files: settings that can change at run time are applied, and the log lists the others.
 
 options (also --option=VALUE):
 %s

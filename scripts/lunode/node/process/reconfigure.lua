@@ -60,13 +60,6 @@ local function paths_of(settings)
   return paths
 end
 
----Whether the settings name any file. Only then does SIGHUP mean a reload.
----@param settings table
----@return boolean
-function M.has_files(settings)
-  return paths_of(settings)[1] ~= nil or settings.load ~= nil
-end
-
 local function blocking_file(paths)
   local path = fs.first_special(paths)
   return path and path .. " is not a regular file, and reading it could block the node"

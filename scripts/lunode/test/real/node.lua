@@ -423,7 +423,7 @@ function methods:signal(name)
   elseif name == "CONT" then
     return self:resume()
   elseif name == "HUP" and self.is_member then
-    self.world:refuse "a reload" -- a real member without a config file stops
+    self.world:refuse "a reload"
   end
   local program = target(self)
   if program then
