@@ -76,7 +76,8 @@ describe("messages of the log", function()
       local file = tmp.write(tmp.dir() .. "/quotes.lua",
         [[require("lunode.loop").defer(function() error("x\n2030-01-01T00:00:00.000Z info forged\r\27[2J", 0) end)]])
       local _, _, log = lunode.run { "run", file }
-      assert.matches("lunode: x\n    2030-01-01T00:00:00.000Z info forged\\r\\x1b[2J\nstack traceback:\n\t", log, 1, true)
+      assert.matches("lunode: x\n    2030-01-01T00:00:00.000Z info forged\\r\\x1b[2J\nstack traceback:\n\t",
+        log, 1, true)
     end)
 
     it("unless its handler takes it", function()
