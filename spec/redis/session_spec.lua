@@ -163,6 +163,81 @@ describe("lunode.redis", function()
     end)
   end)
 
+  for _, cluster in ipairs { false, true } do
+    describe("that tasks share" .. (cluster and ", in cluster mode," or ""), function()
+      local r
+
+      before_each(function()
+        r = connect(server, { cluster = cluster, timeout = 30 })
+      end)
+
+      it("keeps other tasks' commands out of a transaction", function()
+        local early = task.spawn(r.set, r, "name", "ann") -- it still waits for the connection at MULTI
+        task.yield()
+        r:multi()
+        r:incr "visits"
+        local reader, writer = task.spawn(r.get, r, "name"), task.spawn(r.set, r, "order", "paid")
+        admin:ping()
+        r:discard()
+        assert.same({ "OK", "ann", "OK" }, { early:join(), reader:join(), (writer:join()) })
+        assert.same({ "paid", resp.null }, admin:mget("order", "visits"))
+      end)
+
+      it("runs optimistic transactions one after another, in turn", function()
+        local workers, order = {}, {}
+        for i = 1, 3 do
+          workers[i] = task.spawn(function()
+            for _ = 1, 3 do
+              r:watch "n"
+              local n = (r:get "n" or 0) + 1
+              r:multi()
+              r:set("n", n)
+              assert.same({ "OK" }, r:exec())
+              order[#order + 1] = i
+            end
+          end)
+        end
+        for _, worker in ipairs(workers) do
+          worker:join()
+        end
+        assert.same({ "9", "123123123" }, { admin:get "n", table.concat(order) })
+      end)
+
+      it("lets other tasks' commands pass a WATCH", function()
+        r:watch "k"
+        assert.equal("OK", task.spawn(r.set, r, "k", 1):join())
+        assert.equal(resp.null, r:pipeline { { "MULTI" }, { "SET", "k", 2 }, { "EXEC" } }[3])
+      end)
+
+      it("discards the transaction of a task that ends", function()
+        task.spawn(r.pipeline, r, { { "MULTI" }, { "SET", "a", 1 } }):join()
+        assert.equal(0, r:exists "a")
+        task.spawn(r.watch, r, "b"):join()
+        admin:set("b", 1)
+        assert.same({ 2 }, r:pipeline { { "MULTI" }, { "INCR", "b" }, { "EXEC" } }[3])
+      end)
+
+      it("takes the calls of send as one caller", function()
+        local result
+        for _, command in ipairs { { "MULTI" }, { "INCR", "n" }, { "EXEC" } } do
+          r:send(function(reply) result = reply end, table.unpack(command))
+        end
+        task.yield()
+        assert.equal("1", r:get "n")
+        assert.same({ 1 }, result)
+      end)
+    end)
+  end
+
+  it("sends nothing for a task that has waited too long for another's transaction", function()
+    local r = connect(server, { timeout = 0.2 })
+    wait.till(function() return r:multi() end)
+    assert.matches("^not sent", (select(2, task.spawn(r.incr, r, "n"):join())))
+    assert.matches("cannot begin", (select(2, task.spawn(pcall, r.multi, r):join())))
+    r:exec()
+    assert.equal(0, admin:exists "n")
+  end)
+
   describe("with a blocking command", function()
     -- A client with a short timeout, which is connected however busy the machine is.
     local function impatient()

@@ -5,6 +5,7 @@ local clusters = require "lunode.redis.cluster"
 local ignored = require "lunode.ignored"
 local links = require "lunode.redis.link"
 local loop = require "lunode.loop"
+local ownership = require "lunode.redis.ownership"
 local resp = require "lunode.resp"
 local scheduler = require "lunode.task.scheduler"
 local sessions = require "lunode.redis.session"
@@ -13,8 +14,10 @@ local tracebacks = require "lunode.traceback"
 
 local M = {}
 
+local TIMEOUT = 5 -- seconds
+
 M.OPTIONS = addresses.client.declare {
-  timeout = { "seconds", 5 },
+  timeout = { "seconds", TIMEOUT },
   user = { "text", nil },
   password = { "text", nil },
   cluster = { "boolean", false },
@@ -23,6 +26,7 @@ M.OPTIONS = addresses.client.declare {
 ---A Redis client. Besides these methods, it has one for each command.
 ---@class lunode.redis.client
 ---@field private server lunode.redis.link|lunode.redis.cluster
+---@field private ownership lunode.redis.ownership
 ---@field private handlers table<string, function>  "message news" → what is called
 ---@field private closed boolean
 ---@field private own function|false  binds callbacks to the version of a script that passes them (node/code/wrappers)
@@ -50,11 +54,13 @@ local SUBSCRIBE = { message = "SUBSCRIBE", pmessage = "PSUBSCRIBE" }
 
 -- ---------------------------------------------------------------- commands
 
-local function ask(self, commands)
+local function ask(self, commands, caller)
   if self.closed then
     return nil, "the client is closed", "ENOTCONN"
+  elseif observers[self] then -- the prompt's user is the only caller
+    return self.server:ask(commands)
   end
-  return self.server:ask(commands)
+  return self.ownership:ask(commands, caller)
 end
 
 -- An observer gets the replies that no command waits for, so it may use MONITOR and CLIENT REPLY.
@@ -79,15 +85,7 @@ local function check_words(self, what, ...)
   return words
 end
 
----Sends a command and waits for its reply. Any other method name sends the command of that name: `r:set("key",
----"value")`.
----@param name string
----@param ... string|number
----@return any reply  nil without an error for a null reply
----@return string? err, lunode.code? code
-function methods:call(name, ...)
-  local words = check_words(self, tostring(name), name, ...)
-  local replies, err, code = ask(self, { words })
+local function result_of(replies, err, code)
   if not replies then
     return nil, err, code
   end
@@ -98,6 +96,17 @@ function methods:call(name, ...)
     return nil
   end
   return links.to_lua(reply)
+end
+
+---Sends a command and waits for its reply. Any other method name sends the command of that name: `r:set("key",
+---"value")`.
+---@param name string
+---@param ... string|number
+---@return any reply  nil without an error for a null reply
+---@return string? err, lunode.code? code
+function methods:call(name, ...)
+  local words = check_words(self, tostring(name), name, ...)
+  return result_of(ask(self, { words }))
 end
 
 -- Avoids a scan of each list: `next` yields the items of a table constructor before its other keys.
@@ -137,7 +146,7 @@ function methods:pipeline(commands, excess, excess2)
   return replies
 end
 
----Sends a command from outside a task.
+---Sends a command from outside a task. For transactions, all calls of `send` count as one caller.
 ---@param callback fun(reply: any, err: string?, code: lunode.code?)
 ---@param name string
 ---@param ... string|number
@@ -146,7 +155,7 @@ function methods:send(callback, name, ...)
   local words = check_words(self, tostring(name), name, ...)
   callback = self.own and self.own(callback) or callback
   task.spawn(function()
-    callback(self:call(table.unpack(words, 1, words.n)))
+    callback(result_of(ask(self, { words }, self)))
   end)
 end
 
@@ -223,6 +232,7 @@ end
 function methods:close()
   self.closed = true
   self.server:close()
+  self.ownership:abort()
 end
 
 -- Every other name is a command.
@@ -250,7 +260,7 @@ local metatable = {
 ---@param observer lunode.redis.link_hooks?  the prompt's
 ---@return lunode.redis.client
 function M.new(where, options, observer)
-  local self = setmetatable({ server = nil, handlers = {}, closed = false, own = false }, metatable)
+  local self = setmetatable({ server = nil, ownership = nil, handlers = {}, closed = false, own = false }, metatable)
   observers[self] = observer
   options.db = where.db
   local hooks = {
@@ -260,6 +270,7 @@ function M.new(where, options, observer)
     end,
   }
   self.server = (options.cluster and clusters or links).new(where, options, hooks)
+  self.ownership = ownership.new(self.server, options.timeout or TIMEOUT)
   return self
 end
 

@@ -326,6 +326,21 @@ function methods:ask(commands)
   return ok and results or nil, err, code
 end
 
+---As for a link.
+---@return "multi"|"watch"|nil
+function methods:transaction()
+  return self.queued and "multi" or self.watch ~= nil and "watch" or nil
+end
+
+---As for a link.
+function methods:abort_transaction()
+  local watch = self.watch
+  self.queued, self.watch = nil, nil
+  if watch then
+    watch:abort_transaction()
+  end
+end
+
 ---Closes all connections.
 function methods:close()
   self.closed = true

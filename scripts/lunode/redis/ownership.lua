@@ -1,0 +1,154 @@
+-- Keeps a transaction to its caller when tasks share a Redis client. From WATCH on, other callers' transactions wait;
+-- from MULTI on, all their commands do. Callers get their turns in the order of their calls.
+
+local list = require "lunode.task.list"
+local loop = require "lunode.loop"
+local scheduler = require "lunode.task.scheduler"
+local sessions = require "lunode.redis.session"
+local task = require "lunode.task"
+
+local M = {}
+
+local OPENS = { MULTI = true, WATCH = true, EXEC = false, DISCARD = false, RESET = false }
+
+local NOT_SENT = "not sent, because the transaction of another task occupies the connection; end that sooner, or give "
+  .. "it a client of its own"
+
+---@class lunode.redis.ownership
+---@field private server lunode.redis.link|lunode.redis.cluster
+---@field private timeout number
+---@field private owner table?  the caller whose transaction is open, or about to be
+---@field private is_exclusive boolean  the commands of other callers would be queued by the server
+---@field private own_calls integer  the owner's calls in progress
+---@field private other_calls integer  all other calls in progress
+---@field private drained lunode.task.event?  resolved when `other_calls` reaches 0
+---@field private waiting table  a lunode.task.list of calls
+---@field private cleanup table  aborts the transaction if its task ends first
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.redis.ownership" }
+
+-- Returns whether the commands concern a transaction, and whether they leave one open.
+local function classify(commands)
+  local is_transaction, opens = false, false
+  for _, command in ipairs(commands) do
+    local name = sessions.keyword(command)
+    if OPENS[name] ~= nil then
+      is_transaction, opens = true, OPENS[name]
+    elseif name == "UNWATCH" then
+      is_transaction = true
+    end
+  end
+  return is_transaction, opens
+end
+
+local function try_to_enter(self, call)
+  if self.owner and self.owner ~= call.caller and (self.is_exclusive or call.is_transaction) then
+    return false
+  end
+  if call.opens then
+    if not self.owner and call.is_task then
+      scheduler.add_cleanup(call.caller, self.cleanup)
+    end
+    self.owner, self.is_exclusive = call.caller, true
+  end
+  call.counter = self.owner == call.caller and "own_calls" or "other_calls"
+  self[call.counter] = self[call.counter] + 1
+  return true
+end
+
+-- Follows the state of the connection, and admits the calls that no longer have to wait.
+local function settle(self)
+  local state = self.server:transaction()
+  self.is_exclusive = state == "multi"
+  if not state then
+    self.owner = nil
+    list.remove(self.cleanup)
+  end
+  local call = self.waiting.first
+  while call do
+    local following = call.next
+    if try_to_enter(self, call) then
+      list.remove(call)
+      call.admitted:resolve(true)
+    end
+    call = following
+  end
+end
+
+local call_metatable = {
+  __close = function(call)
+    local self = call.ownership
+    if not call.counter then
+      return list.remove(call)
+    end
+    self[call.counter] = self[call.counter] - 1
+    if call.counter == "own_calls" and self.own_calls == 0 then
+      settle(self)
+    elseif self.drained and self.other_calls == 0 then
+      self.drained:resolve(true)
+      self.drained = nil
+    end
+  end,
+}
+
+local function await_turn(self, call)
+  local give_up = loop.clock() + self.timeout
+  if not try_to_enter(self, call) then
+    call.admitted = task.event()
+    list.append(self.waiting, call)
+    if not call.admitted:wait(self.timeout) then
+      return false
+    end
+  end
+  -- An earlier call may still wait for the connection, and would then be sent after MULTI.
+  if call.counter == "own_calls" and self.is_exclusive and self.other_calls > 0 then
+    self.drained = self.drained or task.event()
+    return self.drained:wait(math.max(0, give_up - loop.clock()))
+  end
+  return true
+end
+
+---Sends commands when it is their caller's turn, and waits for their replies.
+---@param commands lunode.redis.command[]
+---@param caller? table  for a caller that outlives its tasks (default: the running task, or its field `caller`)
+---@return any[]? replies
+---@return string? err, lunode.code? code
+function methods:ask(commands, caller)
+  local current = scheduler.runner "a command of a Redis client"
+  local is_transaction, opens = classify(commands)
+  caller = caller or current.caller
+  local call <close> = setmetatable({
+    ownership = self, caller = caller or current, is_task = not caller,
+    is_transaction = is_transaction, opens = opens, counter = nil, admitted = nil,
+  }, call_metatable)
+  if not await_turn(self, call) then
+    if opens and call.is_task then -- a task that ignored this failure would run its commands outside a transaction
+      error("the transaction cannot begin, because other tasks occupy the connection; give it a client of its own", 0)
+    end
+    return nil, NOT_SENT, "ETIMEDOUT"
+  end
+  local replies, err, code = self.server:ask(commands)
+  return replies, err, code
+end
+
+---Aborts the open transaction, if there is one.
+function methods:abort()
+  self.server:abort_transaction()
+  settle(self)
+end
+
+---@param server lunode.redis.link|lunode.redis.cluster
+---@param timeout number  seconds for which a call waits for its turn
+---@return lunode.redis.ownership
+function M.new(server, timeout)
+  local self = setmetatable({
+    server = server, timeout = timeout, owner = nil, is_exclusive = false, own_calls = 0, other_calls = 0,
+    drained = nil, waiting = {}, cleanup = {},
+  }, metatable)
+  function self.cleanup.close()
+    self:abort()
+  end
+  return self
+end
+
+return M
