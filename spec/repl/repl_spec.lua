@@ -99,6 +99,14 @@ describe("lunode repl", function()
     assert.equal(1, (run("-e", "jit")))
   end)
 
+  it("stops with exit code 1 at a call that returns nil and an error, unless its results are assigned", function()
+    local silent <close> = assert(require("lunode.tcp_server").listen("127.0.0.1", 0, { on_read = function() end }))
+    local open = ('t = tcp "%d"'):format(select(2, silent:sock()))
+    local code, out = run("-e", open, "-e", "t:line(0.01)", "-e", '"healthy"')
+    assert.same({ 1, 'nil, "timed out", "ETIMEDOUT"' }, { code, out:match "([^\n]*)\n$" })
+    assert.equal(0, (run("-e", open, "-e", "line = t:line(0.01)", "-e", "nil, 2", "-e", "pcall(error, 'x')")))
+  end)
+
   it("is interrupted by SIGINT with exit code 130", function()
     for _, code in ipairs { "print 'on'; task.sleep(1000)", "print 'on'; while true do end" } do
       local p = lunode.start { "repl", "-e", "io.stdout:setvbuf 'no'", "-e", code, env = { HOME = tmp.dir() } }

@@ -58,7 +58,7 @@ examples:
 
 exit codes:
   0    success
-  1    the code raised an error, or a file does not exist
+  1    the code raised an error, -e or -f returned nil and an error, or a file does not exist
   2    usage error
   130  interrupted]]
 

@@ -59,6 +59,8 @@ local function perform(prompt, given)
     local outcome = prompt:eval_input(step.code, step.is_file)
     if outcome.status ~= "ok" then
       return EXIT[outcome.status]
+    elseif outcome.has_failed then
+      return EXIT.error
     end
   end
   if #given.steps == 0 then

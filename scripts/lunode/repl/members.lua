@@ -217,7 +217,7 @@ function methods:eval(code, format)
     groups[#groups + 1] = not group.ids and group or nil
     by_error[key], group.ids = group, (group.ids and group.ids .. "," or "") .. member.id
     writers[#writers + 1] = outcome.writes and member.id or nil
-    failed[#failed + 1] = outcome.status ~= "ok" and member.id or nil
+    failed[#failed + 1] = (outcome.status ~= "ok" or outcome.has_failed) and member.id or nil
     width, has_output, note = math.max(width, #group.ids + 2), has_output or outcome.text ~= "", note or outcome.note
   end
   local rows = { not format.json and "MEMBER" .. (" "):rep(width - #"MEMBER") .. "RESULT" or nil }

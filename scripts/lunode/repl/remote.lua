@@ -132,7 +132,10 @@ function methods:eval(code, format)
     text, status = text:gsub("\n$", ""), status == "ok" and "error" or status
   end
   local note = type(result.note) == "string" and inspect.escape(result.note) or nil
-  return { status = status, text = inspect.escape_painted(text), note = note, writes = math.tointeger(result.writes) }
+  return {
+    status = status, text = inspect.escape_painted(text), note = note, writes = math.tointeger(result.writes),
+    has_failed = result.has_failed == true or nil,
+  }
 end
 
 ---@param before string
