@@ -193,11 +193,25 @@ function methods:read()
   return piece
 end
 
----Iterates over the program's output: `for piece in program:chunks() do`.
+-- The output of a killed program ends like any other, so only its exit shows whether the output is complete.
+local function next_chunk(self)
+  local piece = self:read()
+  while not (piece or self.code or self.signal) do
+    self.changed:wait()
+  end
+  if not piece and (self.signal or self.timed_out) then
+    local _, err = self:wait()
+    error("the program's output is incomplete: " .. err, 0)
+  end
+  return piece
+end
+
+---Iterates over the program's output: `for piece in program:chunks() do`. The loop ends when the program has exited.
+---Raises an error if the program has timed out or was killed.
 ---@return fun(program: lunode.process.program): string?
 ---@return lunode.process.program
 function methods:chunks()
-  return function() return self:read() end, self
+  return function() return next_chunk(self) end, self
 end
 
 ---Waits until the program, and every descendant that writes to its output, has exited. Unread output blocks the
@@ -236,7 +250,7 @@ function M.run(command)
     return nil, err, code
   end
   local most, pieces, size = command.max_output or OPTIONS.max_output[2], {}, 0
-  for piece in running:chunks() do
+  for piece in methods.read, running do
     size = size + #piece
     if size > most then
       return nil, ("%s: its output is longer than %d bytes (max_output)"):format(command[1], most), "EMSGSIZE"

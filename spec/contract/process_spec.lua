@@ -43,6 +43,22 @@ describe("a program", function()
       { door.run { "no-such-program" } })
   end)
 
+  in_both("that is killed does not end its chunks as if they were complete", function(door)
+    local function read_all(program)
+      local pieces = {}
+      for piece in program:chunks() do
+        pieces[#pieces + 1] = piece
+      end
+      return table.concat(pieces)
+    end
+    assert.equal("a\n", read_all(door.start { "echo", "a" }))
+    assert.equal("", read_all(door.start { "ls", "/none/of/that/name" }))
+    assert.error_matches(function() read_all(door.start { "sleep", "60", timeout = 0.05 }) end, "incomplete: it timed")
+    local killed = door.start { "sleep", "60" }
+    killed:kill()
+    assert.error_matches(function() read_all(killed) end, "incomplete: it was terminated by SIGTERM")
+  end)
+
   in_both("is ended when its time is over", function(door)
     assert.same({ nil, "sleep: it timed out and was killed", "ETIMEDOUT" },
       { door.run { "sleep", "60", timeout = 0.05 } })
