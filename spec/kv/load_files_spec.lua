@@ -42,6 +42,18 @@ describe("a --load file", function()
     assert.same({ "searcher", "new" }, (node:client():call "FROM"))
   end)
 
+  it("finds a module beside it before one in the working directory, but not itself", function()
+    local dir = tmp.dir()
+    assert.equal(0, (process.run { "mkdir", dir .. "/app" }))
+    tmp.write(dir .. "/app/where.lua", 'return "beside"')
+    tmp.write(dir .. "/where.lua", 'return "working directory"')
+    tmp.write(dir .. "/main.lua", 'return "the other main"')
+    tmp.write(dir .. "/app/main.lua", KV .. [[local where, main = require "where", require "main"
+      kv.command("FROM", { arity = 1, run = function() return { where, main } end })]])
+    local node = lunode.kv { "--load", "app/main.lua", wrapper = { "env", "-C", dir } }
+    assert.same({ "beside", "the other main" }, (node:client():call "FROM"))
+  end)
+
   it("sees all fields of lunode's modules with pairs", function()
     local node = lunode.kv { "--load", tmp.write(tmp.dir() .. "/app.lua", KV .. [[
       kv.command("MISSING", { arity = 2, run = function(_, name)
