@@ -39,6 +39,7 @@ struct parser {
     bool in_value;   /* no line has ended since its last piece: more of it may come */
     bool in_body;    /* the head is over */
     bool in_message;
+    bool has_target; /* the request's target is complete */
     bool head_due, end_due;
     bool paused; /* in one of these: what follows may need no further byte */
     bool keep_alive;
@@ -90,6 +91,11 @@ static int on_line(llhttp_t *http, const char *at, size_t len) {
     struct parser *p = parser_of(http);
     p->line += len;
     return note(p, at, len);
+}
+
+static int on_target_end(llhttp_t *http) {
+    parser_of(http)->has_target = true;
+    return 0;
 }
 
 static struct field *last_field(struct parser *p) {
@@ -194,6 +200,7 @@ static int on_body(llhttp_t *http, const char *at, size_t len) {
 
 static int on_end(llhttp_t *http) {
     parser_of(http)->in_message = false;
+    parser_of(http)->has_target = false;
     parser_of(http)->end_due = true;
     return HPE_PAUSED;
 }
@@ -201,6 +208,7 @@ static int on_end(llhttp_t *http) {
 static const llhttp_settings_t settings = {
     .on_message_begin = on_begin,
     .on_url = on_line,
+    .on_url_complete = on_target_end,
     .on_status = on_line,
     .on_header_field = on_name,
     .on_header_field_complete = on_name_end,
@@ -320,8 +328,8 @@ static struct parser *check_parser(lua_State *L) {
     return p;
 }
 
-/* Reads on from where it stopped. */
-static void execute(struct parser *p, const char *data, size_t len) {
+/* Passes the bytes from `p->at` to `len` to llhttp. */
+static void parse(struct parser *p, const char *data, size_t len) {
     p->end = data + len;
     p->paused = false;
     llhttp_errno_t rc = llhttp_execute(&p->http, data + p->at, len - p->at);
@@ -337,6 +345,40 @@ static void execute(struct parser *p, const char *data, size_t len) {
         llhttp_resume_after_upgrade(&p->http);
     else if (p->failure == 0)
         (void)fail(p, -EPROTO, llhttp_get_error_reason(&p->http));
+}
+
+/* The position of the first byte above 127 in the next line that is not empty, or `len`. */
+static size_t find_non_ascii(const char *data, size_t at, size_t len) {
+    while (at < len && (data[at] == '\r' || data[at] == '\n'))
+        at++;
+    for (; at < len && data[at] != '\n'; at++)
+        if ((unsigned char)data[at] > 127)
+            return at;
+    return len;
+}
+
+/* Reads on from where it stopped. llhttp refuses bytes above 127 in a target, but curl sends a
+ * query as it was typed, and nginx serves it. So llhttp gets those bytes percent-encoded. */
+static void execute(struct parser *p, const char *data, size_t len) {
+    while (p->http.type == HTTP_REQUEST && !p->has_target) {
+        size_t at = find_non_ascii(data, p->at, len);
+        if (at == len)
+            break;
+        parse(p, data, at);
+        if (p->paused || p->failure != 0)
+            return;
+        if (!p->in_message || p->line == 0 || p->has_target)
+            break;
+        static const char digits[] = "0123456789ABCDEF";
+        unsigned char byte = (unsigned char)data[at];
+        char escape[] = {'%', digits[byte >> 4], digits[byte & 15]};
+        p->at = 0;
+        parse(p, escape, sizeof escape);
+        p->at = at + 1;
+        if (p->failure != 0)
+            return;
+    }
+    parse(p, data, len);
 }
 
 static void finish(struct parser *p) {

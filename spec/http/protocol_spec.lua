@@ -158,6 +158,16 @@ describe_both("HTTP", function(world)
       end
     end)
 
+    test("is not awaited through endless interim responses", function()
+      local interim = "HTTP/1.1 102 Processing\r\n\r\n"
+      assert.equal(204, http.get(serve_bytes(interim:rep(1000) .. "HTTP/1.1 204 No Content\r\n\r\n"), {}).status)
+      local url = serve_bytes(interim:rep(1001))
+      for _, open in ipairs { http.get, http.websocket } do
+        local _, err, code = open(open == http.get and url or url:gsub("^http", "ws"), {})
+        assert.matches("^EPROTO .*more than 1000 interim", code .. " " .. err)
+      end
+    end)
+
     test("is refused if the server cannot decode it", function()
       local url = serve { ["POST /"] = function(request) return request:body() end }
       for rest, status in pairs {
@@ -437,6 +447,23 @@ describe_both("HTTP", function(world)
   end)
 
   describe("a request", function()
+    test("may have UTF-8 in its target, wherever it is split", function()
+      local url = serve { ["GET /:name"] = function(request) return request.params.name .. request.query.q end }
+      local text = "\r\nGET /é?q=Zürich HTTP/1.1\r\nHost: a\r\nX: ü\r\n\r\n"
+      local stream <close> = connect(url)
+      for at = 0, #text do
+        stream:write(text .. text:sub(1, at))
+        for _, rest in ipairs { text:sub(at + 1), "" } do
+          assert.matches("^HTTP/1.1 200 ", stream:read_until "\r\n\r\n")
+          assert.equal("éZürich", stream:read_exactly(#"éZürich"))
+          stream:write(rest)
+        end
+      end
+      for _, line in ipairs { "GÉT / HTTP/1.1", "ÉGET / HTTP/1.1", "GET / HTTP/1.é", "GET é HTTP/1.1" } do
+        assert.matches("^HTTP/1.1 400 ", exchange(url, line .. "\r\nHost: a\r\n\r\n"))
+      end
+    end)
+
     test("gives its body more than once, and an error more than once", function()
       local url = serve({
         ["POST /"] = function(request) return { #request:body(), request:json(), request:body() } end,

@@ -201,13 +201,11 @@ local function dial(url, given)
   local holder <close> = setmetatable({ stream = stream }, proxies.HOLDER)
   local reader = wire.reader(stream, http_parser.new("response", MAX_HEAD))
   stream:write(lines) -- a failure shows when the response is read
-  local what, head
-  repeat
-    what, head, code = reader:next()
-    if not what then
-      return nil, head, code
-    end
-  until what == "head" and (head.status == 101 or head.status >= 200)
+  local head
+  head, err, code = reader:final_head()
+  if not head then
+    return nil, err, code
+  end
   local violation = check_response(head, key, given.protocols)
   if violation then
     return nil, violation, "EPROTO", head.status

@@ -9,6 +9,8 @@ local suggest = require "lunode.options.suggest"
 
 local M = {}
 
+local MAX_INTERIM = 1000 -- responses to one request; a slow WebDAV server repeats 102 for as long as it works
+
 -- ---------------------------------------------------------------- coming in
 
 ---@class lunode.http.reader
@@ -53,6 +55,24 @@ function reader_methods:next()
       parser:finish()
     end
   end
+end
+
+---The head of the next response, after any interim responses.
+---@return table? head  with the status 101, or 200 and above
+---@return string? err, lunode.code? code
+function reader_methods:final_head()
+  local interim = 0
+  while interim <= MAX_INTERIM do
+    local what, value, code = self:next()
+    if not what then
+      return nil, value, code
+    elseif what == "head" and (value.status == 101 or value.status >= 200) then
+      return value
+    elseif what == "head" then
+      interim = interim + 1
+    end
+  end
+  return nil, ("the server has sent more than %d interim (1xx) responses"):format(MAX_INTERIM), "EPROTO"
 end
 
 ---Whether nothing has arrived since the last message. Such bytes would be taken for the response to the next request.
