@@ -1,7 +1,8 @@
 -- Collects events over HTTP, for clients that have a JSON Web Token. Its spec: spec/examples/events_spec.lua
 --   openssl rand -hex 32 > key
 --   lunode run examples/events.lua --data events --key-file key
---   TOKEN=$(lunode repl -e "print(require('lunode.jwt').sign({ sub = 'ann', aud = 'events' }, '$(cat key)'))")
+--   CLAIMS="{ sub = 'ann', aud = 'events', exp = os.time() + 3600 }"
+--   TOKEN=$(lunode repl -e "print(require('lunode.jwt').sign($CLAIMS, '$(cat key)'))")
 --   echo '[{"time": "2027-01-02T14:03:20+01:00", "text": "hello"}]' | gzip |
 --     curl localhost:8080/events -H "Authorization: Bearer $TOKEN" -H "Content-Encoding: gzip" --data-binary @-
 --   curl --compressed "localhost:8080/events?since=2027-01-01T00:00:00Z" -H "Authorization: Bearer $TOKEN"

@@ -9,6 +9,7 @@ local key_text = require "lunode.crypto.key_text"
 local keys = require "lunode.crypto.keys"
 local loop = require "lunode.loop"
 local openssl = require "lunode.openssl"
+local retired = require "lunode.migrations.retired"
 local scheduler = require "lunode.task.scheduler"
 local suggest = require "lunode.options.suggest"
 
@@ -131,9 +132,15 @@ local function import(jwk)
   return err
 end
 
+local function is_loopback(address)
+  local host = address:match "^(.*):%d+$":lower()
+  return host:find "^127%.%d+%.%d+%.%d+$" ~= nil or host == "[::1]" or host == "localhost"
+end
+
 local KEY_SET_OPTIONS = {
   timeout = { "seconds", 10 }, max_age = { "seconds", 300 }, min_interval = { "seconds", 2 },
   tls = { "tls", nil }, proxy = { "anything", nil },
+  allow_http = { "boolean", false }, allow_secrets = { "boolean", false },
 }
 
 ---The options of `key_set`.
@@ -143,6 +150,8 @@ local KEY_SET_OPTIONS = {
 ---@field min_interval? number  seconds between the starts of two fetches (default 2)
 ---@field tls? lunode.tls_options  as for `http.client`
 ---@field proxy? string|false  as for `http.client`
+---@field allow_http? boolean  accept an http: URL of another machine, although the network can replace its keys
+---@field allow_secrets? boolean  use fetched secrets (`kty` `oct`), although every reader of the URL can sign tokens
 
 ---Creates a key set that fetches itself: at its first use, for a token with an unknown `kid`, and after `max_age`. It
 ---keeps its keys while the provider fails, also through a deploy. With such a set, `verify` must be called in a task.
@@ -150,8 +159,12 @@ local KEY_SET_OPTIONS = {
 ---@param options? lunode.jwt.key_set_options
 ---@return lunode.jwt.key_set
 function M.key_set(url, options)
-  require("lunode.http.client").parse_url(url, "jwt.key_set")
+  local parsed = require("lunode.http.client").parse_url(url, "jwt.key_set")
   local checked = require("lunode.rpc.options").check(options, KEY_SET_OPTIONS, "jwt.key_set")
+  if not (url:find "^[hH][tT][tT][pP][sS]:" or is_loopback(parsed.address) or checked.allow_http) then
+    retired.check("jwt.key_set over plain HTTP", 2)
+  end
+  checked.allow_secrets = checked.allow_secrets or not retired.refusal "a fetched secret"
   local set = require("lunode.jwt.key_set").new(url, checked, import)
   fetched_sets[set] = true
   return set
@@ -324,6 +337,8 @@ local function fault_of_claims(parts, options, age)
     return "the token's claims are not a JSON object in base64url"
   elseif not has_numeric_times(claims) then
     return "the token's exp or nbf is not a number"
+  elseif not claims.exp and options.require_exp ~= false and retired.refusal "a token without exp" then
+    return "the token has no expiry (exp); sign it with one, or verify it with require_exp = false"
   elseif claims.exp and now - leeway - (age or 0) >= claims.exp then
     return "the token has expired (exp)"
   elseif claims.nbf and now + leeway < claims.nbf then
@@ -377,9 +392,10 @@ end
 ---@field audience? string  `aud` must be or contain it (default: a token with `aud` is rejected)
 ---@field issuer? string  `iss` must equal it (default: any issuer)
 ---@field leeway? number  seconds by which the issuer's clock may differ, for `exp` and `nbf` (default 0)
+---@field require_exp? boolean  false accepts a token without `exp`, which never expires (default true)
 ---@field now? number  seconds since the Unix epoch (default: `loop.time()`)
 
----Checks a token's signature, and then its `exp`, `nbf`, `aud` and `iss`. A token without `exp` never expires. In a key
+---Checks a token's signature, and then its `exp`, `nbf`, `aud` and `iss`. A token without `exp` is rejected. In a key
 ---set, the token's `kid` selects the key; keys without a `kid` are always tried.
 ---@param token string?  nil is rejected, so a missing header needs no check of its own
 ---@param key lunode.jwt.key
@@ -389,11 +405,12 @@ end
 ---  the key set could not be fetched. The message quotes no text from the token, except a standard algorithm
 function M.verify(token, key, options)
   options = options or {}
-  suggest.check("jwt.verify", options, { "audience", "issuer", "leeway", "now" }, 2)
+  suggest.check("jwt.verify", options, { "audience", "issuer", "leeway", "now", "require_exp" }, 2)
   check_option("jwt.verify", options, "audience", "string")
   check_option("jwt.verify", options, "issuer", "string")
   check_option("jwt.verify", options, "leeway", "number")
   check_option("jwt.verify", options, "now", "number")
+  check_option("jwt.verify", options, "require_exp", "boolean")
   if not options.now then
     determinism.varies("jwt.verify", "the option now = entry.time / 1000")
   end

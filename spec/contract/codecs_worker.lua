@@ -10,6 +10,6 @@ return {
     local public, private = crypto.keypair()
     local key = { kty = "OKP", crv = "Ed25519", x = crypto.base64url(public), d = crypto.base64url(private) }
     local token = compress.gunzip(compress.gzip(jwt.sign({ at = date.format(time) }, key)))
-    return { jwt.verify(token, key).at, #crypto.digest("sha1", token), #crypto.uuid(7) }
+    return { jwt.verify(token, key, { require_exp = false }).at, #crypto.digest("sha1", token), #crypto.uuid(7) }
   end,
 }

@@ -26,7 +26,7 @@ local WAYS = {
 }
 
 local function is_secret(text)
-  local signed = crypto.base64url '{"alg":"HS256"}' .. "." .. crypto.base64url "{}"
+  local signed = crypto.base64url '{"alg":"HS256"}' .. "." .. crypto.base64url '{"exp":1e12}'
   local token = signed .. "." .. crypto.base64url(crypto.hmac(text, signed))
   return (jwt.verify(token, text) or jwt.verify(token, { kty = "oct", k = crypto.base64url(text) })) ~= nil
 end
@@ -126,5 +126,5 @@ end)
 it("WebCrypto's name for EdDSA is accepted", function()
   local key = keys.of "EdDSA"
   local jwk = { kty = "OKP", crv = "Ed25519", x = key.public_jwk.x, alg = "Ed25519" }
-  assert.same({}, jwt.verify(jwt.sign({}, key.private_jwk), jwk))
+  assert.same({}, jwt.verify(jwt.sign({}, key.private_jwk), jwk, { require_exp = false }))
 end)

@@ -11,7 +11,9 @@ local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
 local SCRIPT, KEY = "examples/events.lua", ("k"):rep(32)
-local ANN, BO = jwt.sign({ sub = "ann", aud = "events" }, KEY), jwt.sign({ sub = "bo", aud = "events" }, KEY)
+local EXP = 1 << 40
+local ANN = jwt.sign({ sub = "ann", aud = "events", exp = EXP }, KEY)
+local BO = jwt.sign({ sub = "bo", aud = "events", exp = EXP }, KEY)
 
 -- Runs in a client's node. Tries the members in turn until one gives a final answer.
 local function request(target, token, events)
@@ -68,7 +70,10 @@ describe(SCRIPT, function()
       local brief = sign({ sub = "ann", aud = "events", exp = require("lunode.loop").time() + 30 }, KEY)
       assert.equal(200, (request("/events", brief)))
       require("lunode.task").sleep(31)
-      for _, token in ipairs { brief, sign({ sub = "ann" }, KEY), sign({ aud = "events" }, KEY), ANN .. "A", false } do
+      for _, token in ipairs {
+        brief, sign({ sub = "ann", exp = EXP }, KEY), sign({ aud = "events", exp = EXP }, KEY),
+        sign({ sub = "ann", aud = "events" }, KEY), ANN .. "A", false,
+      } do
         for _, target in ipairs { "/events", "/none" } do
           assert.equal(401, (request(target, token or nil)))
         end

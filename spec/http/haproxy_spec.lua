@@ -188,7 +188,8 @@ it("a service refuses no valid token and completes a download, through rotations
     local public, private = crypto.keypair()
     local x = crypto.base64url(public)
     published = { { kty = "OKP", crv = "Ed25519", kid = x, x = x }, published[1], published[2] }
-    token = jwt.sign({}, { kty = "OKP", crv = "Ed25519", kid = x, x = x, d = crypto.base64url(private) })
+    token = jwt.sign({ exp = 1 << 40 },
+      { kty = "OKP", crv = "Ed25519", kid = x, x = x, d = crypto.base64url(private) })
   end
   local provider <close> = assert(http.listen("127.0.0.1:0", { ["GET /keys"] = function()
     fetches = fetches + 1

@@ -11,6 +11,7 @@ local python = require "spec.support.python"
 
 local COUNT = os.getenv "LUNODE_FULL" == "1" and 2000 or 100
 local SECRET = ("s"):rep(32)
+local CLAIMS = { exp = 1 << 40 }
 
 local SOURCE = [[
 import functools, jwt
@@ -20,8 +21,10 @@ def prepare(algorithm, key):
 def answer(algorithm, key, given, options):
     if not isinstance(given, str):
         return jwt.encode(given, prepare(algorithm, key), algorithm)
+    require_exp = options.pop("require_exp", True)
     try:
-        return jwt.decode(given, prepare(algorithm, key), [algorithm], **options)
+        return jwt.decode(given, prepare(algorithm, key), [algorithm], **options,
+                          options={"require": ["exp"] if require_exp else []})
     except jwt.InvalidTokenError:
         return False
 ]]
@@ -42,7 +45,11 @@ local function generate(chance)
     nbf = maybe { now - 9000, now - 2000, now + 2000 }, aud = maybe { "a", "ab", { "b", "a" } },
     iss = maybe { "i", "j" },
   }
-  return claims, json.object { audience = maybe { "a" }, issuer = maybe { "i" }, leeway = maybe { 5000 } }
+  local options = json.object { audience = maybe { "a" }, issuer = maybe { "i" }, leeway = maybe { 5000 } }
+  if chance:odds(0.7) then
+    options.require_exp = false
+  end
+  return claims, options
 end
 
 local function with(base, fields)
@@ -106,6 +113,12 @@ describe("a token", function()
     assert.equal("EAUTH the token has expired (exp)", refusal(token, SECRET, { now = 20 }))
   end)
 
+  it("needs an expiry, unless the caller allows it to have none", function()
+    local token = jwt.sign({ expires = 20 }, SECRET)
+    assert.matches("^EAUTH the token has no expiry.*require_exp = false", refusal(token, SECRET))
+    assert.same({ expires = 20 }, jwt.verify(token, SECRET, { require_exp = false }))
+  end)
+
   it("is refused with the cause", function()
     local function signed(header, payload)
       local text = crypto.base64url(header) .. "." .. crypto.base64url(payload)
@@ -133,12 +146,12 @@ describe("a key for tokens", function()
       { kty = "other", kid = "x" }, with(rsa.public_jwk, { kid = "e", use = "enc" }),
       with(rsa.public_jwk, { kid = "r", alg = "RS256" }), with(ec.public_jwk, { kid = "c" }),
     } }
-    assert.same({}, jwt.verify(jwt.sign({}, rsa.private_jwk, { kid = "r" }), set))
-    assert.same({}, jwt.verify(jwt.sign({}, ec.private_jwk), set))
-    assert.matches("not RS256", refusal(jwt.sign({}, with(ec.private_jwk, { kid = "r" })), set))
-    assert.matches("^EINVAL .*not for signatures", refusal(jwt.sign({}, rsa.private_jwk, { kid = "e" }), set))
-    assert.matches("^EAUTH .*no key for the token", refusal(jwt.sign({}, rsa.private_jwk, { kid = "new" }), set))
-    assert.same({}, jwt.verify(jwt.sign({}, SECRET, { kid = "a" }), { keys = { SECRET .. "2", SECRET } }))
+    assert.same(CLAIMS, jwt.verify(jwt.sign(CLAIMS, rsa.private_jwk, { kid = "r" }), set))
+    assert.same(CLAIMS, jwt.verify(jwt.sign(CLAIMS, ec.private_jwk), set))
+    assert.matches("not RS256", refusal(jwt.sign(CLAIMS, with(ec.private_jwk, { kid = "r" })), set))
+    assert.matches("^EINVAL .*not for signatures", refusal(jwt.sign(CLAIMS, rsa.private_jwk, { kid = "e" }), set))
+    assert.matches("^EAUTH .*no key for the token", refusal(jwt.sign(CLAIMS, rsa.private_jwk, { kid = "new" }), set))
+    assert.same(CLAIMS, jwt.verify(jwt.sign(CLAIMS, SECRET, { kid = "a" }), { keys = { SECRET .. "2", SECRET } }))
   end)
 
   it("is checked once if it is a secret, also in turn with others, but not kept without limit", function()
@@ -150,17 +163,17 @@ describe("a key for tokens", function()
     end
     local set = { keys = { crypto.token(), crypto.token(), crypto.token() } }
     for _ = 1, 10 do
-      assert(jwt.verify(jwt.sign({}, set.keys[3]), set))
+      assert(jwt.verify(jwt.sign(CLAIMS, set.keys[3]), set))
     end
     assert.equal(3, checks)
     for _, secret in ipairs { ("!"):rep(2 << 20), crypto.token(), set.keys[1], set.keys[1] } do
-      assert(jwt.sign({}, secret))
+      assert(jwt.sign(CLAIMS, secret))
     end
     assert.equal(6, checks)
   end)
 
   it("is not skipped in a set if only the script can have put it there", function()
-    local token, inner = jwt.sign({}, SECRET), { keys = { keys.of("RS256").public_jwk } }
+    local token, inner = jwt.sign(CLAIMS, SECRET), { keys = { keys.of("RS256").public_jwk } }
     assert.equal("EINVAL the key set is empty", refusal(token, { keys = {} }))
     assert.matches("^EINVAL .*got a key set", refusal(token, { keys = { SECRET, inner } }))
     assert.matches("^EINVAL .*not a secret", refusal(token, { keys = { SECRET, json.encode(inner) } }))
@@ -169,7 +182,7 @@ describe("a key for tokens", function()
 
   it("keeps the id and the restrictions of its JWK, and takes null for a missing member", function()
     local rsa = keys.of "RS256"
-    local token = jwt.sign({}, crypto.key(with(rsa.private_jwk, { kid = "r" })))
+    local token = jwt.sign(CLAIMS, crypto.key(with(rsa.private_jwk, { kid = "r" })))
     for cause, fields in pairs {
       ["is for PS256"] = { alg = "PS256" }, ["not for signatures"] = { use = "enc" }, key_ops = { key_ops = {} },
       ["no key for the token"] = { kid = "other" },
@@ -177,23 +190,23 @@ describe("a key for tokens", function()
       assert.matches(cause, refusal(token, { keys = { crypto.key(with(rsa.public_jwk, fields)) } }))
     end
     local nulls = with(rsa.public_jwk, { d = json.null, alg = json.null, use = json.null, kid = json.null })
-    assert.same({}, jwt.verify(token, { keys = { nulls } }))
-    assert.same({}, jwt.verify(token, assert(crypto.key(json.encode(nulls)))))
+    assert.same(CLAIMS, jwt.verify(token, { keys = { nulls } }))
+    assert.same(CLAIMS, jwt.verify(token, assert(crypto.key(json.encode(nulls)))))
   end)
 
   -- Otherwise a server would pass a response's body, and a known error page in its place would become the secret.
   it("is never read from text, so that text is always meant as a secret", function()
     local rsa = keys.of "RS256"
-    local token = jwt.sign({}, rsa.private_jwk)
+    local token = jwt.sign(CLAIMS, rsa.private_jwk)
     for _, text in ipairs { rsa.public, json.encode(rsa.public_jwk), json.encode { keys = { rsa.public_jwk } } } do
       assert.matches("^EINVAL .*not a secret", refusal(token, text))
       assert.matches("^EINVAL .*not a secret", refusal(token, { keys = { text } }))
     end
-    assert.matches("not a secret", (select(2, jwt.sign({}, rsa.private))))
+    assert.matches("not a secret", (select(2, jwt.sign(CLAIMS, rsa.private))))
   end)
 
   it("is refused with the cause", function()
-    local rsa, token = keys.of "RS256", jwt.sign({}, SECRET)
+    local rsa, token = keys.of "RS256", jwt.sign(CLAIMS, SECRET)
     for _, case in ipairs {
       { "at least 32 bytes, got 0", "" }, { "got nil" }, { "curve P-256", keys.of("ES384").private_jwk },
       { "at least 2048 bits", crypto.key(keys.openssl("genrsa", "1024")) }, { "not a secret", rsa.public:sub(1, 99) },
@@ -202,8 +215,8 @@ describe("a key for tokens", function()
       { "not a secret", json.encode(rsa.public_jwk):sub(2) },
     } do
       assert.matches("^EINVAL", refusal(token, case[2]))
-      assert.matches(case[1], select(2, jwt.sign({}, case[2])), 1, true)
+      assert.matches(case[1], select(2, jwt.sign(CLAIMS, case[2])), 1, true)
     end
-    assert.matches("needs a private key", (select(2, jwt.sign({}, crypto.key(rsa.public)))))
+    assert.matches("needs a private key", (select(2, jwt.sign(CLAIMS, crypto.key(rsa.public)))))
   end)
 end)

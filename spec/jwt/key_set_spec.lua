@@ -6,6 +6,7 @@ local misuse = require "spec.support.misuse"
 local sim = require "lunode.sim"
 
 local URL = "http://127.0.0.1:80/keys?api_key=unlogged"
+local CLAIMS = { exp = 1 << 40 }
 
 local function jwk(kid, is_private)
   local public, private = crypto.keypair(crypto.sha256(kid))
@@ -21,7 +22,7 @@ describe("a key set from a URL", function()
   -- Returns the outcome, and the whole seconds that it has taken.
   local function verify(kid)
     local began = loop.now()
-    local claims, _, code = jwt.verify(jwt.sign({}, jwk(kid, true)), set)
+    local claims, _, code = jwt.verify(jwt.sign(CLAIMS, jwk(kid, true)), set)
     return ("%s %.0f"):format(claims and "ok" or code, loop.now() - began)
   end
 
@@ -79,7 +80,7 @@ describe("a key set from a URL", function()
       { { keys = { b = jwk "b" } }, 200, "jwks_uri" }, { ("x"):rep(2 << 20), 200, "longer than" },
     } do
       provider.body, provider.status = case[1], case[2]
-      local _, err, code = jwt.verify(jwt.sign({}, jwk("b", true)), set)
+      local _, err, code = jwt.verify(jwt.sign(CLAIMS, jwk("b", true)), set)
       assert.matches("^EAGAIN .*within 10 s.*" .. case[3], code .. " " .. err)
       local log = node:require("lunode.logger").recent()
       assert.matches("cannot fetch the key set http://127.0.0.1:80/keys: ", log[1].text)
@@ -170,10 +171,11 @@ describe("a key set from a URL", function()
     local secret = { kty = "oct", kid = "s", k = crypto.base64url(("s"):rep(32)) }
     local other = jwk "p"
     other.alg = "PS256"
+    set = jwt.key_set(URL, { allow_secrets = true })
     provider.body = { keys = { jwk "a", other, secret, { kid = "e", use = "enc" }, secret } }
     assert.is_true(set:wait())
     for _, kid in ipairs { "a", "p", "s", "e", false } do
-      for _, claims in ipairs { { exp = 1 }, { sub = "ann" } } do
+      for _, claims in ipairs { { exp = 1 }, { sub = "ann" }, CLAIMS } do
         for _, token in ipairs {
           jwt.sign(claims, jwk("a", true), { kid = kid or nil }), jwt.sign(claims, secret, { kid = kid or nil }),
           (forge({ alg = "PS256", kid = kid or nil }, claims, 256)),
@@ -184,7 +186,15 @@ describe("a key set from a URL", function()
       end
     end
     assert.is_true(provider.fetches > 1)
-    assert.equal(1, logged "keys has a secret")
+  end)
+
+  test("uses a secret only if that is allowed, whatever another set of the URL allows", function()
+    local secret = { kty = "oct", k = crypto.base64url(("s"):rep(32)) }
+    local token = jwt.sign(CLAIMS, secret)
+    provider.body = { keys = { secret } }
+    assert.same(CLAIMS, jwt.verify(token, jwt.key_set(URL, { allow_secrets = true })))
+    assert.equal("EAUTH", select(3, jwt.verify(token, set)))
+    assert.equal(1, logged "refuses all tokens.*allow_secrets")
   end)
 
   test("is not kept from a new key by an unusable one without an id", function()
@@ -232,6 +242,13 @@ end)
 it("jwt.key_set reports mistakes at once", function()
   local jwt = require "lunode.jwt"
   misuse("a URL must be", function() jwt.key_set "example.com/keys" end)
+  for _, host in ipairs { "login.example.com", "10.0.0.1", "127.0.0.1.example.com", "localhost.example.com:80" } do
+    misuse("allow_http = true", function() jwt.key_set("http://" .. host) end)
+    jwt.key_set("http://" .. host, { allow_http = true })
+    jwt.key_set("https://" .. host)
+  end
+  jwt.key_set "http://localhost/keys"
+  jwt.key_set "http://[::1]:8080/keys"
   misuse("did you mean max_age?", function() jwt.key_set(URL, { maxage = 1 }) end)
   misuse("option 'timeout' must be", function() jwt.key_set(URL, { timeout = 0 }) end)
   assert.error_matches(function() jwt.key_set(URL, { proxy = 1 }) end, "proxy")

@@ -17,11 +17,13 @@ local M = {}
 
 local MAX_BODY = 1 << 20 -- bytes
 local MAX_URLS = 1000 -- with more, the keys of a URL last only while the script has a set for it
+local SECRET_REFUSED = "every reader of the URL could sign tokens with its secret (kty oct); see the option "
+  .. "allow_secrets"
 
 ---@class lunode.jwt.provider
 ---@field keys table[]  the JWKs of the last successful fetch
 ---@field usable table[]  those of them that can verify tokens
----@field imported table<string, { jwk: table, fault: string? }>  all of them, by their JSON
+---@field imported table<string, { jwk: table, fault: string?, is_withheld: boolean? }>  all of them, by their JSON
 ---@field fetched_at number  when that fetch began
 ---@field tried_at number  when the latest fetch began
 ---@field attempts integer  fetches that have begun
@@ -49,13 +51,14 @@ local metatable = { __index = methods, __name = "lunode.jwt.key_set" }
 function M.new(url, options, import)
   local origin = assert(urls.parse(url)).origin
   http.client(origin, { tls = options.tls, proxy = options.proxy }):close() -- checks these options now
-  local provider = providers[url]
+  local name = options.allow_secrets and "secrets " .. url or url -- other sets of the URL must not get those
+  local provider = providers[name]
   if not provider then
     provider = {
       keys = {}, usable = {}, imported = {}, fetched_at = -math.huge, tried_at = -math.huge,
       attempts = 0, succeeded = 0,
     }
-    providers[url] = provider
+    providers[name] = provider
     url_count = url_count + 1
   end
   if url_count > MAX_URLS then
@@ -71,8 +74,8 @@ local function name_of(self)
 end
 
 local function import(self, jwk)
-  if jwk.kty == "oct" then
-    logger.warn("the key set %s has a secret (kty oct): whoever can read it can sign tokens", name_of(self))
+  if jwk.kty == "oct" and not self.options.allow_secrets then
+    return { jwk = jwk, fault = SECRET_REFUSED, is_withheld = true }
   end
   return { jwk = jwk, fault = self.import(jwk) }
 end
@@ -86,7 +89,7 @@ local function replace_keys(self, list)
       local text = json.encode(jwk)
       local key = imported[text] or provider.imported[text] or import(self, jwk)
       imported[text] = key
-      all[#all + 1] = key.jwk
+      all[#all + 1] = not key.is_withheld and key.jwk or nil
       if key.fault then
         reason = key.fault
       else

@@ -28,6 +28,12 @@ M.EDITION = 1
 M.NAMES = {
   ["service.define: spread"] = { step = "rename it to `sharded`", meaning = "`sharded`", successor = "sharded" },
   ["service.define: figures"] = { step = "rename it to `metrics`", meaning = "`metrics`", successor = "metrics" },
+  ["jwt.key_set over plain HTTP"] = {
+    step = "anyone on the network could replace the keys, so use https, or set allow_http = true",
+    meaning = "`allow_http = true`",
+  },
+  ["a fetched secret"] = { step = "set allow_secrets = true", meaning = "`allow_secrets = true`" },
+  ["a token without exp"] = { step = "set require_exp = false", meaning = "`require_exp = false`" },
   ["member:figures"] = { step = "call `member:metrics`", meaning = "`member:metrics`" },
 }
 
