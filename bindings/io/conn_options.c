@@ -225,6 +225,8 @@ static void check_dependencies(lua_State *L, int index) {
     }
 }
 
+enum { SERVER_KEEPALIVE = 60 }; /* idle seconds before the first probe */
+
 void ln_conn_check_options(lua_State *L, int index, enum ln_conn_side side,
                            struct ln_conn_options *o) {
     luaL_checktype(L, index, LUA_TTABLE);
@@ -233,6 +235,10 @@ void ln_conn_check_options(lua_State *L, int index, enum ln_conn_side side,
                                   .connect_timeout = 5 * LN_SECOND,
                                   .simulated = ln_process_of(L)->simulated,
                                   .backlog = 511};
+    if (side == LN_SERVER) { /* a client that loses power or its network never closes */
+        o->keepalive.idle = SERVER_KEEPALIVE;
+        o->sets_keepalive = true;
+    }
     lua_createtable(L, LN_DECODER, 0);
     int list = lua_gettop(L);
     for (int i = 1; i < LN_CALLBACKS; i++) {

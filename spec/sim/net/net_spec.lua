@@ -479,6 +479,15 @@ describe("a fault of connections", function()
     assert.same({ 0, nil, nil }, { #there, here.closed, there.closed })
   end)
 
+  it("that is half-open is found by the server without any option", function()
+    local world, here, there = connected()
+    world:run(3600)
+    assert.is_nil(there.closed)
+    world:fault { kind = "half_open", nodes = { "client", "server" } }
+    world:run(60 + 9 * 75 + 1)
+    assert.same({ nil, "ETIMEDOUT" }, { here.code, there.code })
+  end)
+
   it("that is half-open is found by keepalive", function()
     local world, here = connected(nil, { keepalive = { idle = 10, interval = 2, count = 3 } })
     world:run(100)

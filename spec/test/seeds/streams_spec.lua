@@ -341,7 +341,8 @@ describe("the report of a timeout", function()
 
   it("lists the half-open connections, clients first, with the time that keepalive takes", function()
     local out = report("keepalive = 2", 'world:fault { kind = "half_open", nodes = { "n1" } }')
-    assert.matches("client to n1, with a keepalive that takes up to 677 s\n +n1 to client, without keepalive\n", out)
+    assert.matches("client to n1, with a keepalive that takes up to 677 s\n +n1 to client, with a keepalive that takes "
+      .. "up to 735 s\n", out)
     kit.has("set read_timeout", out)
     kit.has("client to n1, without keepalive", report("", CRASH))
   end)
