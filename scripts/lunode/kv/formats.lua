@@ -12,7 +12,7 @@ M.FIRST_NAMED = 4 -- the formats before it differ only in how collections and ex
 M.FIRST_VERSION = "0.1.0" -- of lunode; replies name it
 
 ---The first keys format that has each change.
----@class lunode.kv.changes
+---@type table<string, integer>
 M.CHANGES = {
   -- lunode 0.2.0
   chunked_strings = 4, -- a long string is stored in chunks, and the shortcuts for short strings expect that

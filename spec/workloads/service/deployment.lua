@@ -176,8 +176,7 @@ function methods:members(group)
   return list
 end
 
----Whether all initial members have switched to the current entry format. A new cluster starts with format 1, which has
----no transactions, waits or deferred work, until a leader has been connected to all members.
+---Whether all initial members have switched to the current entry format. The first write stores that.
 function methods:is_upgraded()
   local is_upgraded = true
   for _, host in ipairs(self:members()) do

@@ -34,7 +34,7 @@ local PLAIN = keys.STRING -- a string without expiry has nothing but its type in
 local M = {}
 
 ---The keys of one numbered database, as a command sees them.
----@class lunode.kv.db: lunode.kv.changes  each change is a boolean here: whether it is in force
+---@class lunode.kv.db
 ---@field store lunode.store_handle
 ---@field number integer   of the database that is selected
 ---@field now integer      milliseconds since the epoch, set by the node once per iteration
@@ -54,6 +54,7 @@ local M = {}
 ---@field packs boolean  small collections may be written as one row
 ---@field format_in_force integer  the store has it from the end of the entry on
 ---@field has_newest_format boolean
+---@field [string] boolean  by the name of a change in kv.formats: whether it is in force
 ---@field lists lunode.packed  small collections, by type: what these have, no collection is opened for
 ---@field sets lunode.packed
 ---@field zsets lunode.packed

@@ -27,7 +27,6 @@
 local M = {}
 
 local RELEASE, BOUNDARY, PREDECESSOR = "lunode.release.1", "lunode.boundary.1", "lunode.predecessor.1"
-M.PREDECESSOR = PREDECESSOR
 local PLAIN_FILES = { name = "files" } -- what runs until a configuration names a release
 
 ---@class lunode.raft.release
