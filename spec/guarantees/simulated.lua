@@ -32,12 +32,30 @@ local function kv_main(id, init)
   os.exit(node.failed and 1 or 0)
 end
 
+-- `service.simulate` has no port for Redis clients.
+local function service_main(id, script, init)
+  local logger = require "lunode.logger"
+  logger.sink = print
+  local member, err = require("lunode.service.member").start(function(purpose)
+    return require("lunode.service.code").load("map.lua", script, nil, purpose)
+  end, {
+    dir = "data", listen = "0.0.0.0:7000", redis_listen = "0.0.0.0:6379", http_listen = "0.0.0.0:80", id = init and id,
+    cluster = init and { listen = "0.0.0.0:7001", address = init[id], init = init, election_timeout = 1 },
+  })
+  if not member then
+    logger.error("%s", err)
+    os.exit(1)
+  end
+  require("lunode.loop").run()
+  os.exit(member.failed and 1 or 0)
+end
+
 -- All have an election timeout of one second.
 function M:create()
   local world, family, size = self.world, self.kind.family, self.kind.size
   local prelude = family == "driver" and 'require("lunode.logger").sink = print ' or ""
   local file = self.script and tmp.write(tmp.dir() .. "/map.lua", prelude .. self.script)
-  if family == "service" then
+  if family == "service" and not self.has_all_protocols then
     service.simulate(world, file, size, { election_timeout = 1 })
   elseif family == "custom" then
     world:cluster(file, size)
@@ -47,6 +65,8 @@ function M:create()
     self[i] = { id = id, address = id .. ":7000" }
     if family == "kv" then
       world:node(id, kv_main, { id, size > 1 and INIT or nil })
+    elseif family == "service" and self.has_all_protocols then
+      world:node(id, service_main, { id, self.script, size > 1 and INIT or nil })
     elseif family == "driver" then
       world:node(id, file, {
         "--id", id, "--data", "data", "--listen", "0.0.0.0:7000", "--cluster-listen", "0.0.0.0:7001",
