@@ -10,7 +10,7 @@ local WORDS = "ECHO ENCODING ENTRIESADDED ENTRIESREAD EQUAL ERR ERROR ERRORS EVA
 
 -- They explain the errors of Lua itself or of a test, which are strings without a code.
 local READ_LUA_ERRORS = {
-  "^advice%.lua", "^blame%.lua", "^traceback%.lua", "^repl/", "^test/", "^sim/", "^service/state/legacy/",
+  "^advice%.lua", "^blame%.lua", "^traceback%.lua", "^repl/", "^test/", "^sim/", "^migrations/service/",
   "^service/state/rows%.lua", "^service/protocols/redis_clients%.lua", "^cli/deploy/check%.lua",
 }
 

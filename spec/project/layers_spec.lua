@@ -27,9 +27,10 @@ for i, layer in ipairs(LAYERS) do
   end
 end
 
--- The modules that a file of the package `own` requires and must not, also inside functions.
+-- The modules that a file of the package `own` requires and must not, also inside functions. A folder of migrations/
+-- belongs to the layer of its name.
 local function violations(own, source)
-  local found, code = {}, source:gsub("%f[^\n\0]%s*%-%-[^\n]*", "")
+  local found, code = {}, source:gsub("%f[^\n\0]%s*%-%-[^\n]*", ""):gsub("lunode%.migrations%.(%l+%.)", "lunode.%1")
   for package, rest in code:gmatch "require[%s(,]*[\"']lunode%.([%w_]+)([%w_.]*)" do
     if depth[package] < depth[own] or package == SIBLINGS[own] then
       found[#found + 1] = package .. rest
@@ -42,6 +43,7 @@ describe("the layers", function()
   it("are violated by a require that goes up or between kv and service, however it is written", function()
     assert.same({ "kv.keys" }, violations("node", 'local keys = require "lunode.kv.keys"'))
     assert.same({ "service." }, violations("kv", 'return require("lunode.service." .. name).x'))
+    assert.same({ "service.rows" }, violations("kv", 'require "lunode.migrations.service.rows"'))
     assert.same({ "task" }, violations("sorted", "pcall(require, 'lunode.task')"))
     assert.same({}, violations("kv", 'require "lunode.node.backup"\n--   require "lunode.cli"'))
   end)
@@ -50,8 +52,11 @@ describe("the layers", function()
     local _, paths = process.run { "find", "scripts/lunode", "-name", "*.lua" }
     local found, packages = {}, {}
     for path in paths:gmatch "[^\n]+" do
-      local own = path:match "^scripts/lunode/([%w_]+)"
+      local own = path:match "^scripts/lunode/migrations/([%w_]+)/" or path:match "^scripts/lunode/([%w_]+)"
       packages[own] = true
+      if path == "scripts/lunode/migrations/init.lua" then -- each of its steps belongs to the layer that runs it
+        own = "datadir"
+      end
       for _, name in ipairs(violations(own, assert(tmp.read(path)))) do
         found[#found + 1] = ("%s requires lunode.%s"):format(path, name)
       end

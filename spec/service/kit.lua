@@ -219,7 +219,7 @@ function methods:dry_run(name)
 end
 
 ---Has the leader log an entry as release 0.1.0 did, and waits until it is applied there. REQUIRES: `is_released`.
----@param make fun(member: table): any[], any  returns the entry's two values: see service/state/legacy/machine.lua
+---@param make fun(member: table): any[], any  returns the entry's two values: see migrations/service/machine.lua
 function methods:log_format_1(make)
   local leader, is_applied = self:till("a leader", function()
     for _, name in ipairs(self.names) do

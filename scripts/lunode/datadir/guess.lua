@@ -1,8 +1,6 @@
 -- The kind of a data directory without the note of a member. A backup or a standalone node has a row that only its kind
--- writes. Only for a member that no release after 0.6.0 has started is it a guess, as its script may write any row. The
--- same holds for a plain script's directory of 0.10.0 or earlier, which has rows but no trace of any node.
+-- writes. Only for a member whose note is lost or missing is it a guess, as its script may write any row.
 
-local files = require "lunode.command.files"
 local format = require "lunode.node.custom.store_format"
 local kv_text = require "lunode.datadir.kinds.kv_text"
 local log = require "lunode.log"
@@ -11,7 +9,6 @@ local marks = require "lunode.node.marks"
 local msgpack = require "lunode.msgpack"
 local parts = require "lunode.datadir.parts"
 local posix = require "lunode.posix"
-local replica = require "lunode.replica"
 local service_followed = require "lunode.service.backup.followed"
 local show = require "lunode.datadir.show"
 
@@ -46,31 +43,18 @@ local function from_entry(entry, must_be_certain)
   end
 end
 
-local function is_scripts(dir, rows)
-  if files.exists(dir .. replica.LOGGED) or rows:get(marks.FORMAT_ROW) == marks.UNFINISHED then
-    return false
-  end
-  return marks.has_data(rows)
-end
-
--- A script may have called its directory "store", as a custom node does.
-local function is_named_store(dir, rows)
-  return not rows:get(format.IDENTITY) and not parts.is_replicated(dir) and is_scripts(dir, rows)
-end
-
 ---@param dir string
 ---@param rows lunode.store_handle?  with the data; nil if they are not open, so that nothing is copied
 ---@param is_member boolean
 ---@return string kind
+---@return boolean? is_default  no row or entry has confirmed it
 return function(dir, rows, is_member)
   local path = posix.realpath(dir) or dir
   if parts.is_part(dir) or parts.is_part(path) then
     if is_member or path:find "raft$" then
       return "machine"
-    elseif rows and is_named_store(dir, rows) then
-      return "script"
     end
-    return "custom"
+    return "custom", true
   end
   local kind = rows and from_rows(rows, is_member)
   if not kind then -- the store of a node that was killed early is still empty
@@ -85,8 +69,6 @@ return function(dir, rows, is_member)
     return kind
   elseif is_member then
     return "machine"
-  elseif rows and is_scripts(dir, rows) then
-    return "script"
   end
-  return "kv"
+  return "kv", true
 end

@@ -1,5 +1,5 @@
 -- Rows of a service and entries of its log as lines for people: as service/state/machine.lua, rows.lua and requests.lua
--- write them, and the modules in service/state/legacy. Reads no files.
+-- write them, and the modules in migrations/service. Reads no files.
 
 local dedup = require "lunode.node.dedup"
 local deferred = require "lunode.service.state.deferred"

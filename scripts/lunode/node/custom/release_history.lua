@@ -3,6 +3,7 @@
 
 local fingerprints = require "lunode.node.custom.fingerprint"
 local machine_code = require "lunode.node.custom.machine_code"
+local migrations = require "lunode.migrations"
 local msgpack = require "lunode.msgpack"
 local stores = require "lunode.node.release.store"
 
@@ -12,7 +13,7 @@ local NOTE = "fingerprints" -- {{name, fingerprint, version}, …}, the most rec
 local MAX_RELEASES = 32
 
 ---@class lunode.node.custom.release_history
----@field private is_upgraded boolean  the previous process was of lunode 0.10.0 or earlier, which kept no such list
+---@field is_incomplete boolean  an earlier process has run code without keeping this list
 ---@field private driver lunode.raft.driver
 ---@field private list [string, string, integer][]
 local methods = {}
@@ -38,21 +39,14 @@ function M.new(driver)
   local note = driver:note(NOTE)
   return setmetatable({
     driver = driver, list = decode(note),
-    is_upgraded = not note and machine_code.has_run(driver),
+    is_incomplete = not note and machine_code.has_run(driver),
   }, metatable)
 end
 
----To be called when a process has started. If the member has got a deploy while it was stopped for the upgrade, the
----earlier releases cannot be compared. They get the version 0, so the new one takes their entries, as in 0.10.0.
+---To be called when a process has started.
 ---@param store lunode.node.release_store
 function methods:begin(store)
-  if self.is_upgraded and store.is_forward then
-    for _, release in ipairs(store.kept) do
-      if not self:find(release.name) then
-        self:add(release.name, "", 0)
-      end
-    end
-  end
+  migrations.run("fingerprints", self, store)
   if not self.driver:note(NOTE) then -- it runs plain files, and its next start must not look like an upgrade
     self.driver:keep_note(NOTE, msgpack.encode(self.list))
   end

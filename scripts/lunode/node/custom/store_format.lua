@@ -5,7 +5,7 @@ local msgpack = require "lunode.msgpack"
 
 local M = {}
 
--- The formats in the identity row. A store without a log is a backup, or was written by 0.4.0 or earlier.
+-- The formats in the identity row. A store without a log, such as a backup, gets one at its first start.
 M.WITHOUT_LOG, M.WITH_MACHINE, M.WITH_LOG = 1, 2, 3
 M.IDENTITY, M.MEMBERS, M.ROW, M.ROWS_END = "identity", "members", "r", "s"
 

@@ -21,6 +21,7 @@ local DISPATCHERS = {
   { "service/", "call", "name" },
   { "service/", "record", "name" },
   { "service/", "name" },
+  { "migrations/service/", "name" },
   { "kv/custom/", "entry", "name" },
 }
 

@@ -1,5 +1,5 @@
 -- The state machine of a service: applies the entries of the log to the store. It writes rows and runs no operation,
--- except for entries of format 1, which legacy/machine.lua replays. Knows neither members nor clients.
+-- except for entries of format 1, which migrations/service replays. Knows neither members nor clients.
 --
 -- An entry is a write set (write_set.lua), or changes the slots of a shard in either format:
 --
@@ -27,6 +27,7 @@ local keyed = require "lunode.service.state.keyed"
 local lineage = require "lunode.service.state.lineage"
 local loop = require "lunode.loop"
 local migration = require "lunode.service.state.migration"
+local migrations = require "lunode.migrations"
 local msgpack = require "lunode.msgpack"
 local rejections = require "lunode.service.state.rejections"
 local requests = require "lunode.service.state.requests"
@@ -133,12 +134,6 @@ local function load_code(self)
   end
 end
 
-local function use_legacy(self)
-  self.has_write_sets = false
-  self.legacy = self.legacy or require("lunode.service.state.legacy.machine").open(self)
-  return self.legacy
-end
-
 ---@param store lunode.store_handle
 ---@return boolean? ok
 ---@return string? err, lunode.code? code
@@ -155,9 +150,8 @@ function methods:attach(store)
     _, self.ids, self.version, spread = (#state < STATE:packsize() and SHORT_STATE or STATE):unpack(state)
     self.is_spread = spread == 1
     load_code(self)
-  elseif store:get "c" then
-    use_legacy(self)
   end
+  migrations.run("service", self)
   local row = store:get "\xFFgroups"
   if row and self.options.is_copy then
     self.groups = self.options.groups_of_copy(self, (("s1"):unpack(row)))
@@ -380,7 +374,7 @@ local function start(self, entry)
     apply_groups(self, head[2], args)
     self:notify "on_slots"
   else
-    use_legacy(self):apply(entry, head, body)
+    require("lunode.migrations.service.machine").of(self):apply(entry, head, body)
   end
 end
 

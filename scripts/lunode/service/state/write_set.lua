@@ -42,7 +42,7 @@ local MORE_OVERHEAD = 256 -- for the rows of `more`: there may be millions, and 
 ---@field code? { version: integer, spread: boolean }  the code in row "c" runs from now on
 ---@field resharded? boolean  a migration has copied the unsharded rows to their keys; they are deleted
 ---@field migrated? boolean  an online migration has converted its last row; its marks are deleted
----@field refused? lunode.service.rejection  new code could not take over; up to 0.4.0 without `tokens`
+---@field refused? lunode.service.rejection  new code could not take over; old entries lack `tokens`
 
 ---@class lunode.service.write_set
 ---@field number integer

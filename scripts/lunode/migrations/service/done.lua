@@ -19,15 +19,12 @@ local ID = 16
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.done" }
 
----@param most? integer
+---@param store lunode.store_handle
 ---@return lunode.service.done
-function M.new(most)
-  return setmetatable({
-    store = nil, floor = 0, most = most or MOST,
-    at = {}, -- id → index
-    ids = {}, indexes = {}, sizes = {}, -- in the order of the log
-    bytes = 0, -- of the results
-  }, metatable)
+function M.new(store)
+  local self = setmetatable({ store = store }, metatable)
+  self:load()
+  return self
 end
 
 local function note(self, index, id, size)
@@ -40,31 +37,24 @@ local function row(index)
   return (">c1I8"):pack("r", index)
 end
 
----The store that holds the state: at the start, and when another one has taken its place.
----@param store lunode.store_handle
-function methods:attach(store)
-  self.store, self.at, self.ids, self.indexes, self.sizes, self.bytes = store, {}, {}, {}, {}, 0
-  self.floor = math.tointeger(tonumber(store:get "f" or "0"))
-  for key, value in store:scan("r", "s") do
+---Reads the rows. `at` has the index of each id, and the lists are in the order of the log.
+function methods:load()
+  self.at, self.ids, self.indexes, self.sizes, self.bytes = {}, {}, {}, {}, 0
+  self.floor = math.tointeger(tonumber(self.store:get "f" or "0"))
+  for key, value in self.store:scan("r", "s") do
     note(self, (">I8"):unpack(key, 2), value:sub(1, ID), #value - ID)
   end
 end
 
 ---@param id string
----@return string? result  as MessagePack; nil: it was not done, or is forgotten
----@return integer? index
-function methods:find(id)
-  local index = self.at[id]
-  if not index then
-    return nil
-  end
-  local value, err = self.store:get(row(index))
-  return value and value:sub(ID + 1) or error(("the row of request %d cannot be read: %s"):format(index, err), 0), index
+---@return boolean  false: it was not done, or is forgotten
+function methods:has(id)
+  return self.at[id] ~= nil
 end
 
 local function forget(self)
   local count, bytes, drop = #self.ids, self.bytes, 0
-  while count - drop > KEPT * self.most or bytes > KEPT * MOST_BYTES do
+  while count - drop > KEPT * MOST or bytes > KEPT * MOST_BYTES do
     drop = drop + 1
     bytes = bytes - self.sizes[drop]
     self.at[self.ids[drop]] = nil
@@ -83,7 +73,7 @@ end
 function methods:remember(id, index, result)
   self.store:put(row(index), id .. result)
   note(self, index, id, #result)
-  if #self.ids > self.most or self.bytes > MOST_BYTES then
+  if #self.ids > MOST or self.bytes > MOST_BYTES then
     forget(self)
   end
 end

@@ -1,7 +1,7 @@
 -- `ctx` for entries of format 1: time, random numbers and ids follow from the entry. Like rows.lua, it must not change.
 
 local keyed = require "lunode.service.state.keyed"
-local rows = require "lunode.service.state.legacy.rows"
+local rows = require "lunode.migrations.service.rows"
 
 local M = {}
 

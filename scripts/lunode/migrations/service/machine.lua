@@ -9,18 +9,18 @@
 -- an entry that terminated the members of that release: none of them applied it, and here it fails its call.
 
 local codes = require "lunode.service.code"
-local contexts = require "lunode.service.state.legacy.context"
+local contexts = require "lunode.migrations.service.context"
 local current_requests = require "lunode.service.state.requests"
-local done = require "lunode.service.state.legacy.done"
+local done = require "lunode.migrations.service.done"
 local errors = require "lunode.rpc.errors"
 local globals = require "lunode.service.code.globals"
 local is_exhaustion = require("lunode.service.state.rows").is_exhaustion
 local keyed = require "lunode.service.state.keyed"
 local limit = require "lunode.limit"
 local msgpack = require "lunode.msgpack"
-local requests = require "lunode.service.state.legacy.requests"
-local rows = require "lunode.service.state.legacy.rows"
-local spreading = require "lunode.service.state.legacy.spreading"
+local requests = require "lunode.migrations.service.requests"
+local rows = require "lunode.migrations.service.rows"
+local spreading = require "lunode.migrations.service.spreading"
 local users = require "lunode.service.state.users"
 local tags = require "lunode.service.state.tags"
 local versions = require "lunode.service.state.versions"
@@ -67,22 +67,24 @@ local function use_code(self, code)
   self.ctx.machine = definition.spread and machine or nil
 end
 
+---Takes over a machine, until its first write set.
 ---@param machine lunode.service.machine
 ---@return lunode.service.legacy_machine
-function M.open(machine)
-  local store, known = machine.store, done.new()
+function M.of(machine)
+  machine.has_write_sets = false
+  if machine.legacy then
+    return machine.legacy
+  end
+  local store, known = machine.store, done.new(machine.store)
   local self = setmetatable({
-    machine = machine, store = store, ctx = contexts.new(rows.new(false)), done = known,
-    earlier = spreading.new(known), requests = requests.new(),
+    machine = machine, store = store, ctx = contexts.new(rows.new(store)), done = known,
+    earlier = spreading.new(store, known), requests = requests.new(store),
   }, metatable)
-  rows.attach(self.ctx.store, store)
-  self.done:attach(store)
-  self.earlier:attach(store)
-  self.requests:attach(store)
   local packed = store:get "c"
   if packed then
     use_code(self, load_code(packed))
   end
+  machine.legacy = self
   return self
 end
 
@@ -90,6 +92,7 @@ end
 
 -- Paths of lunode's own files differ between installations and releases.
 local function without_paths(text)
+  text = text:gsub("^%S*lunode/migrations/service/%S+%.lua:%d+: ", "")
   return (text:gsub("^%S*lunode/service/%S+%.lua:%d+: ", ""))
 end
 
@@ -179,9 +182,9 @@ local function apply_call(self, entry, name, id, since, args)
     return
   elseif machine.is_spread then
     known = self.requests:at(key and keyed.slot(key) or requests.NO_SLOT) --[[@as any]]
-    is_done, floor = self.earlier:find(id, machine.time), self.earlier:floor(since, known.floor)
+    is_done, floor = self.earlier:has(id, machine.time), self.earlier:floor(since, known.floor)
   end
-  if not (is_done or known:find(id) or since < floor) then
+  if not (is_done or known:has(id) or since < floor) then
     local mark, bytes, err = machine:mark(entry.index), write_called(self, entry, key, name, args)
     known:remember(id, mark, err and FAILED .. encode { err.code, err.message } or bytes --[[@as string]])
   end
@@ -217,7 +220,7 @@ local function apply_code(self, entry, packed)
     self.store:put("c", packed)
     if is_resharded then
       self.earlier:begin(machine.time)
-      rows.attach(self.ctx.store, self.store) -- other rows expire
+      self.ctx.store.due = 0.0 -- other rows expire
     end
   end
   machine:notify("on_code", code.id, code.definition.version, refusal)

@@ -26,14 +26,10 @@ M.NO_SLOT = 16384 -- for requests without a key: they stay with the group
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.requests" }
 
----@return lunode.service.requests
-function M.new()
-  return setmetatable({ store = nil, slot = 0, floor = 0, count = 0, bytes = 0 }, metatable)
-end
-
 ---@param store lunode.store_handle
-function methods:attach(store)
-  self.store = store
+---@return lunode.service.requests
+function M.new(store)
+  return setmetatable({ store = store, slot = 0, floor = 0, count = 0, bytes = 0 }, metatable)
 end
 
 ---Turns to a slot.
@@ -49,13 +45,9 @@ function methods:at(slot)
 end
 
 ---@param id string
----@return string? result  as MessagePack; nil: it was not done, or is forgotten
----@return integer? time
-function methods:find(id)
-  local value = self.store:get(ROW:pack(self.slot, "r", id))
-  if value then
-    return value:sub(9), (TIME:unpack(value))
-  end
+---@return boolean  false: it was not done, or is forgotten
+function methods:has(id)
+  return self.store:get(ROW:pack(self.slot, "r", id)) ~= nil
 end
 
 local function is_old(self, time, now)

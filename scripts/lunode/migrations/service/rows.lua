@@ -1,4 +1,4 @@
--- `ctx.store` for entries of format 1; the rows are described in ../rows.lua. Its instructions count towards the limit
+-- `ctx.store` for entries of format 1; the rows are described in service/state/rows.lua. Its instructions count towards the limit
 -- of a handler, so the code must not change: an entry has to end as it did in the release that wrote it.
 
 local keyed = require "lunode.service.state.keyed"
@@ -18,17 +18,17 @@ local SWEPT = 100 -- rows that have ended, of which an entry deletes so many at 
 ---@field private read_only boolean
 ---@field private prefix string?  of the rows that are in reach; nil: none are
 ---@field private now number  seconds since the epoch
----@field private due number  no row ends before that
+---@field due number  no row ends before that
 ---@field private beside lunode.service.legacy_store?  the handler's own, which is notified of failures
 ---@field private failure string?  a row could not be read or written: nothing that a handler has done wrong
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.store" }
 
----@param read_only boolean
+---@param rows lunode.store_handle
 ---@return lunode.service.legacy_store
-function M.new(read_only)
+function M.new(rows)
   return setmetatable({
-    rows = nil, prefix = PREFIX, read_only = read_only, beside = nil, failure = nil, now = 0.0, due = 0.0,
+    rows = rows, prefix = PREFIX, read_only = false, beside = nil, failure = nil, now = 0.0, due = 0.0,
   }, metatable)
 end
 
@@ -40,13 +40,6 @@ function M.beside(self, prefix)
   return setmetatable({
     rows = self.rows, prefix = prefix, read_only = false, beside = self, failure = nil, now = self.now, due = 0.0,
   }, metatable)
-end
-
----The store that holds the state: at the start, and when another one has taken its place.
----@param self lunode.service.legacy_store
----@param rows lunode.store_handle
-function M.attach(self, rows)
-  self.rows, self.due = rows, 0.0
 end
 
 local function check_key(self, key, what)

@@ -3,7 +3,7 @@
 --
 --   "w" → until when, i64be, in milliseconds: then the rows of done.lua go, and this one
 
-local rows = require "lunode.service.state.legacy.rows"
+local rows = require "lunode.migrations.service.rows"
 
 local M = {}
 
@@ -32,16 +32,12 @@ end
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.service.earlier" }
 
+---@param store lunode.store_handle
 ---@param done lunode.service.done
 ---@return lunode.service.earlier
-function M.new(done)
-  return setmetatable({ done = done, store = nil, ends = nil }, metatable)
-end
-
----@param store lunode.store_handle
-function methods:attach(store)
+function M.new(store, done)
   local row = store:get(ROW)
-  self.store, self.ends = store, row and TIME:unpack(row) or nil
+  return setmetatable({ done = done, store = store, ends = row and TIME:unpack(row) or nil }, metatable)
 end
 
 ---The service is spread from now on.
@@ -53,16 +49,16 @@ end
 
 ---@param id string
 ---@param now integer
----@return string? result  as MessagePack
-function methods:find(id, now)
+---@return boolean
+function methods:has(id, now)
   if self.ends and now > self.ends then
     self.store:delete_range("r", "s")
     self.store:delete "f"
     self.store:delete(ROW)
-    self.done:attach(self.store)
+    self.done:load()
     self.ends = nil
   end
-  return self.ends and self.done:find(id) or nil
+  return self.ends ~= nil and self.done:has(id)
 end
 
 ---Below which `known` nobody can tell whether a request was done.
