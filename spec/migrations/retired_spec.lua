@@ -1,5 +1,6 @@
 -- Which code may use the removed names: real members that the last release has run, of each kind that has a script.
 
+local data = require "spec.support.data"
 local deploys = require "spec.guarantees.deploys"
 local kinds = require "spec.guarantees.kinds"
 local operator = require "spec.guarantees.operator"
@@ -68,6 +69,22 @@ describe("a removed name", function()
       service.define { name = "s", figures = print }
     end)
     assert.matches("retired_spec.lua:%d+: service.define: " .. STEP, err)
+  end)
+
+  -- The last release has run earlier.lua there. map.lua was deployed after the upgrade, and then run as a plain file.
+  it("is decided by the three records of edition 1 in a sample", function()
+    local cluster = real.new { family = "service", size = 1 }
+    data.sh("cd %s && tar -xzf $OLDPWD/spec/formats/edition-1.tar.gz && mv data n1", cluster.dir)
+    assert.matches("edition 1 has accepted the code", operator.succeed(cluster, "dump", "n1"))
+    cluster:run(function()
+      cluster:create()
+      deploys.await_label(cluster, "new")
+      deploys.deploy(cluster, 0, "--rollback")
+      deploys.await_label(cluster, "new")
+      data.sh("cd %s && cp earlier.lua map.lua", cluster.dir)
+      deploys.deploy(cluster, 0, "--plain-files")
+      deploys.await_label(cluster, "earlier")
+    end)
   end)
 
   for _, name in ipairs { "kv", "service", "own store" } do

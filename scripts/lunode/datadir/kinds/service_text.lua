@@ -202,6 +202,8 @@ end
 function M.row(row, bytes)
   if row < "\x41" then
     return keyed_row(row, bytes)
+  elseif row == "\xFFedition" then
+    return ("edition %d has accepted the code %016x"):format((">Bi8"):unpack(bytes))
   end
   local kind = kinds[row:sub(1, 1)]
   return kind and kind(row:sub(2), bytes)

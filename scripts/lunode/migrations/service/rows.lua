@@ -1,5 +1,5 @@
--- `ctx.store` for entries of format 1; the rows are described in service/state/rows.lua. Its instructions count towards the limit
--- of a handler, so the code must not change: an entry has to end as it did in the release that wrote it.
+-- `ctx.store` for entries of format 1; service/state/rows.lua describes the rows. Its instructions count towards the
+-- limit of a handler, so the code must not change: an entry has to end as it did in the release that wrote it.
 
 local keyed = require "lunode.service.state.keyed"
 local msgpack = require "lunode.msgpack"
