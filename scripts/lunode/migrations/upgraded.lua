@@ -78,7 +78,7 @@ function M.admit(text)
   return member.hashes[hash_of(text)] == true
 end
 
----Ends the upgrade, once the member has started.
+---Ends the upgrade, once the member has started. It blocks, so that the record is on disk before any call is served.
 ---@param dir string
 function M.record(dir)
   if not member or member.is_recorded then
@@ -86,11 +86,10 @@ function M.record(dir)
   end
   member.is_recorded, member.is_open = true, false
   local lines = { retired.EDITION, table.unpack(sorted.keys(member.hashes)) }
-  file_io.write(dir .. FILE, table.concat(lines, "\n") .. "\n", MODE, function(_, err)
-    if err then -- the next start tries again
-      logger.warn("cannot record the edition of the script: %s", err)
-    end
-  end)
+  local _, err = require("lunode.posix").replace(dir .. FILE, table.concat(lines, "\n") .. "\n", MODE)
+  if err then -- the next start tries again
+    logger.warn("cannot record the edition of the script: %s", err)
+  end
 end
 
 return M
