@@ -40,6 +40,8 @@ bool ln_decoder_take_setting(lua_State *L, const char *key, struct ln_decoder_se
         s->max_line = (size_t)ln_check_count(L, key, 1, MOST_BYTES);
     else if (strcmp(key, "max_message") == 0)
         s->max_message = (size_t)ln_check_count(L, key, 1, MOST_BYTES);
+    else if (strcmp(key, "max_tables") == 0)
+        s->max_tables = (size_t)ln_check_count(L, key, 1, MOST_BYTES);
     else if (strcmp(key, "max_values") == 0)
         s->max_values = (uint32_t)ln_check_count(L, key, 1, 1 << 30);
     else

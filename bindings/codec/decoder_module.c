@@ -59,8 +59,8 @@ static int decoder_close(lua_State *L) {
 /* ---- options */
 
 #define SETTINGS                                                                                   \
-    "authenticated", "max_args", "max_bulk", "max_line", "max_message", "max_values", "protocol",  \
-        "short_messages"
+    "authenticated", "max_args", "max_bulk", "max_line", "max_message", "max_tables",              \
+        "max_values", "protocol", "short_messages"
 static const char *const setting_names[] = {SETTINGS, NULL};
 static const char *const option_names[] = {SETTINGS, "decoder", "long_messages", "names", NULL};
 

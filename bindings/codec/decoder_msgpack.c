@@ -50,6 +50,10 @@ static int take_message(lua_State *L, struct ln_decoder *base, const char *data,
         base->error = d->scanner.error;
     if (rc <= 0)
         return rc;
+    if (ln_msgpack_exceeds_tables(data, size, base->settings->max_tables)) {
+        base->error = "too many arrays and maps in one message";
+        return -EPROTO;
+    }
     *taken += size;
     size_t max = d->scanner.limits.max_bytes;
     uint64_t max_collisions = 4 * (uint64_t)(max > 16 << 20 ? max : 16 << 20); /* 3 ns each */
@@ -186,7 +190,7 @@ static int calls_next(lua_State *L, struct ln_decoder *base, const char *data, s
     const struct ln_decoder_settings *s = base->settings;
     const char *at = data, *next = NULL, *end = data + (len < MAX_BYTES ? len : MAX_BYTES);
     if (d->has_begun || s->max_message < MAX_BYTES || s->max_values < MAX_BYTES ||
-        !is_request(at, end))
+        s->max_tables < MAX_BYTES || !is_request(at, end))
         return msgpack_next(L, base, data, len, taken);
     struct batch b = {.base = lua_gettop(L)};
     luaL_checkstack(L, SHARED_SLOTS + LN_MAX_CALLS + LUA_MINSTACK, NULL);

@@ -69,6 +69,10 @@ bool ln_msgpack_is_metered(lua_State *L, int index);
 bool ln_msgpack_charge(lua_State *L, const struct ln_msgpack_types *types, int index, size_t max,
                        int max_depth);
 
+/* Whether the value in the bytes, which ln_msgpack_scan has found complete, has more than `max`
+ * arrays and maps. One byte can become a table, so these decide the memory that it takes. */
+bool ln_msgpack_exceeds_tables(const char *data, size_t size, size_t max);
+
 /* Pushes the value in the bytes, which ln_msgpack_scan has found complete. keep_bin: bin as the
  * userdata that encodes as such, else as strings. False, with nothing pushed and *error told, where
  * Lua cannot have it, or where the numeric keys of its maps collide more than max_collisions times.

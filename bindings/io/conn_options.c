@@ -26,8 +26,9 @@ static const char *const callback_names[] = {
 /* The names of all options, for the error about an unknown one. */
 #define SETTINGS                                                                                   \
     "authenticated", "cap", "high", "idle_timeout", "keepalive", "low", "max_args", "max_bulk",    \
-        "max_line", "max_message", "max_values", "nodelay", "protocol", "queue_replies",           \
-        "read_timeout", "shared_cap", "short_messages", "user_timeout", "write_timeout"
+        "max_line", "max_message", "max_tables", "max_values", "nodelay", "protocol",              \
+        "queue_replies", "read_timeout", "shared_cap", "short_messages", "user_timeout",           \
+        "write_timeout"
 #define OPTIONS                                                                                    \
     SETTINGS, "ahead", "decoder", "names", "on_bad_message", "on_close", "on_connect", "on_end",   \
         "on_error", "on_hangup", "on_long_message", "on_message", "on_read", "on_short_message",   \
@@ -209,10 +210,11 @@ static void check_receiver(lua_State *L, int list, bool decodes) {
 static void check_dependencies(lua_State *L, int index) {
     static const struct {
         const char *option, *needs;
-    } rules[] = {{"max_args", "decoder"},        {"max_bulk", "decoder"},
-                 {"max_line", "decoder"},        {"max_message", "decoder"},
-                 {"max_values", "decoder"},      {"on_bad_message", "decoder"},
-                 {"on_long_message", "decoder"}, {"on_short_message", "names"}};
+    } rules[] = {{"max_args", "decoder"},       {"max_bulk", "decoder"},
+                 {"max_line", "decoder"},       {"max_message", "decoder"},
+                 {"max_tables", "decoder"},     {"max_values", "decoder"},
+                 {"on_bad_message", "decoder"}, {"on_long_message", "decoder"},
+                 {"on_short_message", "names"}};
     int top = lua_gettop(L);
     for (size_t i = 0; i < sizeof rules / sizeof *rules; i++, lua_settop(L, top)) {
         lua_pushstring(L, rules[i].option);

@@ -189,6 +189,7 @@ static int ext_tostring(lua_State *L) {
 
 struct decode_options {
     bool bin;
+    size_t max_tables;
     struct ln_msgpack_limits limits;
 };
 
@@ -196,13 +197,15 @@ static void check_decode_options(lua_State *L, int index, struct decode_options 
     if (lua_isnoneornil(L, index))
         return;
     luaL_checktype(L, index, LUA_TTABLE);
-    static const char *const names[] = {"bin", "max_message", "max_values", NULL};
+    static const char *const names[] = {"bin", "max_message", "max_tables", "max_values", NULL};
     for (lua_pushnil(L); lua_next(L, index) != 0; lua_pop(L, 1)) {
         const char *key = lua_type(L, -2) == LUA_TSTRING ? lua_tostring(L, -2) : "?";
         if (strcmp(key, "bin") == 0)
             o->bin = ln_check_boolean(L, key);
         else if (strcmp(key, "max_message") == 0)
             o->limits.max_bytes = (size_t)ln_check_count(L, key, 1, (lua_Integer)1 << 40);
+        else if (strcmp(key, "max_tables") == 0)
+            o->max_tables = (size_t)ln_check_count(L, key, 1, LUA_MAXINTEGER);
         else if (strcmp(key, "max_values") == 0)
             o->limits.max_values = (uint32_t)ln_check_count(L, key, 1, UINT32_MAX);
         else
@@ -216,15 +219,21 @@ static int push_malformed(lua_State *L, const char *why) {
     return ln_push_failure(L, -EPROTO, &detail);
 }
 
-static int msgpack_decode(lua_State *L) {
+/* The default of max_tables grows with the input, so that a large file of records is decoded. */
+enum { MIN_TABLES = 1 << 22, BYTES_PER_TABLE = 8 };
+
+static int decode(lua_State *L, bool is_own) {
     size_t len = 0, size = 0;
     const char *error = NULL;
     const char *bytes = luaL_checklstring(L, 1, &len);
     lua_Integer position = luaL_optinteger(L, 2, 1);
     luaL_argcheck(L, position >= 1 && (lua_Unsigned)position <= len + 1, 2, "out of range");
     struct decode_options o = {.limits = LN_MSGPACK_LIMITS_DEFAULT};
-    /* The defaults refuse only lengths that are announced and absent, so that whatever `encode` has
-     * written is decoded. A value takes at least one byte. */
+    o.max_tables = is_own ? SIZE_MAX : len / BYTES_PER_TABLE;
+    if (o.max_tables < MIN_TABLES)
+        o.max_tables = MIN_TABLES;
+    /* The other defaults refuse only lengths that are announced and absent. A value takes at least
+     * one byte. */
     if (len > o.limits.max_bytes)
         o.limits.max_bytes = len;
     if (len > o.limits.max_values)
@@ -248,10 +257,21 @@ static int msgpack_decode(lua_State *L) {
         lua_pushnil(L);
         return 1;
     }
+    if (ln_msgpack_exceeds_tables(data, size, o.max_tables))
+        return push_malformed(L, lua_pushfstring(L, "more than %I arrays and maps (max_tables)",
+                                                 (LUAI_UACINT)o.max_tables));
     if (!ln_msgpack_push(L, data, size, o.bin, UINT64_MAX, &error))
         return push_malformed(L, error);
     lua_pushinteger(L, position + (lua_Integer)size);
     return 2;
+}
+
+static int msgpack_decode(lua_State *L) {
+    return decode(L, false);
+}
+
+static int msgpack_decode_own(lua_State *L) {
+    return decode(L, true);
 }
 
 /* ---- MessagePack-RPC */
@@ -290,6 +310,7 @@ static int msgpack_plain_request(lua_State *L) {
 
 static const luaL_Reg msgpack_functions[] = {{"encode", msgpack_encode},
                                              {"decode", msgpack_decode},
+                                             {"decode_own", msgpack_decode_own},
                                              {"plain_request", msgpack_plain_request},
                                              {"encode_within", msgpack_encode_within},
                                              {"write", msgpack_write},

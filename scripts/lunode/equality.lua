@@ -19,15 +19,15 @@ local FIELD_BYTES = 1024 -- of a string take as long to hash as a field
 ---@param bytes string
 ---@return any
 function M.decode(bytes)
-  local value, after = msgpack.decode(bytes)
+  local value, after = msgpack.decode_own(bytes)
   if type(value) == "table" and after == #bytes + 1 then
     return value
   end
-  return (json.decode(bytes))
+  return (json.decode(bytes, { max_tables = math.maxinteger, max_keys = math.maxinteger }))
 end
 
 local function untagged(value)
-  return type(value) == "userdata" and msgpack.decode(msgpack.encode(value)) or value
+  return type(value) == "userdata" and msgpack.decode_own(msgpack.encode(value)) or value
 end
 
 ---Two keys or scalars are equal if their texts are. Members of all releases exchange these texts.

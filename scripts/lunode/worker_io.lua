@@ -73,7 +73,7 @@ local function on_frames(self, data)
     if self.size then
       local frame = input:take(self.size)
       self.size = nil
-      on_message(self, (msgpack.decode(frame)))
+      on_message(self, (msgpack.decode_own(frame)))
     else
       self.size = string.unpack("I4", input:take(4))
     end

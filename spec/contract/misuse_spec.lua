@@ -7,7 +7,7 @@ local kit = require "spec.contract.kit"
 local OPTIONS = {
   "on_connect", "on_read", "on_message", "on_error", "low", "high", "cap", "nodelay", "idle_timeout", "read_timeout",
   "write_timeout", "keepalive", "user_timeout", "protocol", "authenticated", "max_args", "max_bulk", "max_line",
-  "max_message", "max_values", "decoder", "connect_timeout", "backlog", "reuseport", "ipv6_only", "mode",
+  "max_message", "max_tables", "max_values", "decoder", "connect_timeout", "backlog", "reuseport", "ipv6_only", "mode",
   "max_connections", "queue_replies", "spare_files", "nonsense", 1, true,
 }
 

@@ -34,6 +34,18 @@ describe("a message with over a million values", function()
   end)
 end)
 
+it("a reply with millions of tiny tables closes its connection before it is decoded", function()
+  local count = (1 << 22) + 1
+  local server <close> = assert(require("lunode.tcp_server").listen("127.0.0.1", 0, {
+    decoder = "msgpack",
+    on_message = function(conn, request)
+      conn:write { "\x94\x01", msgpack.encode(request[2]), "\xc0\xdd", (">I4"):pack(count), ("\x90"):rep(count) }
+    end,
+  }))
+  local _, err = kit.peer("127.0.0.1:" .. select(2, server:sock()), { plain = true }):call "list"
+  assert.matches("too many arrays and maps", err.message)
+end)
+
 describe("a message above the other side's limit", function()
   for _, first in ipairs { true, false } do
     it("fails its own call only, " .. (first and "also the first one" or "later"), function()

@@ -168,7 +168,10 @@ function methods:decode_json()
     error("response:decode_json: the body is streamed; join its chunks, and call json.decode", 2)
   end
   local value, err, code = json.decode(self.body)
-  if value == nil then
+  if code == "EMSGSIZE" then
+    return nil, ("the body of the %d response has %s; use json.decode with a higher limit"):format(self.status, err),
+      code
+  elseif value == nil then
     return nil, ("the body of the %d response is not valid JSON: %s"):format(self.status, err), code
   end
   return value

@@ -298,6 +298,18 @@ describe("msgpack", function()
     assert.same({ n = 1 }, table.pack(msgpack.decode("\xdb\x03\xff\xff\x00")))
   end)
 
+  it("refuses millions of tiny tables by default, as JSON does, unless lunode has encoded them itself", function()
+    local count = (1 << 22) + 1
+    local bytes = "\xdd" .. (">I4"):pack(count) .. ("\x90"):rep(count)
+    assert.same({ nil, "more than 4194304 arrays and maps (max_tables)", "EPROTO" }, { msgpack.decode(bytes) })
+    assert.equal("EMSGSIZE", select(3, require("lunode.json").decode("[" .. ("[],"):rep(count) .. "[]]")))
+    collectgarbage()
+    assert.equal(count, #msgpack.decode_own(bytes))
+    local three = msgpack.encode { "\x90\x90\x90\x90", msgpack.bin "\x80\x80", { a = {} } }
+    assert.equal(3, #msgpack.decode(three, 1, { max_tables = 3 }))
+    assert.is_nil((msgpack.decode(three, 1, { max_tables = 2 })))
+  end)
+
   it("decodes whatever it has encoded, and so does JSON", function()
     local list, text = { repeated("x", 1 << 19):byte(1, -1) }, repeated("x", 65 << 20)
     assert.equal(1 << 19, #msgpack.decode(msgpack.encode { list, list, list })[3])

@@ -11,12 +11,12 @@ local M = {}
 local HEAD = 17 + 8 -- bytes before what was proposed: raft.effects', then the time
 
 local function value(bytes, at)
-  local decoded = msgpack.decode(bytes, at)
+  local decoded = msgpack.decode_own(bytes, at)
   return (inspect.inspect(decoded, { width = 1 << 30 }):gsub("\n%s*", " "))
 end
 
 local function code(packed)
-  local parts = msgpack.decode(packed)
+  local parts = msgpack.decode_own(packed)
   return ("code of %s, %d bytes"):format(parts[1], #packed)
 end
 
@@ -34,17 +34,17 @@ end
 ---@param payload string
 ---@return string? text  nil: it is no service's
 function M.entry(payload)
-  local ok, what, at = pcall(msgpack.decode, payload, HEAD + 1)
+  local ok, what, at = pcall(msgpack.decode_own, payload, HEAD + 1)
   if not ok or type(what) ~= "table" then
     return nil
   elseif what[1] == "code" then
-    return code((msgpack.decode(payload, at)))
+    return code((msgpack.decode_own(payload, at)))
   elseif what[1] == "timer" then
     return ("timer %s, run %d"):format(what[2], what[3])
   elseif what[1] == "groups" then
     return ("groups: %s"):format(what[2])
   elseif what[1] == "writes" then
-    return write_set(what, msgpack.decode(payload, at))
+    return write_set(what, msgpack.decode_own(payload, at))
   elseif what[1] == "part" then
     return ("part %d of a write set, %d bytes"):format(what[2], #payload - at + 1)
   elseif what[1] == "call" then
@@ -100,7 +100,7 @@ function kinds.h(id, bytes)
 end
 
 function kinds.i(_, bytes)
-  local catalog = msgpack.decode(bytes)
+  local catalog = msgpack.decode_own(bytes)
   return ("tables of format %d, with %d indexes"):format(catalog.format, #catalog.tags)
 end
 

@@ -12,7 +12,7 @@ local WIDTH = 120
 M.noun, M.row, M.check = machine_kind.noun, machine_kind.row, machine_kind.check
 
 local function describe(command)
-  local value, after = msgpack.decode(command)
+  local value, after = msgpack.decode_own(command)
   return after == #command + 1 and show.value(value) or show.quote(command)
 end
 

@@ -26,7 +26,7 @@ local tags = require "lunode.service.state.tags"
 local versions = require "lunode.service.state.versions"
 local write_set = require "lunode.service.state.write_set"
 
-local decode, encode = msgpack.decode, msgpack.encode
+local decode, encode = msgpack.decode_own, msgpack.encode
 
 local M = {}
 

@@ -4,7 +4,7 @@
 local keyed = require "lunode.service.state.keyed"
 local msgpack = require "lunode.msgpack"
 
-local decode, encode = msgpack.decode, msgpack.encode
+local decode, encode = msgpack.decode_own, msgpack.encode
 
 local M = {}
 

@@ -13,7 +13,7 @@ M.IDENTITY, M.MEMBERS, M.ROW, M.ROWS_END = "identity", "members", "r", "s"
 ---@param bytes string
 ---@return any
 function M.decode(bytes)
-  local value, err = msgpack.decode(bytes)
+  local value, err = msgpack.decode_own(bytes)
   if value == nil then
     error("a stored value is corrupt: " .. (err or "it is truncated"), 3)
   end
@@ -23,7 +23,7 @@ end
 ---@param rows lunode.store_handle|lunode.snapshot
 ---@return any[]? identity  the format, the node's name and the member's id; nil unless a custom node wrote the rows
 function M.identity(rows)
-  local owner = msgpack.decode(rows:get(M.IDENTITY) or "")
+  local owner = msgpack.decode_own(rows:get(M.IDENTITY) or "")
   return type(owner) == "table" and math.type(owner[1]) and owner or nil
 end
 

@@ -8,7 +8,7 @@ local table_walk = require "lunode.table_walk"
 
 local M = {}
 
-local decode, getmetatable, pairs, type = msgpack.decode, getmetatable, pairs, type
+local decode, getmetatable, pairs, type = msgpack.decode_own, getmetatable, pairs, type
 local GRAPH = "\xc1\2" -- no MessagePack value begins with 0xC1; the format's number follows it
 local MAP, ARRAY = getmetatable(msgpack.map {}), getmetatable(msgpack.array {})
 local FIXMAP, FIXARRAY, ARRAY16, ARRAY32, MAP16, MAP32 = 0x80, 0x90, 0xdc, 0xdd, 0xde, 0xdf

@@ -73,7 +73,7 @@ end
 
 -- The value, if the bytes are exactly one in MessagePack.
 local function decoded(bytes)
-  local value, after = msgpack.decode(bytes)
+  local value, after = msgpack.decode_own(bytes)
   if value ~= nil and after > #bytes then
     return value
   end

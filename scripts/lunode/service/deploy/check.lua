@@ -64,7 +64,7 @@ function M.record(definition, row, bytes)
   if not table_ then
     return nil
   end
-  local record = msgpack.decode(rows.packed_of(bytes))
+  local record = msgpack.decode_own(rows.packed_of(bytes))
   local fault = schemas.conform(table_, record)
   local violated = fault and table_
   local field = not (fault or table_.keeps_undeclared) and suggest.unknown_key(record, table_.names)
@@ -85,7 +85,7 @@ function M.redeclares(machine, definition, table_)
 end
 
 local function texts_of(code)
-  local parts = msgpack.decode(code.packed)
+  local parts = msgpack.decode_own(code.packed)
   local texts = { [parts[1]] = parts[2] }
   for _, script in ipairs(parts[3]) do
     texts["the module " .. script[1]] = script[2]

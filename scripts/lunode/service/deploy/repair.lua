@@ -68,7 +68,7 @@ local function value_of(bytes, now)
   if not bytes or expiry and expiry <= now then
     return nil
   end
-  return msgpack.decode(bytes, expiry and 10 or 1), expiry -- after the tag and the expiry
+  return msgpack.decode_own(bytes, expiry and 10 or 1), expiry -- after the tag and the expiry
 end
 
 -- The key as handlers know it; nil for a row of the framework.

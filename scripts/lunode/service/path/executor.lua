@@ -160,7 +160,7 @@ local function other_fields(err)
   end
   local ok, bytes = pcall(msgpack.encode_within, MAX_TEXT, { { fields } })
   if next(fields) and ok and bytes and secrets.redact(bytes) == bytes then
-    return msgpack.decode(bytes, ENVELOPE + 1)
+    return msgpack.decode_own(bytes, ENVELOPE + 1)
   end
 end
 
@@ -270,13 +270,13 @@ end
 ---The value of a result, in either form that `run` returns.
 ---@param value any
 ---@param bytes string?
----@param options? table  of msgpack.decode
+---@param options? table  of msgpack.decode_own
 ---@return any
 function M.value_of(value, bytes, options)
   if not bytes then
     return value
   end
-  value = msgpack.decode(bytes, 1, options)
+  value = msgpack.decode_own(bytes, 1, options)
   if value == msgpack.null then
     return nil
   end

@@ -123,7 +123,7 @@ end
 function M.decode(row, value)
   local slot, _, key, id_at = OWNER:unpack(row)
   local due, at = DUE:unpack(value)
-  local record = assert(msgpack.decode(value, at))
+  local record = assert(msgpack.decode_own(value, at))
   record.id, record.key, record.due = row:sub(id_at), slot ~= requests.NO_SLOT and key or nil, due
   return record
 end

@@ -68,7 +68,7 @@ local last_bytes, last_catalog
 function M.catalog(machine)
   local bytes, err = machine.store:get(M.CATALOG)
   if bytes ~= last_bytes or err then
-    last_catalog = err and error("the store failed: " .. err, 0) or bytes and msgpack.decode(bytes)
+    last_catalog = err and error("the store failed: " .. err, 0) or bytes and msgpack.decode_own(bytes)
     last_bytes = bytes
   end
   return last_catalog
@@ -110,10 +110,10 @@ local function first_record(machine, view, index)
   local tag, count = "d" .. index.tag, 0
   for row, bytes in view:scan(machine.is_spread and "" or tag, machine.is_spread and "\x40" or tag .. "\xFF") do
     local at = row:find(index.tag, 1, true)
-    local record = at and view:get(row:sub(1, at - 1) .. index.table.prefix .. tostring(msgpack.decode(bytes)))
+    local record = at and view:get(row:sub(1, at - 1) .. index.table.prefix .. tostring(msgpack.decode_own(bytes)))
     count = count + 1
     if record or count == MAX_SAMPLED then
-      return record and msgpack.decode(record)
+      return record and msgpack.decode_own(record)
     end
   end
 end

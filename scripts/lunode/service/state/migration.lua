@@ -11,7 +11,7 @@ local indexes = require "lunode.service.state.indexes"
 local msgpack = require "lunode.msgpack"
 local steps = require "lunode.service.state.steps"
 
-local byte, sub, decode, encode = string.byte, string.sub, msgpack.decode, msgpack.encode
+local byte, sub, decode, encode = string.byte, string.sub, msgpack.decode_own, msgpack.encode
 
 local M = {}
 

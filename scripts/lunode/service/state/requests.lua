@@ -79,7 +79,7 @@ local function recall(call, result)
   if not result then
     call.err = errors.definite("EREUSED", "this idempotency key or request id was used with other arguments")
   elseif result:sub(1, 1) == M.FAILED then
-    local failure = msgpack.decode(result, 2)
+    local failure = msgpack.decode_own(result, 2)
     call.err = errors.definite(failure[1], failure[2], failure[3])
   else
     call.bytes = result

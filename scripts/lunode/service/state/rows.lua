@@ -15,7 +15,7 @@ local migration = require "lunode.service.state.migration"
 local msgpack = require "lunode.msgpack"
 local suggest = require "lunode.options.suggest"
 
-local decode, encode, type = msgpack.decode, msgpack.encode, type
+local decode, encode, type = msgpack.decode_own, msgpack.encode, type
 
 local M = {}
 

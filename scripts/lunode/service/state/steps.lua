@@ -28,7 +28,7 @@ local function chain_migrate_row(steps, version)
     for to = from + 1, version do
       if steps[to] then
         if is_shared then
-          value = msgpack.decode(msgpack.encode(value))
+          value = msgpack.decode_own(msgpack.encode(value))
         end
         local new, message, code = steps[to](key, value, to - 1, shard_key)
         if new == nil and message ~= nil or new == false and value ~= false then

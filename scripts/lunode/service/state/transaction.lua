@@ -43,7 +43,7 @@ function M.handler(definition, op)
       elseif result == nil and message ~= nil then
         error { code = code, message = message }
       end
-      results[#results + 1] = msgpack.decode(msgpack.encode(result)) -- a later step might change the same table
+      results[#results + 1] = msgpack.decode_own(msgpack.encode(result)) -- a later step might change the same table
     end)
     return err and error(err) or results
   end

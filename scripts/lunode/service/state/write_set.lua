@@ -101,7 +101,7 @@ end
 ---@return integer body  its position in `bytes`
 function M.open(bytes, at)
   local time, from = M.TIME:unpack(bytes, at)
-  local head, body = msgpack.decode(bytes, from)
+  local head, body = msgpack.decode_own(bytes, from)
   return time, head, body --[[@as integer]]
 end
 
@@ -113,7 +113,7 @@ M.apply = native.apply
 ---@param at? integer
 ---@return any[] args  with `n`
 function M.arguments(bytes, at)
-  return handlers.arguments((assert(msgpack.decode(bytes, at))))
+  return handlers.arguments((assert(msgpack.decode_own(bytes, at))))
 end
 
 return M

@@ -15,7 +15,7 @@ local secrets = require "lunode.secrets"
 local steps = require "lunode.service.state.steps"
 local suggest = require "lunode.options.suggest"
 
-local decode, entry_of, refuse, type = msgpack.decode, indexes.entry, schemas.refuse, type
+local decode, entry_of, refuse, type = msgpack.decode_own, indexes.entry, schemas.refuse, type
 local operation, read, MAX_KEY = rows.current, rows.read, indexes.MAX_KEY
 local MAX_SKIP = 1 << 32 -- ids, so that the counter cannot overflow
 

@@ -170,7 +170,7 @@ function M.decode(change)
   end
   local key, value = change.row:sub(#rows.PREFIX + 1), nil
   if change.stored then
-    value = msgpack.decode(rows.packed_of(change.stored))
+    value = msgpack.decode_own(rows.packed_of(change.stored))
   end
   if type(value) ~= "table" then -- each client gets a table of its own, which `push` may change
     change.key, change.value = key, value

@@ -109,7 +109,7 @@ local function boot(self, runtime, setup)
       end
     end,
     reply = function(bytes)
-      after_delay(self, function() events.on_reply((msgpack.decode(bytes))) end)
+      after_delay(self, function() events.on_reply((msgpack.decode_own(bytes))) end)
     end,
   })
 end

@@ -118,7 +118,7 @@ function M.read(groups)
   read_unlocked(groups.parts, store:get(UNLOCKED))
   for row, value in store:scan(LOCKED, LOCKED_END) do
     local home, conditions = HEAD:unpack(value)
-    lock(groups, row:sub(#LOCKED + 1), home, msgpack.decode(conditions)[1])
+    lock(groups, row:sub(#LOCKED + 1), home, msgpack.decode_own(conditions)[1])
   end
   for row, others in store:scan(DECIDED, DECIDED_END) do
     groups.parts.decided[row:sub(#DECIDED + 1)] = { others = others, since = loop.now() }
@@ -165,7 +165,7 @@ local function run(ctx, conditions, part)
   if conditions[2] ~= "" then
     ctx.node.writes.watching:forget_one(conditions[2])
   end
-  local replies = log_commands.find_own("exec").run(ctx, msgpack.decode(part))
+  local replies = log_commands.find_own("exec").run(ctx, msgpack.decode_own(part))
   ctx.db.changed = true -- the rows of this file, whatever the commands did
   return replies
 end
@@ -173,7 +173,7 @@ end
 -- Whether a full disk takes an entry with a part: it deletes, as a DEL across groups does, and may read besides.
 local function only_frees(args)
   local deletes, writes = false, false
-  transactions.each(msgpack.decode(args[4]), function(entry, _, own)
+  transactions.each(msgpack.decode_own(args[4]), function(entry, _, own)
     local is_freeing = log_commands.frees(entry, own)
     deletes, writes = deletes or is_freeing, writes or not is_freeing and (entry.write or entry.may_replicate)
   end)
@@ -197,11 +197,11 @@ end
 
 -- Raises where a part has a command that this node does not know.
 local function verify(args, visit)
-  log_commands.find_own("exec").options.verify(msgpack.decode(args[4]), visit)
+  log_commands.find_own("exec").options.verify(msgpack.decode_own(args[4]), visit)
 end
 
 add("part_lock", function(ctx, groups, id, home, packed, part)
-  local conditions = msgpack.decode(packed)
+  local conditions = msgpack.decode_own(packed)
   local is_busy = groups.parts.count >= MOST_LOCKED or is_to_leave(groups.parts, ctx.now, conditions[1])
   local why = is_busy and BUSY or refusal(ctx, groups, conditions)
   if why then
@@ -222,7 +222,7 @@ local function fence_of(store, id)
 end
 
 add("part_decide", function(ctx, groups, id, others, packed, part)
-  local conditions = msgpack.decode(packed)
+  local conditions = msgpack.decode_own(packed)
   local is_fenced = fence_of(ctx.db.store, id) >= id:sub(ORIGIN_BYTES + 1)
   local why = is_fenced and REFUSED or refusal(ctx, groups, conditions)
   if why then
@@ -251,7 +251,7 @@ add("part_commit", function(ctx, groups, id)
     return DONE
   end
   local _, conditions, at = HEAD:unpack(row)
-  return run(ctx, msgpack.decode(conditions), row:sub(at))
+  return run(ctx, msgpack.decode_own(conditions), row:sub(at))
 end)
 
 add("part_abort", function(ctx, groups, id)
