@@ -172,7 +172,9 @@ local GENERAL = [[
   which takes another round trip; after a second, all keys are invalidated instead. In a pipeline, an invalidation can
   arrive twice.
 - **Protected mode** works as in Redis: without a password, clients from other machines are refused. `lunode kv
-  --protected no` disables it.]]
+  --protected no` disables it.
+- **The user `default`** is off if an ACL file does not define it and there is no `requirepass`. An empty ACL file and
+  an empty `requirepass` stop the start.]]
 
 local known, total, have = {}, 0, 0
 

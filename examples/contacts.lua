@@ -3,7 +3,7 @@
 --   curl localhost:8080/signup -d '{"email": "ann@example.com", "password": "correct horse"}'     /login alike
 --   curl localhost:8080/contacts -H "Authorization: Bearer $TOKEN" -d '{"name": "Bo", "email": "bo@x", "age": 9}'
 --   curl "localhost:8080/contacts?by=age&limit=20&after=$CURSOR" -H "Authorization: Bearer $TOKEN"
--- Clients of --listen can call the operations without a login: keep that port private, or set --requirepass-file.
+-- Local clients of --listen can call the operations without a login, unless you set --requirepass-file.
 ---@diagnostic disable: redundant-return-value
 local crypto = require "lunode.crypto"
 local http = require "lunode.http"

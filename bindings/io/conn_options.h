@@ -24,7 +24,6 @@ struct ln_conn_options {
     struct ln_tls *tls; /* NULL: none */
     const char *server_name;
     bool verifies;     /* the peer's certificate */
-    bool omits_verify; /* `tls` is given without that field */
     bool simulated;    /* of a simulated process */
     /* LN_CLIENT */
     int64_t connect_timeout;

@@ -212,16 +212,19 @@ static struct server_box *check_server(lua_State *L) {
 static int server_set_tls(lua_State *L) {
     struct server_box *box = check_server(L);
     lua_settop(L, 2);
+    /* The check comes first, because taking the option releases the context in use. */
+    if (box->options.verifies && lua_istable(L, 2) && lua_getfield(L, 2, "verify") == LUA_TNIL &&
+        lua_getfield(L, 2, "ca") == LUA_TNIL)
+        return luaL_error(L, "server:set_tls: client certificates would no longer be verified, "
+                             "because it replaces all TLS options; pass `ca` again, or "
+                             "`verify = false`");
+    lua_settop(L, 2);
     lua_getiuservalue(L, 1, CALLBACKS);
     lua_insert(L, 2);
     struct ln_conn_options options = {.simulated = box->process->simulated};
     ln_tls_take_option(L, LN_SERVER, 2, &options);
     if (box->server)
         ln_tcp_server_set_tls(box->server, options.tls);
-    if (box->options.verifies && !options.verifies && options.omits_verify)
-        ln_ignored(L, "server:set_tls",
-                   "client certificates are no longer verified, because it replaces all TLS "
-                   "options; pass `ca` again, or `verify = false`");
     box->options.verifies = options.verifies;
     return 0;
 }

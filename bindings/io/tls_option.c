@@ -229,7 +229,6 @@ void ln_tls_take_option(lua_State *L, enum ln_conn_side side, int list,
     check_options(L, table, side, alpn, &o);
     o.simulated = options->simulated;
     options->verifies = o.verify != LN_TLS_TRUST_ALL;
-    options->omits_verify = lua_getfield(L, table, "verify") == LUA_TNIL;
     options->server_name = check_text(L, table, "server_name");
     lua_getfield(L, table, "server_name"); /* kept, as the table may not be */
     lua_rawseti(L, list, LN_TLS_NAME);

@@ -3,6 +3,7 @@
 --
 -- What a node has beside its metrics (members, tables, keys), its view tells. Reads only.
 
+local admission = require "lunode.admission"
 local authorization = require "lunode.http.authorization"
 local collections = require "lunode.collections"
 local file = require "lunode.file"
@@ -35,7 +36,8 @@ local POLICY = "default-src 'none'; script-src 'self'; style-src 'self'; connect
 ---@field knows_users? fun(): boolean  returns false while the node cannot tell yet who may see the page
 ---@field has_password? fun(): boolean  returns whether the page requires a password
 ---@field admits? fun(user: string, password: string): boolean  checks a user and a password
----@field is_private? fun(): boolean  without a password, serve the page only to the node's own machine
+---@field is_private? fun(): boolean  without a password, serve the page only to the node's own machine (default:
+---  true)
 
 ---A table on the status page.
 ---@class lunode.page.table
@@ -45,10 +47,6 @@ local POLICY = "default-src 'none'; script-src 'self'; style-src 'self'; connect
 ---@field rows any[][]
 
 -- ---------------------------------------------------------------- who may ask
-
-local function is_local(host)
-  return host:find "^127%." ~= nil or host == "::1" or host:find "^::ffff:127%." ~= nil
-end
 
 -- Another site's page, whose name leads to this machine for a moment, is asked for under that name.
 local function is_address(host)
@@ -64,8 +62,9 @@ local function refusal(view, request)
     if not (password and view.admits(user or "", password)) then
       return { error = "a user with all permissions and its password are required" }, 401
     end
-  elseif view.is_private and view.is_private() and not is_local(request.peer) then
-    return { error = "without a password (--requirepass), the status page accepts local clients only" }, 403
+  elseif (not view.is_private or view.is_private()) and not admission.is_local(request.peer) then
+    return { error = "without a password, the status page accepts local clients only; on a trusted network, give "
+      .. "--protected no" }, 403
   elseif not is_address((request.headers.host or ""):gsub(":%d*$", "")) then
     return { error = "without a password, open the status page by its IP address, not by a host name" }, 403
   end

@@ -108,7 +108,7 @@ local metatable = codes.DEFINITION
 
 local CLUSTER_OPTIONS = {
   "address", "election_timeout", "groups", "heartbeat", "init", "join", "listen", "log_keep", "replace_slow_leader",
-  "secret", "self_repair", "tls",
+  "secret", "secret_optional", "self_repair", "tls",
 }
 local FIELDS = {
   "arguments", "check", "effects", "frees", "keys", "metrics", "migrate", "migrate_row", "name", "panels",

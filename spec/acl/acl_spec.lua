@@ -161,11 +161,11 @@ user default on >pw ~* &* +@all
 
   it("are saved to the target of a link, which keeps its mode", function()
     local dir = tmp.dir()
-    local file, link = tmp.write(dir .. "/users.acl", ""), dir .. "/link"
+    local file, link = tmp.write(dir .. "/users.acl", "user default on nopass +@all"), dir .. "/link"
     process.run { "chmod", "640", file }
     process.run { "ln", "-s", file, link }
     assert.equal("OK", lunode.kv({ "--aclfile", link }):client():call("ACL", "SAVE").ok)
-    assert.matches("^user default on", tmp.read(file))
+    assert.matches("^user default on .*\n$", tmp.read(file))
     assert.equal("640\n", (select(2, process.run { "stat", "-c", "%a", file })))
   end)
 end)

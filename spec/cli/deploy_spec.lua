@@ -387,7 +387,7 @@ describe("lunode deploy on a cluster of lunode up", function()
 
   it("is not disturbed by SIGHUP, which takes effect afterwards", function()
     local dir = project {
-      ["s.lua"] = FIRST, conf = "", ["new.lua"] = MIGRATING:gsub("version", "settings = { n = 1 }, %0"),
+      ["s.lua"] = FIRST, conf = "--", ["new.lua"] = MIGRATING:gsub("version", "settings = { n = 1 }, %0"),
     }
     local run, _, cluster = up(dir, "s.lua", "--members", "1", "--", "--config", dir .. "/conf", UNLIMITED)
     local command = stall(run, dir, "n1", 1)
@@ -724,7 +724,7 @@ describe("lunode deploy on a cluster of lunode up", function()
         assert(self.id ~= %q, "not here")
         self:serve { get = function() return value .. self.settings.rate .. require(("%%s"):format "late") end } end }]]
     local dir = project {
-      ["c.lua"] = SCRIPT:format "", ["value.lua"] = "return 'a'", ["late.lua"] = "return '!'", conf = "",
+      ["c.lua"] = SCRIPT:format "", ["value.lua"] = "return 'a'", ["late.lua"] = "return '!'", conf = "--",
     }
     local run, host = up(dir, "c.lua", "--members", "2", "--", "--config", dir .. "/conf")
     local function values()
@@ -790,7 +790,7 @@ end)
 describe("lunode reload", function()
   it("refuses users and settings with which a service would not start again", function()
     local dir = project {
-      ["s.lua"] = 'return require("lunode.service").define { name = "s" }', conf = "", password = "first",
+      ["s.lua"] = 'return require("lunode.service").define { name = "s" }', conf = "--", password = "first",
       users = "user default on >first ~* +@all\n",
     }
     local node = lunode.start {

@@ -53,7 +53,8 @@ describe("a page of another origin, behind nginx", function()
     }, { handler_timeout = 3600 }))
     local origin = "http://" .. site:address()
     local nginx = start_nginx("The proxy", proxy, webs)
-    local cluster = services.start(mailbox.SCRIPT, 3, "--requirepass", "admin", function(i)
+    local secret = "--cluster-secret=" .. ("s"):rep(32)
+    local cluster = services.start(mailbox.SCRIPT, 3, "--requirepass=admin", secret, function(i)
       local options = {}
       for word in GUIDE:match "\n    lunode run inbox.lua ([^\n]*)":gmatch "%S+" do
         options[#options + 1] = word:gsub("^[%d.]+:%d+$", webs[i]):gsub("http://localhost:5173", origin)

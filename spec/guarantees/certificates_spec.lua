@@ -7,6 +7,7 @@ local rows = require "spec.guarantees.rows"
 local task = require "lunode.task"
 local tmp = require "lunode.test.tmp"
 
+local SECRET = "--cluster-secret=" .. ("s"):rep(32)
 local REQUESTS = {
   rpc = msgpack.encode { 0, 1, "get", { "first" } }, redis = "PING\r\n", http = "GET / HTTP/1.0\r\n\r\n", line = "?\n",
 }
@@ -20,13 +21,16 @@ local function answers(port, protocol, ca, cert)
 end
 
 local function enable_tls(cluster, own, client)
-  cluster.words = { "--tls-clients", "yes", "--tls-cert-file", own, client and "--tls-ca-cert-file=" .. client }
+  cluster.words = { "--tls-clients", "yes", "--tls-cert-file", own }
+  table.insert(cluster.words, client and "--tls-ca-cert-file=" .. client or "--tls-auth-clients=no")
+  table.insert(cluster.words, cluster[2] and SECRET or nil)
   cluster.client_options.tls = { ca = own, cert = client }
 end
 
 local function listen_with(cluster, own, ca)
   local options = ("{ tls = { cert = %q, ca = %q }, decoder = 'line', on_message = function() return 'ok' end }")
     :format(own, ca)
+  table.insert(cluster.words, cluster[2] and SECRET or nil)
   listeners.add(cluster, (cluster.kind.family == "custom" and "self:listen('extra', %s)"
     or "assert(require('lunode.tcp_server').listen('127.0.0.1', port, %s))"):format(options))
 end

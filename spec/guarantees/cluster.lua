@@ -107,11 +107,16 @@ local function converse(self, member, fn)
   for name, value in pairs(self.client_options) do
     options[name] = value
   end
+  local password = options.password
+  options.password = is_redis and password or nil
   local connect = is_redis and self:require("lunode.redis").connect or self:require("lunode.rpc").peer
   local client <close> = connect(member.resp_address or member.address, options)
   return fn(function(name, ...)
     local result, err, code
     if not is_redis then
+      if password then -- the peer may have connected again since the last call
+        client:call("service.auth", { password })
+      end
       result, err = client:call(name, { ... })
       err, code = err and err.message, err and err.code
     else

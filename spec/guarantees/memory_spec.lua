@@ -57,7 +57,7 @@ rows.real(it, "a client takes little memory before it authenticates", {
   ["table machine"] = BY_SCRIPT, ["bare driver"] = listeners.NO_CLIENTS,
   all = function(cluster)
     local member, ports = cluster[1], listeners.of_options(cluster)
-    cluster.words = { "--requirepass", "password" }
+    cluster.words = { "--requirepass", "password", cluster[2] and "--cluster-secret=" .. ("s"):rep(32) }
     member.env = { ASAN_OPTIONS = (os.getenv "ASAN_OPTIONS" or "") .. ":quarantine_size_mb=4" }
     cluster:create()
     cluster:till("the node", function() return cluster:get(member, "/readyz") == 200 end)

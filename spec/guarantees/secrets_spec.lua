@@ -25,6 +25,7 @@ local function plant(cluster)
       ('require("lunode.kv").command("LEAK", { arity = 2, flags = { "readonly" }, run = %s })'):format(
         LEAK:format(("%q"):format(SECRET), PRINTS)))
     cluster.words, cluster.client_options.password = { "--load", file, "--requirepass", SECRET }, SECRET
+    table.insert(cluster.words, cluster[2] and "--cluster-secret=" .. ("s"):rep(32) or nil)
     return
   end
   cluster.words = { "--api-key", SECRET }

@@ -111,7 +111,7 @@ rows.real(it, "a `protocol` has the node's TLS, and stays within --maxmemory-cli
   listeners.add(cluster, "")
   cluster.script = cluster.script:gsub("settings = { extra = %b{},%s*},", "")
   add_protocol(cluster, 1)
-  cluster.words = { "--tls-clients", "yes", "--tls-cert-file", own, "--maxmemory-clients", "2mb" }
+  cluster.words = { "--tls-clients=yes", "--tls-auth-clients=no", "--tls-cert-file", own, "--maxmemory-clients=2mb" }
   cluster.client_options.tls = { ca = own }
   cluster:launch()
   local function connect(tls)

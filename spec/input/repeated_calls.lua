@@ -4,8 +4,6 @@
 local etcd = require "lunode.etcd"
 local file = require "lunode.file"
 local http = require "lunode.http"
-local json = require "lunode.json"
-local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local rpc = require "lunode.rpc"
 local task = require "lunode.task"
@@ -203,12 +201,12 @@ for owner, listen in pairs {
   ["rpc.server:"] = function(options) return rpc.serve(ANY, {}, options) end,
   ["http.server:"] = function(options) return http.listen(ANY, {}, options) end,
 } do
-  case(owner .. " set_tls", "3", function()
+  case(owner .. " set_tls", ".*client certificates would no longer be verified.*", function()
     local server = listen { tls = { cert = "a.pem", ca = "a.pem" } }
-    load([[local server = ... server:set_tls { cert = "b.pem", verify = false }
-      server:set_tls { cert = "b.pem" } server:set_tls { cert = "b.pem", ca = "a.pem" }
-      server:set_tls { cert = "b.pem" }]], "=" .. owner)(server)
-    return json.encode(logger.recent()):match('"' .. owner .. ":(%d): server:set_tls: client certificates")
+    server:set_tls { cert = "b.pem", verify = false }
+    server:set_tls { cert = "b.pem" }
+    server:set_tls { cert = "b.pem", ca = "a.pem" }
+    return select(2, pcall(server.set_tls, server, { cert = "b.pem" }))
   end)
 end
 

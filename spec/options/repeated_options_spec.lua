@@ -60,7 +60,7 @@ local function reader(list)
   local path = tmp.dir() .. "/config.lua"
   return function(config, ...)
     local warnings = {}
-    local settings, err = parser.read(list, { "--config", tmp.write(path, config), ... }, function() end)
+    local settings, err = parser.read(list, { "--config", tmp.write(path, config .. "\n--"), ... }, function() end)
     parser.report_unused(settings, function(text) warnings[#warnings + 1] = text end)
     return settings, err or table.concat(warnings, "\n")
   end
@@ -133,13 +133,6 @@ describe("a protection that is not used is reported:", function()
     local settings, said = read('rename_command = "FLUSHALL=,CONFIG=secret,KEYS=k"', "--rename-command", "KEYS=")
     assert.same({ KEYS = "" }, settings.rename_command)
     assert.matches("whole list; add CONFIG, FLUSHALL to it, or clients can use the original name$", said)
-  end)
-
-  it("the password variable of a custom node", function()
-    local dir = tmp.dir()
-    tmp.write(dir .. "/n.lua", 'return require("lunode.node").define { name = "n", start = error }')
-    local _, _, err = lunode.run { "run", "n.lua", cwd = dir, env = { LUNODE_REQUIREPASS = "p" } }
-    assert.matches("warn ignoring LUNODE_REQUIREPASS, because", err)
   end)
 end)
 

@@ -48,6 +48,8 @@ programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["events.lua takes gzip from curl"] = NO_EXP,
   ["building.md does what it says, in line 20"] = "`lunode version` prints Lua's release",
   ["install.md does what it says, in line 9"] = "`lunode version` prints Lua's release",
+}, steps = {
+  ["docs/guide/security.md"] = { "%-%-data tls %-%-tls%-clients yes", "%0 --tls-auth-clients no" },
 } }
 
 describe("a project that `lunode new` of 0.11.0 has created passes its spec:", function()

@@ -34,6 +34,7 @@ adjust["lunode.service.member"] = function(self, node, module)
   local start = module.start
   function module.start(read_code, options)
     options.redis_listen, options.http_listen, options.requirepass = "0.0.0.0:6379", "0.0.0.0:80", self.requirepass
+    options.cluster.secret = self.requirepass and ("s"):rep(32)
     local member = assert(start(read_code, options))
     self.members[node.name] = member
     self.signals[node.name] = node:require("lunode.loop").signal("USR1", function()

@@ -161,7 +161,7 @@ describe("members of a service with a password", function()
     local dir, redis_port, web = tmp.dir(), ports.free(), "127.0.0.1:" .. ports.free()
     local file, secret = tmp.write(dir .. "/adder.lua", SCRIPT), tmp.write(dir .. "/secret", "first\n")
     local cluster = services.start(file, 1, "--requirepass-file", secret, "--redis-listen", "127.0.0.1:" .. redis_port,
-      "--http-listen", web)
+      "--http-listen", web, "--cluster-secret", ("s"):rep(32))
     local function add(password)
       local adder <close> = service.connect(cluster.addresses, { password = password, timeout = 30 })
       local result, err = adder:add(1)

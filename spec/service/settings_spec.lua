@@ -77,7 +77,7 @@ describe("lunode run, with settings,", function()
     }
     wait.till(function() return run("reload", dir .. "/data"):find "^0 " end)
     for _ = 1, 2 do
-      for _, text in ipairs { "aclfile = %q", "tls_clients = 'yes' tls_cert_file = %q" } do
+      for _, text in ipairs { "aclfile = %q", "tls_clients = 'optional' tls_cert_file = %q" } do
         tmp.write(dir .. "/conf", text:format(dir .. "/junk"))
         assert.matches("^1 .*junk", run("reload", dir .. "/data"))
       end
@@ -147,7 +147,7 @@ describe("lunode run, with settings,", function()
   end)
 
   it("refuses a reload with a config file that would stop a restart, also if the script has no settings", function()
-    local conf = tmp.write(dir .. "/conf", "")
+    local conf = tmp.write(dir .. "/conf", "--")
     start(kit.script "read = { price = function() return 1 end }", "--config", conf)
     for text, message in pairs {
       ["vat = 7"] = "unknown key vat", ["tls_clients = 'yes'"] = "needs a certificate",
@@ -173,7 +173,7 @@ describe("lunode run, with settings,", function()
   end)
 
   it("reloads although a file that it has read at the start is gone", function()
-    local users = tmp.write(dir .. "/users", "")
+    local users = tmp.write(dir .. "/users", "user default on nopass +@all")
     start(release(dir, 100), "--config", tmp.write(dir .. "/conf", "api_key = 'abcd'"), "--aclfile", users)
     os.remove(users)
     assert.matches("^0 ", run("reload", dir .. "/data"))

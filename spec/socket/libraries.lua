@@ -24,9 +24,14 @@ function scenarios.https(certificate, other)
   local plain = assert(socket.connect("127.0.0.1", port))
   local secure <close> = assert(ssl.wrap(plain, { mode = "client", verify = "peer", cafile = certificate }))
   print("before", (select(2, plain:send "x")), (select(2, secure:send "x")))
-  secure:sni "another.example" -- LuaSec leaves the name to the caller
   assert(secure:dohandshake())
   print("name", secure:getpeercertificate():subject()[1].value, secure:info "protocol")
+  for _, name in ipairs { "localhost", "another.example" } do
+    local params = { mode = "client", verify = "peer", cafile = certificate }
+    local named <close> = assert(ssl.wrap(assert(socket.connect("127.0.0.1", port)), params))
+    named:sni(name)
+    print(name, (named:dohandshake()))
+  end
 end
 
 function scenarios.redis(port)

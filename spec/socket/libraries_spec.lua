@@ -25,6 +25,8 @@ ciphers	[^
 ]*does not support the parameter 'ciphers'; remove it
 before	closed	closed
 name	server	TLSv1.3
+localhost	true
+another.example	false
 $]], run("https", certificate.make "server", certificate.make "other"))
   end)
 

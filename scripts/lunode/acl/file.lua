@@ -1,7 +1,6 @@
 -- Users as a file has them, a line each: `user alice on #… ~* +@all`, as ACL LIST shows them. Touches no file: who
 -- starts the node gives it two functions for that.
 local accounts = require "lunode.acl.check"
-local logger = require "lunode.logger"
 local rules = require "lunode.acl.rules"
 
 local M = {}
@@ -42,14 +41,16 @@ end
 ---Reads the file.
 ---@param file lunode.acl.file
 ---@param vocabulary lunode.acl.vocabulary
----@param password? string  the node's `requirepass`; the user `default` gets it if the file gives it none
----@param is_quiet? boolean  omits the warning that clients need no password
+---@param password? string  the node's `requirepass`; the user `default` gets it if the file gives it none. Without it,
+---  `default` is off unless the file defines it
 ---@return string[]? words  (name, rules)…
 ---@return string? err  all that is wrong, in one line
-function M.load(file, vocabulary, password, is_quiet)
+function M.load(file, vocabulary, password)
   local text, why = file.read()
   if not text then
     return nil, ("Error loading ACLs, opening file '%s': %s"):format(file.path, why)
+  elseif not text:find "%S" then
+    return nil, ("%s is empty; if it is meant to define no users, put a comment in it"):format(file.path)
   end
   local words, faults, known, number = {}, {}, {}, 0
   for line in (text .. "\n"):gmatch "(.-)\n" do
@@ -69,9 +70,8 @@ function M.load(file, vocabulary, password, is_quiet)
   end
   if #faults > 0 then
     return nil, table.concat(faults) .. UNCHANGED
-  elseif not is_quiet and not known.default and (password or "") == "" then
-    logger.warn("%s defines no user %s, so clients have all permissions without a password; add the line "
-      .. "`user default off`, or set requirepass", file.path, words[1] and "named default" or "at all")
+  elseif not known.default and (password or "") == "" then
+    words[#words + 1], words[#words + 2] = "default", rules.describe(rules.new "default")
   end
   return words
 end
@@ -80,11 +80,10 @@ end
 ---@param file lunode.acl.file
 ---@param vocabulary lunode.acl.vocabulary
 ---@param password? string
----@param is_quiet? boolean  omits the warning that clients need no password
 ---@return string[]? words
 ---@return string? err
-function M.configured(file, vocabulary, password, is_quiet)
-  local words, err = M.load(file, vocabulary, password, is_quiet)
+function M.configured(file, vocabulary, password)
+  local words, err = M.load(file, vocabulary, password)
   for i = 1, words and (password or "") ~= "" and #words or 0, 2 do
     if words[i] == "default" and not accounts.is_right(rules.parse("default", words[i + 1], vocabulary), password) then
       return nil,

@@ -263,6 +263,7 @@ function M.discard_unused(dir, layout)
     end
   end
   if posix.remove_tree(dir .. "/etcd") then
+    os.remove(dir .. "/secret")
     os.remove(dir .. "/" .. MANIFEST)
   end
 end

@@ -224,6 +224,9 @@ function M.connect(text, given)
     error(('http.websocket: a URL must be "ws[s]://HOST[:PORT][/PATH]", got %s'):format(urls.redact(text)), 2)
   end
   local checked = check_options(given, CLIENT_OPTIONS, "http.websocket")
+  if given and given.tls and not url.encrypted then
+    error("http.websocket: the option tls needs a URL with wss, or nothing would be encrypted", 2)
+  end
   checked.proxy = proxies.choose(checked.proxy, url)
   local socket, err, code, status = task.with_timeout(checked.timeout, dial, url, checked)
   if not socket then

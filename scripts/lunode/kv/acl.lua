@@ -2,6 +2,7 @@
 --
 -- A session whose user may do everything has no `user`: nothing is asked about its commands.
 local accounts = require "lunode.acl.check"
+local admission = require "lunode.admission"
 local check = require "lunode.kv.acl_check"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
@@ -73,16 +74,12 @@ local function set_user(session, user)
   session:set_user(user.name, not check.is_unrestricted(user) and user or nil)
 end
 
-local function is_local(conn)
-  local host = conn:peer() or ""
-  return host:find("^127%.") ~= nil or host == "::1" or host:find("^::ffff:127%.") ~= nil or host:find("^unix:") ~= nil
-end
-
 ---Why protected mode refuses a connection, if it does.
 ---@param conn lunode.conn
 ---@return lunode.resp.raw?
 function methods:protection(conn)
-  return self.node.settings.protected and self:find(DEFAULT).nopass and not is_local(conn) and DENIED or nil
+  local is_protected = self.node.settings.protected and self:find(DEFAULT).nopass
+  return is_protected and not admission.is_local((conn:peer())) and DENIED or nil
 end
 
 ---A new connection is the default user, and has to say a password where that has one.

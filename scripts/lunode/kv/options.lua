@@ -18,7 +18,7 @@ local M = {}
 ---@field maxclients? integer  (default 10000)
 ---@field maxmemory_clients? integer  limit in bytes on the unread replies and unprocessed input of all clients; above
 ---  it, the clients with the longest queues are closed; 0: no limit (default 1 GiB)
----@field protected? boolean   without a password, clients from other machines are refused (default false)
+---@field protected? boolean   without a password, clients from other machines are refused (default true)
 ---@field rename_command? table<string, string>  new names for commands, or "" to disable one; applies to the whole
 ---  process
 ---@field cache? integer       see lunode.store_options; the caches together take up to three times this size
@@ -46,6 +46,7 @@ local M = {}
 ---@field join? string  address of a member through which to join the cluster; see kv.join
 ---@field name? string  (default "lunode kv")
 ---@field secret? string  the members' shared secret
+---@field secret_optional? boolean  also accept members without a secret, while a running cluster gets its first one
 ---@field tls? lunode.raft.tls_options  use TLS between members
 ---@field announce? string  "HOST:PORT" advertised to clients (default: the listening address)
 ---@field redirect? "forward"|"moved"  how a follower handles clients: forward to the leader, or reply with the leader's
@@ -75,7 +76,7 @@ local CLUSTER = {
   listen = "string", address = "string", init = "table", join = "string", name = "string", secret = "string",
   announce = "string", redirect = { "forward", "moved" }, redirect_port = { 0, 65535 },
   election_timeout = "number", heartbeat = "number", self_repair = "boolean", replace_slow_leader = "boolean",
-  log_keep = { 0, math.maxinteger }, tls = "table", groups = "table",
+  log_keep = { 0, math.maxinteger }, tls = "table", groups = "table", secret_optional = "boolean",
 }
 
 local function range_fault(value, least, most)
@@ -144,6 +145,8 @@ function M.fault(options)
   end
   if not options.dir then
     return "kv.start: dir is missing"
+  elseif options.requirepass == "" then
+    return "kv.start: requirepass is empty; omit it to run without a password"
   end
   return cluster_fault(options)
 end

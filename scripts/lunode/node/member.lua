@@ -22,6 +22,7 @@ local UNREADABLE = { ECORRUPT = true, EFOREIGN = true, EVERSION = true, EENGINE 
 ---  one waits to be added
 ---@field join? string              "HOST:PORT,…" of members that this one asks to be added
 ---@field secret? string            that all members share
+---@field secret_optional? boolean  also accept members without a secret, while a running cluster gets its first one
 ---@field tls? lunode.raft.tls_options  members come by TLS
 ---@field election_timeout? number  seconds (default 0.3)
 ---@field heartbeat? number         seconds (default a tenth of it)
@@ -58,6 +59,7 @@ function M.open(given, options)
   options.secret, options.tls, options.listen, options.address = given.secret, given.tls, given.listen, given.address
   options.members, options.join, options.log_keep = given.init, given.join, given.log_keep or options.log_keep
   options.election_timeout, options.heartbeat = given.election_timeout or ELECTION_TIMEOUT, given.heartbeat
+  options.secret_optional = given.secret_optional
   options.self_repair = given.self_repair
   options.replace_slow_leader = given.replace_slow_leader
   local group, on_failure = given.groups and given.groups.name, assert(options.on_failure)

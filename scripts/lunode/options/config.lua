@@ -68,6 +68,8 @@ function M.load(path, other_format, has_words)
   local text, err = text_file.read(path, MAX_BYTES)
   if not text then
     return nil, err
+  elseif not text:find "%S" then -- an interrupted write must not take the password away
+    return nil, path .. " is empty; if it is meant to set nothing, put a comment in it"
   end
 
   local entries, latest = {}, {}

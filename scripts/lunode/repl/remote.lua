@@ -48,7 +48,8 @@ local function explain(target, err)
     return ("no response from %s: the node is stopped or busy, or the socket is not a console; if a callback is "
       .. "stuck, the node's log names its line"):format(path)
   elseif err.code == "ENOMETHOD" or err.code == "EHANDLER" or err.code == "EPROTO" or err.code == "ECONNRESET" then
-    return ("the socket %s is not a lunode console"):format(path)
+    local other_cause = path:find "^@" and ", or belongs to another user" or "" -- an abstract socket has no file mode
+    return ("the socket %s is not a lunode console%s"):format(path, other_cause)
   end
   return ("cannot attach to %s: %s"):format(path, err.message)
 end

@@ -64,7 +64,7 @@ local function newcontext(params)
   end
   local ok, loaded = pcall(tcp_client.load_tls, {
     cert = params.certificate, key = params.key, ca = params.cafile or params.capath, alpn = list_of(params.alpn),
-    verify = verifies and "chain", -- LuaSec leaves the name to its caller
+    verify = verifies, -- unlike LuaSec, this also checks the name that the caller gives to `sni`
   })
   if not ok then
     return nil, tostring(loaded)

@@ -3,7 +3,6 @@
 
 local lunode = require "spec.support.lunode"
 local resp = require "lunode.resp"
-local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
 describe("a client whose user changes", function()
@@ -103,16 +102,6 @@ describe("a client whose user changes", function()
       end
       local reply = client:raw(words)
       assert.equal(not is_permitted, (reply:find "permissions" or reply:find "can't access") ~= nil, text)
-    end
-  end)
-end)
-
-describe("an ACL file", function()
-  it("causes a warning if it leaves the default user open by omission", function()
-    for text, warns in pairs { [""] = true, ["user a on >b\n"] = true, ["user default on nopass +@all\n"] = false } do
-      local node = lunode.kv { "--aclfile", tmp.write(tmp.dir() .. "/users.acl", text) }
-      node:stop()
-      assert.equal(warns, node.process:stderr():find "users.acl defines no user" ~= nil)
     end
   end)
 end)

@@ -172,7 +172,7 @@ describe("lunode run, of a custom node,", function()
 
   it("refuses a reload with a config file that would stop a restart", function()
     local dir = tmp.dir()
-    run(dir, "--config", tmp.write(dir .. "/conf", ""))
+    run(dir, "--config", tmp.write(dir .. "/conf", "--"))
     tmp.write(dir .. "/conf", "tls_clients = 'yes'")
     local code, _, err = lunode.run { "reload", "data", cwd = dir, seconds = 60 }
     assert.matches("^1 .*the old code stays: .*needs a certificate", code .. " " .. err)
@@ -284,5 +284,5 @@ it("a custom node's first line has its address, which the script may open later"
   local dir, address = tmp.dir(), "127.0.0.1:" .. require("lunode.test").port()
   tmp.write(dir .. "/a.lua", 'return require("lunode.node").define { name = "a", start = function() end }')
   local member = lunode.start { "run", "a.lua", "--listen", address, cwd = dir }
-  assert.equal(address, wait.till(function() return member:stdout():match "is listening on (.*)\n" end, 60))
+  assert.equal(address, wait.till(function() return member:stdout():match "script has not opened (.*)\n" end, 60))
 end)

@@ -521,7 +521,9 @@ describe("lunode reload", function()
     address, page = "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free()
     node = lunode.start { "run", script, "--data", data, "--listen", address, "--http", page, "--id", "n1",
       "--cluster-listen", own, "--cluster-init", "n1=" .. own, "--operation-instructions", "100000000000",
-      "--aclfile", tmp.write(tmp.dir() .. "/users", "user clerk on nopass +@all -ptu") }
+      "--cluster-secret", ("s"):rep(32),
+      "--aclfile",
+      tmp.write(tmp.dir() .. "/users", "user clerk on nopass +@all -ptu\nuser default on nopass +@all ~*") }
     wait.till(function() return node:stderr():find "no such operation: %-ptu of the user clerk" end)
   end)
 

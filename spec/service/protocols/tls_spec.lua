@@ -25,7 +25,7 @@ describe("a service with --tls-clients yes", function()
     node = lunode.start {
       "run", "spec/service/counter.lua", "--data", tmp.dir() .. "/data", "--listen", at, "--redis-listen", redis,
       "--http-listen", http, "--http", page, "--tls-http", "yes", "--tls-clients", "yes", "--tls-cert-file", pem,
-      "--id", "n1", "--cluster-listen", member, "--cluster-init", "n1=" .. member,
+      "--tls-auth-clients", "no", "--id", "n1", "--cluster-listen", member, "--cluster-init", "n1=" .. member,
     }
     wait.till(function()
       return run { "curl", "-s", "--cacert", pem, "https://" .. page .. "/readyz" } == "ok\n"
@@ -80,7 +80,9 @@ describe("lunode kv --tls-clients", function()
   it("has one port that speaks TLS; with `optional` both", function()
     local pem = certificate.make "node"
     local port = ports.free()
-    local node = lunode.kv { port = port, patient = false, "--tls-clients", "yes", "--tls-cert-file", pem }
+    local node = lunode.kv {
+      port = port, patient = false, "--tls-clients", "yes", "--tls-auth-clients", "no", "--tls-cert-file", pem,
+    }
     local function cli(...)
       return run { "redis-cli", "-p", tostring(port), ... }
     end
@@ -97,7 +99,8 @@ describe("lunode kv --tls-clients", function()
 
   it("says which file cannot be taken", function()
     for _, words in ipairs {
-      { "kv", "--http", address(), "--tls-http", "yes" }, { "run", "spec/service/counter.lua", "--tls-clients", "yes" },
+      { "kv", "--http", address(), "--tls-http", "yes" },
+      { "run", "spec/service/counter.lua", "--tls-clients", "yes", "--tls-auth-clients", "no" },
     } do
       local code, _, err = lunode.run {
         table.unpack(table.move({

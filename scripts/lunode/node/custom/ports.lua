@@ -1,6 +1,7 @@
 -- The ports of `self:listen`, `self:serve` and `self:bind`, and of a service's `protocol`. The versions of a script
 -- share them (node/code/listeners), so a reload keeps their connections and replaces only the callbacks.
 
+local admission = require "lunode.admission"
 local client_memory = require "lunode.node.client_memory"
 local listeners = require "lunode.node.code.listeners"
 local logger = require "lunode.logger"
@@ -136,6 +137,11 @@ local function open(member, what, name, given)
   local host, number = rpc_options.address(member.options.listen, "listen")
   if name then
     host, number = host:find "^unix:" and "127.0.0.1" or host, member.values[name]
+  end
+  local tls = what == "listen" and type(given.tls) == "table" and given.tls or nil
+  local fault = admission.secret_fault(member.options.cluster, { tls = tls })
+  if fault then
+    error(fault, 0)
   end
   local port, err = M.open(what, given, host, number, member.options.tls)
   if not port then

@@ -1,6 +1,7 @@
 -- The options of `lunode kv` that make it a member of a cluster, and what they mean together. Opens no file but those
 -- of the secrets.
 
+local admission = require "lunode.admission"
 local auth = require "lunode.raft.links.auth"
 local configs = require "lunode.raft.core.config"
 local join = require("lunode.rpc.options").join
@@ -85,7 +86,9 @@ M.options = {
     parse = addresses,
   },
   kinds.option("cluster-secret-file", kinds.FILE,
-    "file with the members' shared secret; required if other machines can reach --cluster-listen"),
+    "file with the members' shared secret; required on a public address, and if clients must authenticate"),
+  kinds.option("cluster-secret-optional", kinds.FLAG,
+    "also accept members without a secret; for adding one to a running cluster"),
   kinds.option("cluster-alternate-secret-file", kinds.FILE,
     "file with a second secret that is accepted during a rotation; SIGHUP reloads both"),
   {
@@ -123,7 +126,7 @@ local function read_secret(path)
   return (text:gsub("%s+$", ""))
 end
 
-local function secret_of(settings, tls)
+local function secret_of(settings)
   local secret = settings.cluster_secret ~= "" and settings.cluster_secret or nil
   if settings.cluster_secret_file then
     secret = read_secret(settings.cluster_secret_file)
@@ -131,12 +134,16 @@ local function secret_of(settings, tls)
   local ok, err = auth.secret(secret)
   if err then
     refuse(options.EXIT_USAGE, "%s: %s", settings.cluster_secret_file or "--cluster-secret", err)
-  elseif not ok and not (tls and not tls.plain) and not configs.is_loopback(settings.cluster_listen) then
-    refuse(options.EXIT_USAGE, "--cluster-listen %s is reachable from other machines, so the members need a secret "
-      .. "(--cluster-secret-file FILE; create one with `head -c 32 /dev/urandom | base64`) or certificates "
-      .. "(--tls-cluster yes)", settings.cluster_listen)
   end
   return ok
+end
+
+---What the settings of a node ask of its clients.
+---@param settings table
+---@return lunode.admission.clients
+function M.clients(settings)
+  local clients, http = tls_options.read(settings)
+  return { has_password = tls_options.has_password(settings), tls = clients or http }
 end
 
 -- An empty file means that no rotation is in progress, so the option can stay.
@@ -202,14 +209,20 @@ local function combine(settings, default_timeout)
   if fault then
     refuse(options.EXIT_USAGE, "%s", fault)
   end
-  return {
+  local cluster = {
     election_timeout = election_timeout, heartbeat = heartbeat,
     self_repair = settings.self_repair and settings.self_repair == "yes",
     replace_slow_leader = settings.replace_slow_leader,
     listen = settings.cluster_listen, address = settings.cluster_address, init = init, join = settings.join,
-    secret = secret_of(settings, tls), tls = tls,
+    secret = secret_of(settings), secret_optional = settings.cluster_secret_optional, tls = tls,
     announce = settings.announce, redirect = settings.redirect,
   }
+  local public = not configs.is_loopback(cluster.listen) and "--cluster-listen " .. cluster.listen or nil
+  fault = admission.secret_fault(cluster, M.clients(settings), public)
+  if fault then
+    refuse(options.EXIT_USAGE, "%s", fault)
+  end
+  return cluster
 end
 
 ---What kv.start takes as `cluster`.

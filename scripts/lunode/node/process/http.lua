@@ -34,6 +34,9 @@ end
 function M.open(kind, node, settings)
   local metrics, runtime, view = require "lunode.metrics", node.runtime, kind.view(node)
   local shard, host, port = runtime.shard, settings.http.host, settings.http.port
+  view.is_private = view.is_private or function()
+    return settings.protected ~= false
+  end
   view.shards = shard and function()
     return shard:overview()
   end

@@ -141,6 +141,10 @@ local function needs_restart()
   return RESTART
 end
 
+local function keeps_password()
+  return "the password stays, because removing it requires a restart"
+end
+
 local function change(self, name, step, ...)
   local ok = attempt(self, name, name .. " has changed", step or needs_restart, ...)
   if ok then
@@ -154,8 +158,12 @@ local function apply_options(self, read)
   local settings, of_certificates = self.settings, collections.set_of(self.certificates and certificates.KEYS or {})
   for _, option in ipairs(self.kind.options) do
     local key = option.setting or options.config_key(option.name)
+    local step = self.kind.changes[key] or CHANGES[key]
+    if key == "requirepass" and not read.requirepass then -- a file that was cut short must not open the node
+      step = keeps_password
+    end
     if not (option.type or INDIRECT[key] or of_certificates[key] or collections.equal(settings[key], read[key]))
-      and change(self, key, self.kind.changes[key] or CHANGES[key], self.node, read[key], read) then
+      and change(self, key, step, self.node, read[key], read) then
       settings[key] = read[key]
     end
   end
@@ -207,11 +215,7 @@ local function reload(self)
   end
   options.report_unused(read, logger.warn)
   self.skipped = {}
-  local had_password = self.settings.requirepass ~= nil
   apply_options(self, read)
-  if had_password and not self.settings.requirepass then
-    logger.warn "SIGHUP: requirepass was removed, so the user default no longer needs that password"
-  end
   apply_aclfile(self, read)
   apply_secrets(self, read)
   local copies = os.getenv "CREDENTIALS_DIRECTORY"

@@ -55,6 +55,13 @@ function M.for_etcd(settings)
   return table.concat(settings.topology and settings.topology.endpoints or {}):find "https://" ~= nil
 end
 
+---Whether the settings give clients a password, or users.
+---@param settings table
+---@return boolean
+function M.has_password(settings)
+  return (settings.requirepass or settings.requirepass_file or settings.aclfile or settings.users) ~= nil
+end
+
 -- nil: nobody wants any.
 local function wish(settings)
   for _, name in ipairs { "tls-port", "tls-clients", "tls-http" } do
@@ -67,7 +74,7 @@ end
 
 local function fault_of(settings)
   local cert, ca, check = settings.tls_cert_file, settings.tls_ca_cert_file, settings.tls_auth_clients
-  local wanted = wish(settings)
+  local wanted, has_password = wish(settings), M.has_password(settings)
   if not wanted then
     local is_used = settings.tls_cluster or M.for_etcd(settings)
     local idle = check or not is_used and (cert or ca or settings.tls_key_file)
@@ -81,6 +88,9 @@ local function fault_of(settings)
       .. "give only one of them"
   elseif settings.tls_http and not settings.http then
     return "--tls-http requires --http HOST:PORT"
+  elseif settings.tls_clients == "yes" and not (ca or check or has_password) then
+    return "--tls-clients yes would admit every client: give --tls-ca-cert-file FILE to require certificates, or "
+      .. "--tls-auth-clients no for encryption alone"
   end
 end
 

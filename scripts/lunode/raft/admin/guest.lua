@@ -20,6 +20,7 @@ local ANY_FORMAT = 255
 ---@field id string
 ---@field addresses string[]  beside those of the members that the directory has recorded
 ---@field secret? string
+---@field secret_optional? boolean
 ---@field tls? lunode.raft.tls_options
 ---@field timeout number  seconds for each step
 ---@field question any[]
@@ -80,9 +81,10 @@ end
 function M.ask(options)
   local addresses, group = recall(options)
   local links = { options = options, visits = {} } ---@type any  the part of a transport that a visit uses
+  local secrets = require("lunode.raft.links.secrets").new(options.secret, options.secret_optional)
   function links.credentials()
     return {
-      cluster = auth.GUEST, group = group, id = options.id, disk = "", address = "", secret = options.secret,
+      cluster = auth.GUEST, group = group, id = options.id, disk = "", address = "", secrets = secrets,
       newest = transport.NEWEST, oldest = transport.OLDEST, format = ANY_FORMAT,
     }
   end
@@ -101,7 +103,7 @@ function M.ask(options)
   end
   for _, address in ipairs(addresses) do
     pcall(probe.visit, links, { -- it raises for a bad certificate file, which the member reports when it opens
-      address = address, timeout = options.timeout, to = "", question = options.question,
+      address = address, timeout = options.timeout, to = "", peer = address, question = options.question,
       max_answer = options.max_answer,
     }, on_visited)
   end

@@ -20,8 +20,8 @@
 -- In a cluster with a name, the welcome of a visit (`to` is "") has two more fields: the member's advertised address,
 -- and the local address at which the connection has arrived. They differ from the dialed one behind a load balancer.
 
-local codes = require "lunode.codes"
 local compatibility = require "lunode.compatibility"
+local collections = require "lunode.collections"
 local encryption = require "lunode.raft.links.encryption"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
@@ -60,13 +60,14 @@ local WITH_LUNODE = 4 -- the first version of the protocol that has the field `l
 ---@field arrived_at? string  its local address of this member's visit
 ---@field host? string      the source of its connection, if it has connected to this member
 ---@field asks? boolean      it looks for any member, to ask something; what members say goes to one by its id
+---@field has_secret? boolean  it has connected to this member, and proved the secret
 ---@field is_guest? boolean  see admin/guest.lua
 
 ---@class lunode.raft.handshake
 ---@field step fun(self: lunode.raft.handshake, frame: any): string, any  "say", frame; "known", acquaintance;
 ---  "refuse", reason; "refused", their reason
 ---@field claimed? string  the id that the other side says to have, proved or not
----@field tries_alternate? boolean  the primary secret was refused, and the next attempt uses the alternate one
+---@field tries_alternate? boolean  the secret was refused, and the next attempt uses another one or none
 
 local function nonce()
   return ("<i8i8"):pack(loop.random(math.mininteger, math.maxinteger), loop.random(math.mininteger, math.maxinteger))
@@ -82,7 +83,9 @@ end
 
 -- The credentials for one handshake, which uses one secret.
 local function with_secret(known, secret)
-  return setmetatable({ secret = secret }, { __index = known })
+  local own = collections.merge({}, known)
+  own.secret = secret
+  return own
 end
 
 -- What the one called `who` shows that he knows the secret with. Without a secret there is nothing to show.
@@ -191,9 +194,7 @@ function initiator:step(frame)
   local kind = type(frame) == "table" and frame[1]
   if kind == "refused" then
     local reason, known = tostring(frame[2]), self.known
-    if known.secrets and codes.cause(reason, "wrong_secret") then
-      self.tries_alternate = known.secrets:was_refused(self.peer, known.secret)
-    end
+    self.tries_alternate = known.secrets ~= nil and known.secrets:was_refused(self.peer, known.secret, reason)
     return "refused", reason
   elseif kind == "challenge" and not self.challenge then
     local fault = challenge_fault(self, frame)
@@ -263,6 +264,9 @@ function responder:step(frame)
   if type(frame) ~= "table" then
     return "refuse", encryption.fault(frame) or "it does not speak lunode's Raft protocol"
   elseif not self.challenge then
+    if frame[12] == false and self.known.secrets and self.known.secrets.is_optional then
+      self.known = with_secret(self.known, nil)
+    end
     local known, fault = self.known, hello_fault(self, frame)
     if fault then
       return "refuse", fault
@@ -274,7 +278,7 @@ function responder:step(frame)
     return "say", self.challenge
   end
   local h, alternate = self.hello, self.known.secrets and self.known.secrets.alternate
-  if alternate and is_proof({ secret = alternate }, frame[2], "connects", h, self.challenge) then
+  if alternate and self.known.secret and is_proof({ secret = alternate }, frame[2], "connects", h, self.challenge) then
     self.known = with_secret(self.known, alternate) -- the welcome must use the secret that the other side knows
   end
   if frame[1] == "refused" then
@@ -284,7 +288,7 @@ function responder:step(frame)
   end
   return "known", {
     version = self.challenge[2], format = h[13], group = h[6], id = h[7], disk = h[9], address = h[10],
-    asks = h[8] == "", is_guest = h[5] ~= self.known.cluster or nil,
+    asks = h[8] == "", is_guest = h[5] ~= self.known.cluster or nil, has_secret = self.known.secret and true,
   }
 end
 
@@ -307,7 +311,7 @@ function M.is_authenticated(cluster)
   if not cluster then
     return false
   end
-  return cluster.secret ~= nil or cluster.tls ~= nil and not cluster.tls.plain
+  return cluster.secret ~= nil and not cluster.secret_optional or cluster.tls ~= nil and not cluster.tls.plain
 end
 
 ---A secret as it is given, or why it is none.

@@ -21,6 +21,7 @@ local MAX_ANSWER = 4096 -- bytes
 ---@field question? any[]  sent after the handshake
 ---@field lookup_ends? number  the time until which the lookup of a name may outlast `timeout`
 ---@field max_answer? integer  bytes
+---@field is_repeated? boolean  the first attempt has used another secret
 
 ---@param transport lunode.raft.transport
 ---@param visit lunode.raft.visit
@@ -65,6 +66,8 @@ function M.visit(transport, visit, fn, without_tls)
       transport.visits[conn] = nil
       if not transport.closed and encryption.falls_back(tls, without_tls, why) then
         return M.visit(transport, visit, fn, true)
+      elseif not transport.closed and handshake and handshake.tries_alternate and not visit.is_repeated then
+        return M.visit(transport, setmetatable({ is_repeated = true }, { __index = visit }), fn, without_tls)
       elseif not transport.closed and codes.cause(why, "lookup_timeout") and loop.now() < (visit.lookup_ends or 0) then
         return M.visit(transport, visit, fn, without_tls) -- it joins the lookup that is still running
       end

@@ -71,8 +71,8 @@ function M.redeem(member, query, from)
   end
   for _, hash in ipairs(user.nopass and { "" } or user.passwords) do
     if require("lunode.mac").equal(query.token, sign(hash, expires, user.name, query)) then
-      local caller = access.as_checked(user.name, hash)
-      caller.from = from
+      local caller = access.client(from, user.name)
+      caller.is_checked, caller.hash = true, hash
       return caller
     end
   end

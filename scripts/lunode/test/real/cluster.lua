@@ -6,6 +6,7 @@ local text_file = require "lunode.text_file"
 
 local M = {}
 
+local SECRET = "the secret of a test cluster" -- members need one if clients need a password
 local CLIENTS, MEMBERS, HTTP = 7000, 7001, 8000
 local MAX_MEMBERS = 100
 local OF_NODES = fields.set "env files pure"
@@ -14,7 +15,7 @@ local OF_NODES = fields.set "env files pure"
 local VARIABLES = {
   election_timeout = function(seconds) return { LUNODE_ELECTION_TIMEOUT = ("%.0f"):format(seconds * 1000) } end,
   http = function(is_on, node) return { LUNODE_HTTP_LISTEN = is_on and node.address .. ":" .. HTTP or nil } end,
-  requirepass = function(text) return { LUNODE_REQUIREPASS = text } end,
+  requirepass = function(text) return { LUNODE_REQUIREPASS = text, LUNODE_CLUSTER_SECRET = SECRET } end,
   settings = function(values)
     local env = {}
     for name, value in pairs(values) do
