@@ -1,6 +1,12 @@
 local compatibility = require "lunode.compatibility"
+local service = require "lunode.service"
+local tmp = require "lunode.test.tmp"
 local transport = require "lunode.raft.links.transport"
 local version = require "lunode.version"
+
+local function script(definition)
+  return tmp.write(tmp.dir() .. "/app.lua", "return " .. definition)
+end
 
 describe("the oldest version that is accepted", function()
   it("admits itself, this version and later ones", function()
@@ -26,4 +32,32 @@ describe("the oldest version that is accepted", function()
   it("is the only one whose handshake may lack a version", function()
     assert.equal(compatibility.OLDEST == "0.11.0", transport.OLDEST == 3)
   end)
+end)
+
+describe("a member whose version is too old is refused, and both sides log why:", function()
+  local KINDS = {
+    { name = "custom node without Raft", start = function(world)
+      world:cluster(script [[require("lunode.node").define { name = "app", start = function(self)
+        self.peers:serve {}
+      end }]], 2)
+    end },
+    { name = "service", start = function(world)
+      local path = script 'require("lunode.service").define { name = "app", read = { get = function() end } }'
+      service.simulate(world, path, { "n1", "n2" })
+    end },
+  }
+  for _, kind in ipairs(KINDS) do
+    sim_it(kind.name, { seeds = 1 }, function(world)
+      world:on_load(function(node, name, module)
+        if name == "lunode.compatibility" and node.name == "n1" then
+          module.OLDEST = "99.0.0"
+        end
+      end)
+      kind.start(world)
+      world:run(3)
+      local reason = "[^\n]*: lunode [%d.]+ is too old for lunode [%d.]+, which needs 99.0.0 or later: upgrade"
+      assert.matches("n2[^\n]* is refused" .. reason, world:trace())
+      assert.matches("n1[^\n]* refuses this member" .. reason, world:trace())
+    end)
+  end
 end)
