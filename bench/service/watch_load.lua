@@ -20,7 +20,8 @@ end
 
 function open.sse()
   local url, text = ("http://%s/service.watch?prefix=flag/"):format(web), ""
-  local response = assert(http.client(url):request("GET", url:match "/service.*", { stream = true }))
+  local origin, target = url:match "^(.-)(/service.*)"
+  local response = assert(http.client(origin):request("GET", target, { stream = true }))
   return function()
     while true do
       local event, rest = text:match "^(.-\n)\n(.*)$"

@@ -198,7 +198,6 @@ static bool has_callback(lua_State *L, int list, enum ln_conn_callback which) {
     return has;
 }
 
-/* No error, because a program that only sends may have such options. */
 static void check_receiver(lua_State *L, int list, bool decodes) {
     bool reads = has_callback(L, list, LN_ON_READ), takes = has_callback(L, list, LN_ON_MESSAGE);
     if (decodes && reads && !takes)
@@ -223,7 +222,7 @@ static void check_dependencies(lua_State *L, int index) {
         lua_pushstring(L, rules[i].needs);
         if (lua_rawget(L, index) == LUA_TNIL)
             ln_ignored(L, rules[i].option,
-                       lua_pushfstring(L, "it is ignored without `%s`", rules[i].needs));
+                       lua_pushfstring(L, "it would be ignored without `%s`", rules[i].needs));
     }
 }
 

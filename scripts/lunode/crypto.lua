@@ -164,7 +164,7 @@ end
 function M.hmac(key, message, name, excess)
   check(key, "hmac", "key")
   check(message, "hmac", "message")
-  -- Released programs may pass any other value here, such as the count of a `gsub`.
+  -- Any other value here is an extra argument, such as the count of a `gsub`.
   local word = type(name) == "string" and #name <= 10 and name:lower() or ""
   local is_name = word:find "^sha%-?%d" or word:find "^md%d"
   local extra = not is_name and name or excess

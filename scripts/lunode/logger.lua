@@ -71,11 +71,12 @@ end
 local function log(level, format, ...)
   if is_told(level) then
     local text = tostring(format)
-    if select("#", ...) > 0 then
-      if not text:find("%", 1, true) then -- as if it were `print`
-        require("lunode.ignored").argument("logger." .. level, "add a %s for it to the format", (...), 2)
-      end
+    if select("#", ...) > 0 and text:find("%", 1, true) then
       text = text:format(...)
+    else -- as with `print`
+      for i = 1, select("#", ...) do
+        text = text .. " " .. tostring((select(i, ...)))
+      end
     end
     tell(level, M.escape(secrets.redact(text)))
   end

@@ -104,9 +104,10 @@ describe_both("lunode.crypto", function(world)
 
   it("takes the usual spellings of a digest, and no unknown one", function()
     assert.equal("900150983cd24fb0d6963f7d28e17f72", crypto.hex(crypto.digest("MD5", "abc"))) -- RFC 1321
-    for _, name in ipairs { "SHA-256", "sha2-256", "SHA2_256", "sha256hex", "hex", 1 } do
+    for _, name in ipairs { "SHA-256", "sha2-256", "SHA2_256", "sha256hex", 1 } do
       assert.equal(crypto.hmac("k", "m"), crypto.hmac("k", "m", name))
     end
+    assert.error_matches(function() crypto.hmac("k", "m", "hex") end, "extra argument would be ignored")
     assert.error_matches(function() crypto.hmac("k", "m", "sha384") end, 'the digest must be .* got "sha384"')
     assert.error_matches(function() crypto.digest("a long secret", "md5") end, "got a string$")
     local hasher = crypto.hasher("sha256"):update "a"

@@ -327,10 +327,8 @@ end)
 describe("lunode.http", function()
   local http = require "lunode.http"
 
-  it("warns of a route with a method that no request can have", function()
-    local server <close> = assert(http.listen("127.0.0.1:0", { ["GTE /"] = print })) -- luacheck: ignore 211
-    local recent = require("lunode.logger").recent()
-    assert.matches("middleware_spec.lua:%d+: http.listen: the route GTE / is never called", recent[#recent].text)
+  it("refuses a route with a method that no request can have", function()
+    assert.error_matches(function() http.listen("127.0.0.1:0", { ["GTE /"] = print }) end, "GTE / is never called")
   end)
 
   it("does not end the caller of a request with a callback for a bad URL or timeout", function()

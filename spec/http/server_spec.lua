@@ -57,11 +57,10 @@ local function big_file()
 end
 
 describe("an HTTP server", function()
-  it("warns of a route that another one hides", function()
-    local logger = require "lunode.logger"
-    serve { ["GET /jobs/:id"] = print, ["GET /jobs/:name"] = print, ["PUT /jobs/:key"] = print }
-    local recent = logger.recent()
-    assert.matches("the routes GET /jobs/:id and GET /jobs/:name match the same", recent[#recent].text, 1, true)
+  it("refuses a route that another one hides", function()
+    serve { ["GET /jobs/:id"] = print, ["PUT /jobs/:key"] = print }
+    assert.error_matches(function() serve { ["GET /jobs/:id"] = print, ["GET /jobs/:name"] = print } end,
+      "the routes GET /jobs/:id and GET /jobs/:name match the same")
   end)
 
   it("answers curl with text, JSON, a status and headers of its own", function()

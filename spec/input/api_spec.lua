@@ -48,7 +48,7 @@ local function nested(fn, field)
   return (kind:find "{" or reference.fields_of(kind)[1]) and form:format "{ zzz = 1 }"
 end
 
-it("an unknown key is reported, also in a nested table", function()
+it("an unknown key is refused, also in a nested table", function()
   local cases = {}
   for _, fn in ipairs(reference.functions) do
     for _, param in ipairs(fn.params) do
@@ -82,13 +82,13 @@ local PAST_NIL = set [[task.stream:write task.stream:send task.channel:try_send 
   rpc.stream:send service.table:insert service.table:put service.table:delete service.context:after kv.db:delete
   crypto.digest kv.db:set redis.client:pipeline]]
 
-it("an extra argument is reported once, wherever it could be data", function()
+it("an extra argument is refused, wherever it could be data", function()
   local cases = {}
   for _, fn in ipairs(reference.functions) do
     if SENDERS[fn.id] or PAST_NIL[fn.id] then
       for _, extra in ipairs { '"x"', PAST_NIL[fn.id] and 'nil, "x"' } do
-        cases[#cases + 1] = { fn.owner, ("for _ = 1, 2 do pcall(function() %s end) end"):format(call(fn, nil, extra)),
-          "^%S+" .. fn.name .. ": an extra argument is ignored[^\n]*\n$" }
+        cases[#cases + 1] = { fn.owner, call(fn, nil, extra),
+          "^raised %S*user.lua:%d+: %S+" .. fn.name .. ": an extra argument would be ignored" }
       end
     end
   end
@@ -117,10 +117,10 @@ it("a callback that is no function is refused at the call", function()
   check(cases)
 end)
 
-it("an assignment of a row or of a response is reported", function()
+it("an assignment of a row or of a response is refused", function()
   local cases = {
-    { "http", 'objects["http.request"].status = 404', "^request: .*the response's status" },
-    { "http", 'objects["http.request"].body = "x"', "^request: .*the response's body" },
+    { "http", 'objects["http.request"].status = 404', "^raised.*request: .*the response's status" },
+    { "http", 'objects["http.request"].body = "x"', "^raised.*request: .*the response's body" },
     { "http", 'objects["http.request"].user = "x"', "^$" },
   }
   for _, fn in ipairs(reference.functions) do
@@ -132,66 +132,72 @@ it("an assignment of a row or of a response is reported", function()
   check(cases)
 end)
 
-it("input that would go unused in its combination is reported, and correct input is not", function()
+it("input that would go unused in its combination is refused, and correct input is not", function()
   local connect = 'require("lunode.tcp_client").connect(host, port, { %s })'
   check {
-    { "conn", connect:format 'decoder = "line", on_read = nothing', "^on_read: .*use on_message" },
-    { "conn", connect:format "on_message = nothing", "^on_message: .*use on_read" },
+    { "conn", connect:format 'decoder = "line", on_read = nothing', "^raised.*on_read: .*use on_message" },
+    { "conn", connect:format "on_message = nothing", "^raised.*on_message: .*use on_read" },
     { "conn", connect:format 'decoder = "line", on_message = nothing', "^$" },
     { "conn", 'assert(objects.conn:write("a", nil))', "^$" },
     { "conn", "assert(objects.conn:write(table.pack()))", "^$" },
-    { "conn", 'assert(objects.conn:write { kind = "ping" })', "^conn:write: a table that is no list" },
-    { "conn", 'for _ = 1, 500 do assert(objects.conn:write(("a"):gsub("a", "b"))) end', "^conn:write[^\n]*\n$" },
-    { "conn", 'objects.conn:write("a", "b")', "^conn:write" },
-    { "conn", 'objects.conn:write("a", nil, "b")', "^conn:write" },
+    { "conn", 'assert(objects.conn:write { kind = "ping" })', "^raised.*conn:write: a table that is no list" },
+    { "conn", 'for _ = 1, 500 do assert(objects.conn:write(("a"):gsub("a", "b"))) end',
+      "^conn:write: an extra number[^\n]*\n$" },
+    { "conn", 'objects.conn:write({ "a" }, 1)', "^raised.*conn:write" },
+    { "conn", 'objects.conn:write("a", "b")', "^raised.*conn:write" },
+    { "conn", 'objects.conn:write("a", nil, "b")', "^raised.*conn:write" },
     { "conn", "pcall(function() local _ <close> = " .. connect:format "" .. ' error "e" end)', "^$" },
-    { "conn", connect:format "on_read = nothing, max_message = 9", "^max_message: .*without `decoder`" },
+    { "conn", connect:format "on_read = nothing, max_message = 9", "^raised.*max_message: .*without `decoder`" },
     { "conn", connect:format 'decoder = "resp", on_short_message = nothing', "without `names`" },
     { "conn", connect:format 'decoder = "line", max_line = 9', "^$" },
     { "task", 'task.connect(host, port, { decoder = "line", max_line = 9 })', "^$" },
-    { "http", 'http.client(url .. "?key=k")', "path and query are ignored" },
-    { "http", 'http.client(url .. "/v1")', "path and query are ignored" },
+    { "http", 'http.client(url .. "?key=k")', "^raised.*query would be ignored" },
+    { "http", 'local s = http.listen("127.0.0.1:0", { ["GET /*p"] = function(r) return r.path end }) '
+      .. 'for _, base in ipairs { "/v1", "/v1/" } do local c = http.client("http://" .. s:address() .. base) '
+      .. 'assert(c:get("/users").body == "/v1/users") end', "^$" },
     { "http", 'http.client(url .. "/")', "^$" },
-    { "rpc", 'rpc.peer(address, { tls = { zzz = 1 } }):notify "k"', "^tls: .*zzz.*raised.*zzz" },
+    { "rpc", 'rpc.peer(address, { tls = { zzz = 1 } }):notify "k"', "^raised.*tls: .*zzz" },
     { "http", "http.client(url, { tls = {} })", "^raised.*nothing would be encrypted" },
     { "http", 'http.websocket("ws" .. url:sub(5), { tls = {} })', "^raised.*nothing would be encrypted" },
     { "http", 'http.client("https" .. url:sub(5), { tls = {} })', "^$" },
-    { "http", 'http.client("https" .. url:sub(5), { tls = { cart = "c" } })', "^tls: .*did you mean cert" },
+    { "http", 'http.client("https" .. url:sub(5), { tls = { cart = "c" } })', "^raised.*tls: .*did you mean cert" },
     { "etcd", 'objects["etcd.client"]:txn({ compare = { { key = "k", value = "v", absent = false } } }, nothing)',
       "^$" },
     { "etcd", 'objects["etcd.client"]:txn({ compare = { { key = "k", value = "v", mod_revision = 1 } } }, nothing)',
-      "'mod_revision' is ignored" },
+      "'mod_revision' would be ignored" },
     { "service", 'require("lunode." .. "service").define { name = "s", write = { w = print }, '
       .. 'timers = { w = { at = "01:00", zzz = 1 } } }', "^raised.*timers.w" },
     { "crypto", 'world:run_until(function() return require("lunode.crypto").hmac("k", "a", "b") end, 1)',
-      "^crypto.hmac" }, -- after a tail call, the caller on the stack is lunode's
+      "^raised.*crypto.hmac" }, -- after a tail call, the caller on the stack is lunode's
     { "socket", 'objects["socket.tcp"]:send("a", "b")', "^raised.*user.lua.*concatenate the strings" },
     { "socket", 'objects["socket.tcp"]:send("a", nil, "b")', "^raised.*user.lua.*concatenate the strings" },
-    { "task", 'objects["task.channel"]:try_send("a", false)', "^channel:try_send" },
-    { "rpc", 'objects["rpc.peer"]:open("k"):close "x"', "^stream:close: an extra argument" },
-    { "rpc", 'require("lunode.rpc").serve("127.0.0.1:0", {}):close(30)', "^server:close: an extra argument" },
-    { "tcp_server", 'require("lunode.tcp_server").listen("127.0.0.1", 0, {}):close "soon"', "^server:close: an extra" },
-    { "logger", 'logger.info("got", 5)', "^logger.info: an extra argument" },
+    { "task", 'objects["task.channel"]:try_send("a", false)', "^raised.*channel:try_send" },
+    { "rpc", 'objects["rpc.peer"]:open("k"):close "x"', "^raised.*stream:close: an extra argument" },
+    { "rpc", 'require("lunode.rpc").serve("127.0.0.1:0", {}):close(30)', "^raised.*server:close: an extra argument" },
+    { "tcp_server", 'require("lunode.tcp_server").listen("127.0.0.1", 0, {}):close "soon"',
+      "^raised.*server:close: an extra" },
+    { "logger", 'logger.info("got", 5, nil) assert(logger.recent()[1].text == "got 5 nil")', "^$" },
     { "rpc.peer", 'objects["rpc.peer"].data = 1 assert(objects["rpc.peer"].data == 1)', "^$" },
-    { "service.context", "ctx.user = 1 assert(ctx.user == 1)", "^ctx: [^\n]*\n$" },
-    { "kv.ctx", "ctx.user = 1 assert(ctx.user == 1)", "^ctx: [^\n]*ctx:call[^\n]*\n$" },
+    { "service.context", "ctx.user = 1", "^raised.*ctx: .*ctx.store:put" },
+    { "kv.ctx", "ctx.user = 1", "^raised.*ctx: .*ctx:call" },
     { "service.context", "ctx.store.k = nil", "^raised.*stores nothing" },
     { "crypto", 'for _ = 1, 110 do require("lunode.crypto").sha256("a", 1) end', "^crypto.sha256" },
     { "crypto", 'require("lunode.crypto").sha256("a", 1)', "^$" }, -- the stack is now rarely searched
-    { "crypto", 'require("lunode.crypto").sha256("a", "b")', "^crypto.sha256" },
+    { "crypto", 'require("lunode.crypto").sha256("a", "b")', "^raised.*crypto.sha256" },
     { "crypto", 'for _ = 1, 110 do require("lunode.crypto").sha256("a", 2) end', "^crypto.sha256" },
     { "rpc.peer", 'assert(objects["rpc.peer"]:notify("k", { 1, x = 2 }))', "." },
     { "rpc.peer", 'objects["service.client"]:call("k", { 1, x = 2 })', "." },
-    { "service.context", 'ctx:effect("k", { "id", nil }, { done = "paid" })', "^ctx:effect: paid .*table.pack" },
-    { "service.context", 'ctx:send("k", { "id" }, { failed = "paid" })', "^ctx:send: paid .*table.pack" },
+    { "service.context", 'ctx:effect("k", { "id", nil }, { done = "paid" })',
+      "^raised.*ctx:effect: paid .*table.pack" },
+    { "service.context", 'ctx:send("k", { "id" }, { failed = "paid" })', "^raised.*ctx:send: paid .*table.pack" },
     { "service.context", 'ctx:effect("k", table.pack("id", nil), { done = "paid" })', "^$" },
     { "service.context", 'ctx:effect("k", { "id", "coupon" }, { done = "paid", failed = "k" })', "^$" },
-    { "service.context", 'ctx:after(1, "k", { 1, x = 2 })', "the key 'x' is ignored" },
-    { "service.node", 'node:call("k", { 1, x = 2 })', "the key 'x' is ignored" },
+    { "service.context", 'ctx:after(1, "k", { 1, x = 2 })', "the key 'x' would be ignored" },
+    { "service.node", 'node:call("k", { 1, x = 2 })', "the key 'x' would be ignored" },
   }
 end)
 
-it("an option in the wrong table is reported", function()
+it("an option in the wrong table is refused", function()
   local service, txn = 'require("lunode." .. "service")', 'objects["etcd.client"]:txn({ %s }, nothing)'
   local command = 'require("lunode.kv").command("%s", { arity = 1, run = nothing, %s })'
   local cases = {
@@ -204,38 +210,44 @@ it("an option in the wrong table is reported", function()
     { "service", service .. ".connect(table.pack(address))", "^$" },
     { "service", service .. ".shards { a = { address, nil, address } }", "'3' .*ends at a nil" },
     { "service", service .. '.define { name = "s", read = { k = print }, tables = { t = { fields = { a = "string" }, '
-      .. 'index = { i = { "a", unique = true } } } } }', "^tables.t.index.i: the key 'unique'" },
+      .. 'index = { i = { "a", unique = true } } } } }', "^raised.*tables.t.index.i: the key 'unique'" },
     { "kv", command:format("A", "flags = { admin = true }"), "'admin' of the list" },
     { "kv", command:format("B", "acl = { dangerous = true }"), "'dangerous' of the list" },
-    { "kv.db", 'ctx.db:set("k", "v", nil, "NX")', "^db:set: an extra argument" },
+    { "kv.db", 'ctx.db:set("k", "v", nil, "NX")', "^raised.*db:set: an extra argument" },
     { "redis", 'objects["redis.client"]:pipeline { { "SET", "k", "v", ex = 1 } }', "'ex' of the list" },
     { "redis", 'objects["redis.client"]:pipeline { { "PING" }, nil, { "PING" } }', "ends at a nil" },
     { "rpc", 'rpc.serve("127.0.0.1:0", { k = nothing, tls = {} })', "^raised.*tls is among the methods" },
     { "rpc", 'rpc.serve("127.0.0.1:0", { tls = nothing })', "^$" },
-    { "http", 'objects["http.client"]:post("/", "a", { body = "b" })', "`body` is ignored" },
-    { "http", 'http.client(url, { timeout = 60 }):post("/", function(write) write("a", "b") end)', "^write: an extra" },
-    { "http", 'http.client(url, { timeout = 60 }):post("/", function(write) write("a", nil, "b") end)', "^write: an" },
+    { "http", 'objects["http.client"]:post("/", "a", { body = "b" })', "`body` would be ignored" },
+    { "http", 'http.client(url, { timeout = 60 }):post("/", function(write) write("a", "b") end)',
+      "^raised.*write: an extra" },
+    { "http", 'http.client(url, { timeout = 60 }):post("/", function(write) write("a", nil, "b") end)',
+      "^raised.*write: an" },
   }
   check(cases)
 end)
 
-it("a shutdown hook that is assigned to `self` is reported", function()
-  local _, process = scripts.run(scripts.with "node.self", { "function self:stop() end" })
-  wait.till(function() return process:stderr():find "self.stop.*\n" end, 60)
-  assert.matches("warn user.lua:%d+: self.stop: it is not called", process:stderr())
-end)
+for statement, message in pairs {
+  ["function self:stop() end"] = "user.lua:%d+: self.stop: it is not called",
+  ["self.store = {} self.store.k = 1"] = "user.lua:%d+: self.store: it was replaced",
+} do
+  it(("a node does not start after `%s`"):format(statement), function()
+    local _, process = scripts.run(scripts.with "node.self", { statement })
+    assert.equal(1, process:wait(60))
+    assert.matches(message, process:stderr())
+  end)
+end
 
-it("a store that is replaced is reported once", function()
+it("a store that is replaced later is reported once, unless by a wrapper", function()
   local log_later = {
     ["node.self"] = 'require("lunode.loop").defer(function() logger.info "has returned" end)',
     ["service.context"] = 'ctx:after(0, "paid", { "id", "coupon", "has returned" })',
   }
   for _, case in ipairs {
-    { "node.self", "self.store = {} self.store.k = 1", "user.lua:%d+: self.store: it was replaced" },
     { "node.self", 'require("lunode.loop").defer(function() self.store = {} end)',
-      "user.lua: self.store: it was replaced" },
-    { "service.context", "ctx.store = {} ctx.store.k = 1", "user.lua:%d+: ctx.store: it was replaced" },
-    { "node.self", "self.store = self.store or {}" },
+      "error user.lua: self.store: it was replaced" },
+    { "node.self", "self.store = setmetatable({}, { __index = self.store })" },
+    { "service.context", "ctx.store = { put = nothing }" },
     { "service.context", "ctx.store = ctx.store or {}" },
   } do
     local _, process = scripts.run(scripts.with(case[1]), { case[2], log_later[case[1]] })
@@ -256,8 +268,8 @@ end)
 
 sim_it("a simulated node shows the warning in its output", { seeds = { 1 } }, function(world)
   local node = world:node("a", function()
-    require("lunode.tcp_client").connect("a", 1, {}):write("head", "body")
+    require("lunode.tcp_client").connect("a", 1, {}):write(("a"):gsub("a", "b"))
   end)
   world:run(1)
-  assert.matches("api_spec.lua:%d+: conn:write: an extra argument", node:output "stderr")
+  assert.matches("api_spec.lua:%d+: conn:write: an extra number", node:output "stderr")
 end)

@@ -65,8 +65,8 @@ local TRIED = {
   { "http.listen", "return http.listen(address, {})", IN_USE },
   { "http.listen", 'http.listen(host .. ":0", { ["GET /:id/a/:id"] = nothing })', SILENT },
   { "http.listen", 'http.listen(host .. ":0", { ["GET /:_/a/:_"] = nothing })', SILENT },
-  { "http.listen", 'http.listen(host .. ":0", { ["GET /:a"] = nothing, ["GET /:b"] = print }) '
-    .. 'assert(@json.encode(logger.recent()):find "match the same requests")', SILENT },
+  { "http.listen", 'http.listen(host .. ":0", { ["GET /:a"] = nothing, ["GET /:b"] = print })',
+    "^raised.*match the same requests" },
   { "http.get", 'local s = http.listen(host .. ":0", { ["GET /"] = function(r) return r.headers.x end }) '
     .. 'assert(http.get("http://" .. s:address(), { headers = { X = "1", x = "2" } }).body == "1, 2")', SILENT },
   { "log.open", 'return select(3, @log.open "./log/") == "ELOCKED" or error "opened"', SILENT },
@@ -86,8 +86,8 @@ local TRIED = {
   { "service.define", define "write = { k = nothing }", "^raised.*in both" },
   { "service.define", define "private = { k = nothing }", "^raised.*in both" },
   { "service.define", indexes 'unique = { "a" }, index = { "a" }', "^raised.*another index" },
-  { "service.define", indexes 'unique = { "a", a = { "b", "a" } }', "^tables.t.unique: two indexes" },
-  { "service.define", indexes 'index = { "a", a = "b" }', "^tables.t.index: two indexes" },
+  { "service.define", indexes 'unique = { "a", a = { "b", "a" } }', "^raised.*unique: two indexes" },
+  { "service.define", indexes 'index = { "a", a = "b" }', "^raised.*index: two indexes" },
   { "service.define", indexes 'unique = { "a", "a", a = { "a" } }', SILENT },
   { "service.table:insert", twice '$:insert { id = "k" }', "^raised.*already taken" },
   { "metrics.counter", 'assert(@metrics.counter "c" == @metrics.counter "c_total")', SILENT },
@@ -95,7 +95,7 @@ local TRIED = {
   { "metrics.gauge", twice '@metrics.gauge("g", "", function() return 1 end)', SILENT },
   { "metrics.gauge", '@metrics.gauge "g"', SILENT },
   { "metrics.histogram", twice '@metrics.histogram("h", "", { 1, math.huge }) and @metrics.histogram "h"', SILENT },
-  { "metrics.histogram", '@metrics.histogram("h", "", { 1, 2 })', SILENT },
+  { "metrics.histogram", '@metrics.histogram("h", "", { 1, 2 })', "^raised.*other bounds" },
   { "metrics.collect", both("@metrics.collect(f)", "@metrics.text()"), SILENT },
   { "loop.before_sleep", both("loop.before_sleep(f)", TILL_BOTH), SILENT },
   { "loop.signal", both('loop.signal("WINCH", f)', '@process.run { "sh", "-c", "kill -WINCH " .. loop.process().pid } '

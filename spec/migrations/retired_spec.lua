@@ -141,6 +141,17 @@ describe("a removed name", function()
     deploys.await_label(cluster, "new")
   end)
 
+  scenario("service", "is like ignored input, which earlier code may still give", function(cluster, write)
+    local head = 'require("lunode.crypto").sha256("head", "body")\n'
+    write(head)
+    restart_all(cluster)
+    deploys.await_label(cluster, "earlier")
+    assert.matches("warn .*crypto.sha256: an extra argument", cluster:log(cluster[1]))
+    write(head .. "-- edited\n")
+    local code, out = cluster:lunode("reload", "n1")
+    assert.matches("^1 .*crypto.sha256: an extra argument", code .. " " .. out)
+  end)
+
   scenario("service", "works in a script that only turns out to be a node", function(cluster)
     tmp.write(cluster.dir .. "/app.lua", (cluster.script:gsub("read = {", "spread = false, %0")))
     tmp.write(cluster.dir .. "/map.lua", 'return require "app"')

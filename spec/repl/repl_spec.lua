@@ -17,7 +17,7 @@ local function typed(input, ...)
 end
 
 describe("lunode repl", function()
-  it("warns of an argument that a client does not send", function()
+  it("refuses an argument that a client would not send", function()
     local _, _, err = lunode.run { "repl", stdin = [[
       l = listen(0) t = tcp(select(2, l:sock()))
       t:send("head", "body")

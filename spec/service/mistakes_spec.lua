@@ -88,6 +88,7 @@ describe("an operation's error", function()
       put = function(ctx) ctx.store:put("a", { items = { 1, { ["on done"] = print } } }) end,
       result = function() return { user = { greet = print } } end,
       pay = function(ctx) ctx.store:put("noted", "paid") return false, "not enough", "EFUNDS" end,
+      replace = function(ctx) ctx.store:put("noted", "replaced") ctx.store = {} end,
       leak = function() error("bad key " .. service.settings.key) end,
       field = function() error { message = "no", key = service.settings.key } end,
       code = function() return nil, "EKEY", "bad key " .. service.settings.key end,
@@ -120,7 +121,7 @@ describe("an operation's error", function()
   end)
 
   it("has no secret in it", function()
-    assert.equal("script.lua:9: bad key (redacted)", error_of("leak").message)
+    assert.equal("script.lua:10: bad key (redacted)", error_of("leak").message)
     assert.is_nil(error_of("field").data.key)
     assert.equal("bad key (redacted)", error_of("code").code)
     client:start "leak"
@@ -131,6 +132,11 @@ describe("an operation's error", function()
   it("is also `false, message`, which rolls back", function()
     local err = error_of "pay"
     assert.same({ "EFUNDS", "not enough" }, { err.code, err.message })
+    assert.is_nil(client:noted())
+  end)
+
+  it("is a `ctx.store` that was replaced, which rolls back", function()
+    assert.matches("script.lua:%d+: ctx.store: it was replaced", error_of("replace").message)
     assert.is_nil(client:noted())
   end)
 

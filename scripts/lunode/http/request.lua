@@ -74,7 +74,7 @@ local LAZY = {
 -- Hot paths avoid this with rawset.
 local function assign(self, name, value)
   if name == "body" or name == "status" then
-    ignored.warn("request", "an assignment does not set the response's %s; return body, status, headers from the "
+    ignored.refuse("request", "an assignment does not set the response's %s; return body, status, headers from the "
       .. "handler", name)
   end
   rawset(self, name, value)

@@ -2,7 +2,6 @@
 
 local http_parser = require "lunode.http_parser"
 local ignored = require "lunode.ignored"
-local logger = require "lunode.logger"
 local suggest = require "lunode.options.suggest"
 local urls = require "lunode.http.url"
 
@@ -50,8 +49,8 @@ function M.new(given, what)
     elseif type(given[route]) ~= "function" then
       error(("%s: the handler of %s must be a function, got a %s"):format(what, route, type(given[route])), 3)
     elseif not is_possible(method) then
-      ignored.warn(what, "the route %s is never called, because the server refuses the method %s; ANY matches all "
-        .. "methods", route, method)
+      ignored.refuse(what, "the route %s is never called, because the server refuses the method %s; ANY matches "
+        .. "all methods", route, method)
     end
     local has_names = path:find "/[:*]"
     local entries, key = has_names and by_path or self.exact, has_names and path or urls.normalize_path(path)
@@ -66,8 +65,7 @@ function M.new(given, what)
     entries[key].routes[method] = route
     local shape = method .. " " .. (entries[key].pattern or key)
     if shapes[shape] then
-      logger.warn("%s: the routes %s and %s match the same requests, so only one of them is ever called", what,
-        shapes[shape], route)
+      ignored.refuse(what, "the routes %s and %s match the same requests; remove one", shapes[shape], route)
     end
     shapes[shape] = route
   end

@@ -121,7 +121,7 @@ end
 ---@return string? err, lunode.code? code
 function methods:pipeline(commands, excess, excess2)
   if excess or excess2 then
-    ignored.argument("client:pipeline", "put all commands in one list", excess or excess2)
+    ignored.argument("client:pipeline", "put all commands in one list")
   end
   local all = {}
   for i, words in ipairs(commands) do

@@ -302,7 +302,7 @@ end
 ---Reads and evaluates until the end of the input. Must be called in a task.
 function methods:run()
   if self.settled then
-    ignored.warn("prompt:run", "it is already running, and the earlier call never returns; use repl.start's `on_end`")
+    ignored.refuse("prompt:run", "it is already running; use repl.start's `on_end`")
   end
   while true do
     local code = read_code(self)

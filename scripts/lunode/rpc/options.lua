@@ -83,11 +83,11 @@ local CLIENT = {
 
 local TLS_KEYS = collections.set_of { "alpn", "ca", "cert", "key", "loaded", "plain", "server_name", "verify" }
 
--- The binding raises the error, but only when it connects. A program whose client never connects must keep running.
-local function warn_of_tls(tls)
+-- The binding raises the error, but only when it connects.
+local function check_tls_keys(tls)
   local name, hint = suggest.unknown_key(tls, TLS_KEYS)
   if name then
-    ignored.warn("tls", "no TLS connection can be made with the unknown option '%s'%s", name, hint)
+    ignored.refuse("tls", "no TLS connection can be made with the unknown option '%s'%s", name, hint)
   end
 end
 
@@ -133,7 +133,7 @@ function M.check(given, known, what)
     if not kind[1](value) then
       error(("%s: option '%s' must be %s, got %s"):format(what, name, kind[2], tostring(value)), 3)
     elseif known[name] == CLIENT.tls and value ~= true then
-      warn_of_tls(value)
+      check_tls_keys(value)
     end
     options[name] = value
   end

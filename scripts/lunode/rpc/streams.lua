@@ -187,7 +187,7 @@ end
 ---Ends the sending side of the stream. Receiving continues.
 function methods:finish(excess)
   if excess ~= nil then
-    ignored.argument("stream:finish", "send the last chunk first", excess)
+    ignored.argument("stream:finish", "send the last chunk first")
   end
   if not self.finished and not cannot_send(self) then
     tell(self, self.caller and "up_end" or "down_end")
@@ -366,7 +366,7 @@ end
 ---@return any result, lunode.rpc.error? err
 function methods:close(excess)
   if excess ~= nil then
-    ignored.argument("stream:close", "send the last chunk first", excess)
+    ignored.argument("stream:close", "send the last chunk first")
   end
   self:finish()
   self.discards = true

@@ -7,11 +7,9 @@ local loop, task = require "lunode.loop", require "lunode.task"
 local RESULTS = { no = false, list = { 1, { x = "\0" } }, fn = print }
 return require("lunode.node").define { name = "test", settings = { forward = true }, start = function(self)
   local state = self.state
-  state.count, state.warnings = 0, {}
-  require("lunode.logger").warn = function(...) table.insert(state.warnings, string.format(...)) end
+  state.count = 0
   state.raft = self:replicate {
     forward = self.settings.forward, format = 2, on_role = function(role) state.role = role end,
-    on_rome = print, store = { own = "data" }, heartbeat = 30, log_keep = "all",
     apply = function(entry)
       state.count = state.count + 1
       if entry.payload == "count" then
@@ -180,15 +178,26 @@ describe("a read on a follower", function()
 end)
 
 describe("the table of self:replicate", function()
-  it("takes the driver's options, and reports the fields that it ignores", function()
+  it("takes the driver's options", function()
     local world, leader, follower = start()
     local state = world:get(leader).self.state
     assert.same({ "leader", 2, "follower" }, { state.role, state.raft:format(), world:get(follower).self.state.role })
-    assert.same({
-      "replicate ignores 'heartbeat': the node's own options set it (see --help)",
-      "replicate ignores 'log_keep': the value is not valid for this option",
-      "replicate ignores 'on_rome': it is not an option; did you mean on_role?",
-      "replicate ignores 'store': the value is not valid for this option",
-    }, state.warnings)
+  end)
+
+  it("refuses the fields that it would ignore, also in a reload", function()
+    local world, path = sim.new(), tmp.write(tmp.dir() .. "/node.lua", SCRIPT)
+    local cluster = world:cluster(path, 1)
+    world:run(2)
+    for field, message in pairs {
+      ["heartbeat = 30"] = "'heartbeat' would be ignored: the node's own options set it",
+      ['log_keep = "all"'] = "log_keep",
+      ["on_rome = print"] = "'on_rome' would be ignored: it is not an option; did you mean on_role?",
+    } do
+      tmp.write(path, (SCRIPT:gsub("format = 2,", "%0 " .. field .. ",")))
+      local fresh = sim.new()
+      fresh:cluster(path, 1)
+      assert.matches(message, select(2, pcall(fresh.run, fresh, 2)), 1, true)
+      assert.is_falsy((cluster:reload()))
+    end
   end)
 end)

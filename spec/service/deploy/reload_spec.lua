@@ -277,17 +277,6 @@ describe("a reload", function()
     end
   end)
 
-  sim_it("refuses two unique indexes with one name, unless the running code has them", { seeds = 1 }, function(world)
-    local tables = 'tables = { t = { fields = { a = "string", b = "string" }, unique = { "a", %s = { "b", "a" } } } }'
-    local cluster = start(world, tables:format "a", 1)
-    assert.equal(0, cluster.install(tables:format "a" .. ", version = 1"):deploy("n1").exit)
-    assert.equal(0, cluster.install(tables:format "both"):deploy("n1").exit)
-    world:run(1)
-    assert.equal(1, cluster.install(tables:format "a"):deploy("n1").exit)
-    assert.matches("tables.t.unique.a: two indexes", cluster:member("n1").machine.rejections[1].message)
-    assert.equal(0, cluster.install((tables:format "a":gsub("unique", "index"))):deploy("n1").exit)
-  end)
-
   sim_it("runs the top level twice only for serve, and only the real one's timers", { seeds = 1 }, function(world)
     local cluster = start(world, "", 1)
     local counts, timer = world:get("n1"):require "lunode.sorted", "require('lunode.loop').timer(0, tick)"

@@ -127,7 +127,8 @@ for archive in data.sh("ls spec/formats/service/*/tags-*.tar.gz"):gmatch "[^\n]+
   end)
 end
 
-for archive in data.sh("ls spec/formats/service/*/*.tar.gz | grep -v -e unfinished -e refused -e tags-"):gmatch "[^\n]+" do
+local SHOPS = data.sh "ls spec/formats/service/*/*.tar.gz | grep -v -e unfinished -e refused -e tags-"
+for archive in SHOPS:gmatch "[^\n]+" do
   local format, kind = archive:match "([^/]+)/([^/]+)%.tar%.gz$"
   local names = kind == "sharded" and { "g1", "g2" } or { "data" }
 

@@ -30,7 +30,7 @@ local metatable = { __index = methods, __name = "lunode.node.peers", __inspect =
 -- `ipairs` asks for the first item, and would end at once.
 setmetatable(methods, { __index = function(_, key)
   if key == 1 then
-    ignored.warn("self.peers", "it is not a list; the ids are in self.members and in self.peers:connected()")
+    ignored.refuse("self.peers", "it is not a list; the ids are in self.members and in self.peers:connected()")
   end
 end })
 

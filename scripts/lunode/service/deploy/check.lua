@@ -148,15 +148,6 @@ local function add_table(list, machine, definition, before, table_)
   end
 end
 
----Refuses a unique index that would not be built, unless the old code has the same mistake, as stored code may.
----@param old lunode.service
----@param new lunode.service
----@return string?
-function M.unique(old, new)
-  local path = new.tables and suggest.unknown_key(new.tables.unenforced, old.tables and old.tables.unenforced or {})
-  return path and path .. ": two indexes have this name; rename or remove one"
-end
-
 ---Describes the users' rules that have no effect, because the code has nothing of that name.
 ---@param machine lunode.service.machine
 ---@param definition lunode.service

@@ -101,7 +101,7 @@ end
 ---@return string id  for `cancel`
 function methods:after(seconds, name, args, excess, excess2)
   if excess ~= nil or excess2 then
-    ignored.argument("ctx:after", "put all arguments in the list", excess or excess2)
+    ignored.argument("ctx:after", "put all arguments in the list")
   end
   check(self, "ctx:after")
   check_writable "ctx:after"
@@ -116,7 +116,7 @@ local function check_outcome_position(what, args, name)
   if type(operation) == "function" then
     local count, expected = calls.count(args), debug.getinfo(arguments.unwrap(operation), "u").nparams - 2
     if count < expected then
-      ignored.warn(what, "%s has %d parameters between ctx and its last one, but the list has %d, so the outcome "
+      ignored.refuse(what, "%s has %d parameters between ctx and its last one, but the list has %d, so the outcome "
         .. "arrives in an earlier parameter; if an argument can be nil, use table.pack(…)", name, expected, count)
     end
   end

@@ -228,8 +228,10 @@ methods.run = rows.run
 
 ---Called by `run`.
 ---@param handler function  that has assigned to `ctx.store`
-function methods.warn_of_replaced_store(handler)
-  ignored.replaced_store(blame.definition(arguments.unwrap(handler)), "ctx.store")
+---@param value any
+---@return string? err  with which the handler fails
+function methods.replaced_store(handler, value)
+  return ignored.replaced_store(blame.definition(arguments.unwrap(handler)), "ctx.store", value)
 end
 
 ---The end of `run`, unless the handler has returned only a small result. The last arguments are from runner:call.

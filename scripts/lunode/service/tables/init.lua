@@ -219,7 +219,7 @@ local write = native.write
 ---@return table record  a copy with its `id`
 function methods:insert(record, excess, excess2)
   if excess or excess2 then
-    ignored.argument("table:insert", "make one call for each", excess or excess2)
+    ignored.argument("table:insert", "make one call for each")
   end
   local op = operation(self, "insert", true)
   local new, id = validate(self, record), record.id
@@ -252,7 +252,7 @@ end
 ---@return table record  a copy
 function methods:put(record, excess, excess2)
   if excess or excess2 then
-    ignored.argument("table:put", "make one call for each", excess or excess2)
+    ignored.argument("table:put", "make one call for each")
   end
   local op = operation(self, "put", true)
   local new = validate(self, record, nil, replaced_by)
@@ -273,7 +273,7 @@ end
 ---@return table? record  as it is now; nil if there is none with this id
 function methods:update(id, changes, excess)
   if excess then
-    ignored.argument("table:update", "put all changes in one table", excess)
+    ignored.argument("table:update", "put all changes in one table")
   end
   local op = operation(self, "update", true)
   local old = load(self, op, check_id(self, id))

@@ -36,7 +36,6 @@ local TYPES = { "boolean", "integer", "number", "string", "table" }
 ---@class lunode.service.schema
 ---@field tables table<string, lunode.service.table>  raises an error for an unknown name
 ---@field indexes table<string, lunode.service.index>  by tag
----@field unenforced table<string, true>  the unique indexes that have lost their name to another, by path
 ---@field tags string[]  sorted
 ---@field conform fun(table: lunode.service.table, record: any, before: any): string?  for the layers below this one
 ---@field fingerprint integer  identifies the set of indexes; 0: there are none
@@ -87,7 +86,7 @@ function M.compile_field(path, name, given)
   }
 end
 
-local function compile_indexes(self, path, given, is_unique, unenforced)
+local function compile_indexes(self, path, given, is_unique)
   require_that(type(given) == "table", "%s must be a table, got %s", path, type(given))
   local named = {}
   for key, parts in next, given do
@@ -95,9 +94,7 @@ local function compile_indexes(self, path, given, is_unique, unenforced)
     require_that(not math_type(key) or type(parts) == "string", '%s: name a composite index: by_x = { "a", "b" }', path)
     local other = math_type(key) and given[parts]
     if other and other ~= parts and not (type(other) == "table" and #other == 1 and other[1] == parts) then
-      -- Not an error: a cluster must still load such code from its log. deploy/check.lua refuses it in a reload.
-      unenforced[path .. "." .. parts] = true
-      ignored.warn(path, "two indexes have the name %s, and only one is built; rename or remove one", parts)
+      ignored.refuse(path, "two indexes have the name %s, so only one would be built; rename or remove one", parts)
     end
   end
   for _, name in ipairs(sorted_names(path, named, MAX_INDEXES - #self.indexes)) do
@@ -123,7 +120,6 @@ end
 ---@return lunode.service.schema
 function M.compile(given, metatable)
   local names, schema = sorted_names("tables", given, MAX_TABLES), { tables = {}, indexes = {}, conform = M.conform }
-  schema.unenforced = {}
   for _, name in ipairs(names) do
     local path, own = "tables." .. name, given[name]
     local self = { name = name, prefix = name .. "/", fields = {}, indexes = {}, names = { id = true } }
@@ -135,8 +131,8 @@ function M.compile(given, metatable)
       self.fields[at] = M.compile_field(path .. ".fields." .. field, field, own.fields[field])
       self.fields[field], self.names[field] = self.fields[at], true
     end
-    compile_indexes(self, path .. ".unique", own.unique or {}, true, schema.unenforced)
-    compile_indexes(self, path .. ".index", own.index or {}, false, {})
+    compile_indexes(self, path .. ".unique", own.unique or {}, true)
+    compile_indexes(self, path .. ".index", own.index or {}, false)
     for _, index in ipairs(self.indexes) do
       require_that(not schema.indexes[index.tag], "%s: two indexes have the fields of %s", path, index.name)
       schema.indexes[index.tag] = index
