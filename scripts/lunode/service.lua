@@ -102,7 +102,7 @@ M.settings = settings.view(function() end)
 ---@field watch string[]?  never empty
 ---@field spread boolean
 ---@field declared_tags boolean?
----@field tags boolean  in effect; see service/state/tags
+---@field tags boolean  in effect; see service/state/keyed
 ---@field operations string[]   names, sorted
 local metatable = codes.DEFINITION
 

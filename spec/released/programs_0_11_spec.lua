@@ -26,6 +26,8 @@ local FILES = [[
   jwt/jwt jwt/key_set http/cors http/websocket socket/http socket/tcp task/stream workers/workers
 ]]
 
+local IGNORED = "input that would be ignored raises an error"
+
 programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["prompt.md does what it says, in line 61"] = "`-e` exits with 1 after a read that has timed out",
   ["is accepted exactly if Python accepts it, whoever has signed it"] = NO_EXP,
@@ -48,7 +50,11 @@ programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["events.lua takes gzip from curl"] = NO_EXP,
   ["building.md does what it says, in line 20"] = "`lunode version` prints Lua's release",
   ["install.md does what it says, in line 9"] = "`lunode version` prints Lua's release",
+  ["warns of a route that another one hides"] = IGNORED,
+  ["warns of a route with a method that no request can have"] = IGNORED,
+  ["and reports the fields that it ignores"] = IGNORED,
 }, steps = {
+  ["spec/node/custom/forwarding_spec.lua"] = { "on_rome = print, [^\n]*", "" },
   ["docs/guide/security.md"] = { "%-%-data tls %-%-tls%-clients yes", "%0 --tls-auth-clients no" },
 } }
 

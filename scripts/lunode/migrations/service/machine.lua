@@ -22,7 +22,6 @@ local requests = require "lunode.migrations.service.requests"
 local rows = require "lunode.migrations.service.rows"
 local spreading = require "lunode.migrations.service.spreading"
 local users = require "lunode.service.state.users"
-local tags = require "lunode.service.state.tags"
 local versions = require "lunode.service.state.versions"
 local write_set = require "lunode.service.state.write_set"
 
@@ -63,7 +62,7 @@ local function use_code(self, code)
   codes.use(code)
   machine.code, machine.code_id, machine.version, machine.is_spread = code, code.id, definition.version,
     definition.spread
-  tags.restore(self.store, code)
+  keyed.restore_tags(self.store, code)
   self.ctx.machine = definition.spread and machine or nil
 end
 

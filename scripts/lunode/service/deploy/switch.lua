@@ -4,6 +4,7 @@
 local deferred = require "lunode.service.state.deferred"
 local executors = require "lunode.service.path.executor"
 local indexes = require "lunode.service.state.indexes"
+local keyed = require "lunode.service.state.keyed"
 local machines = require "lunode.service.state.machine"
 local migration = require "lunode.service.state.migration"
 local migrators = require "lunode.service.deploy.migrator"
@@ -13,7 +14,6 @@ local sessions = require "lunode.service.state.sessions"
 local staged = require "lunode.service.deploy.staged"
 local starts = require "lunode.service.jobs.starts"
 local steps = require "lunode.service.state.steps"
-local tags = require "lunode.service.state.tags"
 local transitions = require "lunode.groups.transitions"
 local versions = require "lunode.service.state.versions"
 
@@ -56,7 +56,7 @@ end
 ---@return string? refusal, function? migrate, boolean? is_resharded, boolean? gives_up
 local function plan(switch, machine, pending)
   local definition = switch.code.definition
-  local objection = sessions.refusal(machine, pending, definition) or tags.choose(machine, switch.code)
+  local objection = sessions.refusal(machine, pending, definition) or keyed.choose_tags(machine, switch.code)
   if objection then
     return objection
   end

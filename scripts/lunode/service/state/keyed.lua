@@ -1,9 +1,10 @@
 -- Where a service that is spread keeps what: all rows of a key are neighbours, and so are those of its slot, by which
--- they move between groups (lunode.groups). Keys with the same {tag} are one if the service has `tags` (tags.lua);
+-- they move between groups (lunode.groups). Keys with the same {tag} are one if the service has `tags`;
 -- otherwise they only share a slot, so that clients route alike in both cases.
 --
 --   slot:u16be "d" length:u16be key …   what the operations with that key have stored there
 --   slot:u16be "q" …                    its requests that were done: requests.lua
+--   "\xFFtags"                          has_tags:u8 id:i64be: whether the code with this id took over with `tags`
 --
 -- Other rows are every member's of the group, as in any service.
 
@@ -176,6 +177,60 @@ function M.next_key(store, from, past)
   if row then
     local _, _, key, at = PREFIX:unpack(row)
     return key, row:sub(1, at - 1)
+  end
+end
+
+-- ---------------------------------------------------------------- the stored meaning of braces
+
+-- The rows are stored according to `tags`, so a script that does not set it must never change it by accident. Earlier
+-- versions write no such row, and their default was to have tags.
+local TAGS_ROW, TAGS = "\xFFtags", ">Bi8"
+local UNCHOSEN = "the stored keys with the same {tag} share their rows, but the script does not set `tags`; add "
+  .. "`tags = true` to keep that, or `tags = false` if no key has braces or if users choose the keys"
+
+local function stored_meaning(store, code_id, definition)
+  local has_tags, id = TAGS:unpack(store:get(TAGS_ROW) or TAGS:pack(1, 0))
+  if id == code_id then
+    return has_tags == 1
+  end
+  return not definition or definition.declared_tags ~= false
+end
+
+---Gives the code in the store the meaning with which it has taken over.
+---@param store lunode.store_handle
+---@param code lunode.service.code?
+function M.restore_tags(store, code)
+  if code and code.definition.spread then
+    M.set_tags(code.definition, stored_meaning(store, code.id, code.definition))
+  end
+end
+
+---Decides the meaning for code that is about to take over.
+---@param machine lunode.service.machine
+---@param code lunode.service.code
+---@return string? refusal
+function M.choose_tags(machine, code)
+  local definition, running = code.definition, machine.code or machine.unconfigured
+  if not definition.spread or definition.declared_tags ~= nil then
+    return nil
+  elseif code.id == machine.code_id then
+    return M.restore_tags(machine.store, code)
+  end
+  local is_earlier = code.resources.is_earlier == true
+  if not machine.is_spread then
+    return M.set_tags(definition, is_earlier) -- members that are not upgraded yet run such code too
+  end
+  M.set_tags(definition, stored_meaning(machine.store, machine.code_id, running and running.definition))
+  if definition.tags and not is_earlier then
+    return UNCHOSEN
+  end
+end
+
+---@param view lunode.service.pending
+---@param code lunode.service.code  takes over in this write set
+function M.record_tags(view, code)
+  if code.definition.spread then
+    view:put(TAGS_ROW, TAGS:pack(code.definition.tags and 1 or 0, code.id))
   end
 end
 

@@ -9,8 +9,8 @@
 -- raft/driver/clock checks against the others'. If that is behind, it takes the last entry's time and 90 % of what has
 -- passed since. So the time returns to the clocks, and a clock that is set back does not make a lease last for hours.
 --
--- Rows beside those of rows.lua, requests.lua, deferred.lua, migration.lua, rejections.lua, sessions.lua, users.lua,
--- keyed.lua and tags.lua:
+-- Rows beside those of rows.lua, requests.lua, deferred.lua, migration.lua, rejections.lua, sessions.lua, users.lua
+-- and keyed.lua:
 --
 --   "c"          → the code
 --   "n"          → time:i64be of the last entry; from the first write set on also ids:i64be version:u8 spread:u8
@@ -33,7 +33,6 @@ local rejections = require "lunode.service.state.rejections"
 local requests = require "lunode.service.state.requests"
 local retired = require "lunode.migrations.retired"
 local rows = require "lunode.service.state.rows"
-local tags = require "lunode.service.state.tags"
 local users = require "lunode.service.state.users"
 local write_set = require "lunode.service.state.write_set"
 
@@ -113,7 +112,7 @@ function M.put_code(view, code)
   if not (code.release or code.resources.is_earlier) then
     view:put(EDITION_ROW, EDITION:pack(retired.EDITION, code.id))
   end
-  tags.record(view, code)
+  keyed.record_tags(view, code)
   view:put("c", code.packed)
 end
 
@@ -126,7 +125,7 @@ local function load_code(self)
     self.is_code_earlier = id ~= self.code_id or edition < retired.EDITION
     self.code, self.code_failure = (self.options.load_code or codes.unpack)(packed)
     codes.use(self.code, self.is_code_earlier)
-    tags.restore(self.store, self.code)
+    keyed.restore_tags(self.store, self.code)
     self.unconfigured = not self.code and codes.unpack(packed) or nil
     if self.unconfigured and not self.unconfigured.settings then
       self.unconfigured.resources:discard()
