@@ -126,7 +126,8 @@ describe(("a power cut (LUNODE_SEED=%d)"):format(SEED), function()
     local written, synced, pending = 0, 0, {}
     for _, call in ipairs(strace.calls(trace)) do
       local length, offset = call.text:match('^pwrite64%(.*, (%d+), (%d+)%) += %d+$')
-      if length and call.file:find("/log/%x+%.log$") then
+      local is_zeros = length == "65536" -- the log writes them ahead of its records, which are much shorter here
+      if length and not is_zeros and call.file:find("/log/%x+%.log$") then
         written = math.max(written, length + offset)
         pending[#pending + 1] = { at = length + offset | 0, ended = call.ended }
       elseif call.name == "fdatasync" and call.file:find("/log/%x+%.log$") and call.text:find("= 0%f[%s\0]") then
