@@ -66,6 +66,8 @@ for _, kind in ipairs(nodes.kinds) do
         refuses(kind, "did you mean LUNODE_REQUIREPASS?", { env = { LUNODE_REQUIRE_PASS = "pw" } })
         refuses(kind, "did you mean LUNODE_TLS_CLIENTS?", { env = { LUNODE_TLS_CLIENT = "yes" } })
         refuses(kind, "conf is empty", { "--config=conf", files = { conf = "" } })
+        refuses(kind, "`local tls_clients` is not a setting",
+          { "--config=conf", files = { conf = 'local tls_clients = "yes" log_level = "info"' } })
         for _, name in ipairs { "LUNODE_REQUIREPASS", "LUNODE_REQUIREPASS_FILE", "LUNODE_ACLFILE" } do
           refuses(kind, name .. (kind.has_users and " is empty" or " would not restrict any client"),
             { env = { [name] = kind.has_users and "" or "x" } })
@@ -139,4 +141,17 @@ it("lunode up creates the secret that a password needs, and keeps it", function(
   end
   assert.equal(secrets[1], secrets[2])
   assert.equal("600\n", (select(2, process.run { "stat", "-c", "%a", dir .. "/cluster/secret" })))
+end)
+
+it("a request with tls follows no redirect to plain HTTP", function()
+  local http, pem = require "lunode.http", certificate.make "node"
+  local plain = assert(http.listen("127.0.0.1:0", { ["GET /"] = function() return "in plaintext" end }))
+  local secure = assert(http.listen("127.0.0.1:0", {
+    ["GET /"] = function() return nil, 302, { Location = "http://" .. plain:address() .. "/" } end,
+  }, { tls = { cert = pem } }))
+  finally(function()
+    plain:close()
+    secure:close()
+  end)
+  assert.equal(302, assert(http.get("https://" .. secure:address(), { tls = { ca = pem }, redirects = 1 })).status)
 end)

@@ -206,7 +206,7 @@ it("an option in the wrong table is refused", function()
     { "etcd", txn:format 'compare = {}, success = table.pack { delete = "a" }', "^$" },
     { "etcd", txn:format 'success = { { delete = "a" }, label = "mine" }', "^$" },
     { "etcd", 'require("lunode.etcd").connect { endpoints = { url, password = "p" } }', "'password' of the list" },
-    { "service", service .. ".connect { address, tls = true }", "^raised.*tls is among the addresses" },
+    { "service", service .. ".connect { address, tls = true }", "^raised.*'tls' of the list" },
     { "service", service .. ".connect(table.pack(address))", "^$" },
     { "service", service .. ".shards { a = { address, nil, address } }", "'3' .*ends at a nil" },
     { "service", service .. '.define { name = "s", read = { k = print }, tables = { t = { fields = { a = "string" }, '
@@ -216,7 +216,7 @@ it("an option in the wrong table is refused", function()
     { "kv.db", 'ctx.db:set("k", "v", nil, "NX")', "^raised.*db:set: an extra argument" },
     { "redis", 'objects["redis.client"]:pipeline { { "SET", "k", "v", ex = 1 } }', "'ex' of the list" },
     { "redis", 'objects["redis.client"]:pipeline { { "PING" }, nil, { "PING" } }', "ends at a nil" },
-    { "rpc", 'rpc.serve("127.0.0.1:0", { k = nothing, tls = {} })', "^raised.*tls is among the methods" },
+    { "rpc", 'rpc.serve("127.0.0.1:0", { k = nothing, tls = {} })', "^raised.*'tls' .* among the methods" },
     { "rpc", 'rpc.serve("127.0.0.1:0", { tls = nothing })', "^$" },
     { "http", 'objects["http.client"]:post("/", "a", { body = "b" })', "`body` would be ignored" },
     { "http", 'http.client(url, { timeout = 60 }):post("/", function(write) write("a", "b") end)',

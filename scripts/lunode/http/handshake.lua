@@ -3,6 +3,7 @@
 local base64 = require "lunode.base64"
 local collections = require "lunode.collections"
 local http_parser = require "lunode.http_parser"
+local ignored = require "lunode.ignored"
 local loop = require "lunode.loop"
 local options = require "lunode.rpc.options"
 local proxies = require "lunode.http.proxy"
@@ -225,7 +226,7 @@ function M.connect(text, given)
   end
   local checked = check_options(given, CLIENT_OPTIONS, "http.websocket")
   if given and given.tls and not url.encrypted then
-    error("http.websocket: the option tls needs a URL with wss, or nothing would be encrypted", 2)
+    ignored.refuse("http.websocket", "the option tls needs a URL with wss, or nothing would be encrypted")
   end
   checked.proxy = proxies.choose(checked.proxy, url)
   local socket, err, code, status = task.with_timeout(checked.timeout, dial, url, checked)

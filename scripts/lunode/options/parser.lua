@@ -387,8 +387,7 @@ local function gather(list, words, getenv, loaded, is_lenient)
       warnings[#warnings + 1] = ("%s is not used, because %s is also given"):format(option.name, option.overridden_by)
     end
     if not found and unused_locals[M.config_key(option.name)] then
-      warnings[#warnings + 1] = ("%s: `local %s` is not a setting; remove `local`"):format(path,
-        M.config_key(option.name))
+      refuse(M.EXIT_USAGE, "%s: `local %s` is not a setting; remove `local`", path, M.config_key(option.name))
     end
   end
   for _, option in ipairs(list.replaced or {}) do -- a script's settings have taken their names
