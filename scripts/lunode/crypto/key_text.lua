@@ -1,5 +1,5 @@
 -- Recognizes a key in a string, also after YAML, JSON, a shell or an editor has changed it. `crypto.key` reads what
--- this module finds, and lunode.jwt refuses it as a secret. It does not validate keys, and does not need OpenSSL.
+-- this module finds, and lunode.jwt refuses it as a secret. It does not validate keys.
 --
 -- The text may come from a client. No pattern may have two repetitions that can match the same run of bytes, or begin
 -- with one that it can fail after: Lua would take quadratic time.
