@@ -127,7 +127,7 @@ lacks. Specs run these clients and applications:
 
 local GENERAL = [[
 - **Version.** A node reports Redis 7.4.0 and has its commands and options, without modules. It follows 7.0 in details
-  that later releases changed: error wording, floating-point formatting, `CONFIG` parameters, the encodings of
+  that later releases changed: error wording, the digits of coordinates, `CONFIG` parameters, the encodings of
   lists and sets, malformed cursors, the limits of `ENTRIESREAD`, LPOS and LREM, SORT's numbers, and the events of an
   expired SET. Scripts have no `os.clock`, and cannot call `WAIT` or `WAITAOF`.
 - **Redis 8 and Valkey 9.** Of their additions, a node has HSETEX, HGETEX, HGETDEL, MSETEX, DELEX and DELIFEQ. Where the

@@ -3,6 +3,7 @@
 #include "scored.h"
 
 #include "common.h"
+#include "resp_double.h"
 #include "view.h"
 
 #include <ctype.h>
@@ -215,12 +216,23 @@ static int score_order(lua_State *L) {
     return 1;
 }
 
+static int score_use_17_digits(lua_State *L) {
+    ln_reply_use_17_digits(lua_toboolean(L, 1));
+    return 0;
+}
+
 static const luaL_Reg score_functions[] = {
-    {"parse", score_parse},     {"bound", score_bound},
-    {"read", score_read},       {"encode", score_encode},
-    {"decode", score_decode},   {"split", score_split},
-    {"weights", score_weights}, {"order", score_order},
-    {"edge", score_edge},       {NULL, NULL},
+    {"parse", score_parse},
+    {"bound", score_bound},
+    {"read", score_read},
+    {"encode", score_encode},
+    {"decode", score_decode},
+    {"split", score_split},
+    {"weights", score_weights},
+    {"order", score_order},
+    {"edge", score_edge},
+    {"use_17_digits", score_use_17_digits},
+    {NULL, NULL},
 };
 
 int luaopen_lunode_score(lua_State *L) {

@@ -2,6 +2,7 @@
 #include "state.h"
 
 #include "resp.h"
+#include "resp_double.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -273,7 +274,7 @@ static void put_table(const struct writer *w) {
         const char *text = lua_tostring(L, -1);
         check(w, ln_resp_put_status(w->out, text, strlen(text)));
     } else if (push_field(L, "double", LUA_TNUMBER)) {
-        check(w, ln_resp_put_double(w->out, lua_tonumber(L, -1), w->protocol));
+        check(w, ln_reply_put_double(w->out, lua_tonumber(L, -1), w->protocol));
     } else if (push_field(L, "big_number", LUA_TSTRING)) {
         const char *text = lua_tolstring(L, -1, &len);
         put_big_number(w, text, len);

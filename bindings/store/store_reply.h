@@ -3,6 +3,7 @@
 #ifndef LUNODE_STORE_REPLY_H
 #define LUNODE_STORE_REPLY_H
 
+#include "resp_double.h"
 #include "resp_value.h"
 #include "store.h"
 
@@ -54,7 +55,7 @@ static inline int ln_reply_put_scored(struct ln_buffer *out, const char *member,
     int rc = protocol == 3 ? ln_resp_put_array(out, 2) : LN_OK;
     if (rc == LN_OK)
         rc = ln_resp_put_bulk(out, member, len);
-    return rc == LN_OK ? ln_resp_put_double(out, score, protocol) : rc;
+    return rc == LN_OK ? ln_reply_put_double(out, score, protocol) : rc;
 }
 
 #endif

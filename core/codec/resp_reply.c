@@ -275,20 +275,60 @@ int ln_resp_put_boolean(struct ln_buffer *b, bool value, int protocol) {
     return ln_buffer_append(b, value ? "#t\r\n" : "#f\r\n", 4);
 }
 
-/* Most are whole numbers, which take a fifth of the time. Not for -0. */
+enum { DOUBLE_DIGITS = 17, MAX_DOUBLE_TEXT = 40 };
+
+/* Most scores are whole numbers, which take a fifth of the time. Not for -0. */
 static bool is_whole(double value) {
-    return fabs(value) < 1e15 && value == (double)(int64_t)value && !(value == 0 && signbit(value));
+    return fabs(value) <= 0x1p62 && value == (double)(int64_t)value &&
+           !(value == 0 && signbit(value));
+}
+
+/* The fewest digits that are read back as the same number, and the exponent of the first one.
+ * REQUIRES: the number is finite and above 0. */
+static int shortest_digits(double value, char digits[MAX_DOUBLE_TEXT], int *exponent) {
+    char text[MAX_DOUBLE_TEXT];
+    int count = isnormal(value) ? 14 : 0; /* with up to 15 digits, the rest of 15 are zeros */
+    do
+        (void)snprintf(text, sizeof text, "%#.*e", count++, value);
+    while (count < DOUBLE_DIGITS && strtod(text, NULL) != value);
+    *exponent = (int)strtol(text + count + 2, NULL, 10);
+    digits[0] = text[0];
+    memcpy(digits + 1, text + 2, (size_t)count - 1);
+    while (digits[count - 1] == '0')
+        count--;
+    digits[count] = '\0';
+    return count;
+}
+
+/* Chooses between plain and scientific notation where Redis does. */
+static int format_shortest(double value, char text[MAX_DOUBLE_TEXT]) {
+    static const char zeros[] = "0000000";
+    const char *sign = value < 0 ? "-" : "";
+    char digits[MAX_DOUBLE_TEXT];
+    int exponent = 0, count = shortest_digits(fabs(value), digits, &exponent);
+    int before_point = exponent + 1, after_point = count - before_point;
+    if (after_point <= 0 && after_point > -8)
+        return snprintf(text, MAX_DOUBLE_TEXT, "%s%.17s%.*s", sign, digits, -after_point, zeros);
+    if (after_point <= 0 || (after_point >= 7 && abs(exponent) >= 4))
+        return snprintf(text, MAX_DOUBLE_TEXT, "%s%c%s%.16se%+d", sign, digits[0],
+                        count > 1 ? "." : "", digits + 1, exponent);
+    if (before_point <= 0)
+        return snprintf(text, MAX_DOUBLE_TEXT, "%s0.%.*s%.17s", sign, -before_point, zeros, digits);
+    return snprintf(text, MAX_DOUBLE_TEXT, "%s%.*s.%.17s", sign, before_point, digits,
+                    digits + before_point);
 }
 
 int ln_resp_put_double(struct ln_buffer *b, double value, int protocol) {
-    char text[40];
+    char text[MAX_DOUBLE_TEXT];
     int n = 0;
     if (is_whole(value))
         n = (int)ln_resp_format_integer((int64_t)value, text);
     else if (isnan(value)) /* never "-nan" */
         n = snprintf(text, sizeof text, "nan");
+    else if (isinf(value) || value == 0)
+        n = snprintf(text, sizeof text, "%g", value);
     else
-        n = snprintf(text, sizeof text, "%.17g", value);
+        n = format_shortest(value, text);
     assert(n > 0 && (size_t)n < sizeof text);
     return protocol == 2 ? ln_resp_put_bulk(b, text, (size_t)n) : put_line(b, ',', text, (size_t)n);
 }

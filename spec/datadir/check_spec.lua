@@ -206,8 +206,8 @@ describe("lunode check", function()
         has(reason .. " %d+; run a newer lunode\n", err)
       end
     end
-    tamper(dir, function(handle) handle:put(keys.FORMAT_ROW, "11") end)
-    all_refuse "have format 11, but this lunode reads format"
+    tamper(dir, function(handle) handle:put(keys.FORMAT_ROW, "99") end)
+    all_refuse "have format 99, but this lunode reads format"
     tmp.write(dir .. "/FORMAT", "lunode data 99\n")
     all_refuse "has format 99, but this lunode supports up to"
   end)

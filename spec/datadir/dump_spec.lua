@@ -44,7 +44,7 @@ describe("lunode dump", function()
     has('\nkey "k1" slot 12706 string "v1"\n', "\n" .. out)
     has('key "k2" slot 449 string "v2" expires 2100%-01%-01T00:00:00%.123Z\n', out)
     has('\nexpiry 2100%-01%-01T00:00:00%.123Z of "k2"\n', out)
-    has('\ncount: 3 keys, 1 of them expire\nformat "10"\n$', out)
+    has('\ncount: 3 keys, 1 of them expire\nformat "11"\n$', out)
     assert.equal(dump(node.dir, "--log") .. out, dump(node.dir))
   end)
 
@@ -62,7 +62,7 @@ describe("lunode dump", function()
   it("of a backup shows its rows, and when it was made", function()
     local out = tmp.dir() .. "/out"
     assert.equal(0, (lunode.run { "backup", node.dir, out }))
-    has('\nformat "10"\nsaved 20[%d-]+T[%d:.]+Z\n$', dump(out))
+    has('\nformat "11"\nsaved 20[%d-]+T[%d:.]+Z\n$', dump(out))
   end)
 
   it("ends where the log is damaged with exit 1, and shows what is around it", function()

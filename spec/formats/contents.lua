@@ -15,6 +15,11 @@ local function value(text)
   return #text > 60 and text == first:rep(#text) and ("%s × %d"):format(quote(first), #text) or quote(text)
 end
 
+-- The samples have the 17 digits that earlier nodes answered.
+local function score(text)
+  return tonumber(text) and ("%.17g"):format(tonumber(text .. (text:find "^%-?%d+$" and ".0" or ""))) or text
+end
+
 local function sorted(list, width)
   local lines = {}
   for i = 1, #list, width do
@@ -45,7 +50,7 @@ local READ = {
   zset = { "ZRANGE", "$", 0, -1, "WITHSCORES", tell = function(reply)
     local lines = {}
     for i = 1, #reply, 2 do
-      lines[#lines + 1] = ("%s %s"):format(reply[i + 1], value(reply[i]))
+      lines[#lines + 1] = ("%s %s"):format(score(reply[i + 1]), value(reply[i]))
     end
     return lines
   end },

@@ -370,6 +370,20 @@ local function is_stale_error(command, a)
   return command[1]:upper():find("^SORT") and a:find("^%-ERR One or more scores can't be converted")
 end
 
+---Redis 7.0 writes a score with 17 digits, and a node with the fewest, so scores are compared by value.
+---spec/kv/commands/scores_spec.lua compares their text with that of Redis 8.
+---@param reply string
+---@return string
+function M.with_17_digits(reply)
+  local function long(text)
+    return tonumber(text) and ("%.17g"):format(tonumber(text .. (text:find "^%-?%d+$" and ".0" or ""))) or text
+  end
+  reply = reply:gsub("%$%d+\r\n([%d.e+-]+)\r\n", function(text)
+    return resp.encode(long(text))
+  end)
+  return (reply:gsub(",([%d.e+-]+)\r\n", function(text) return "," .. long(text) .. "\r\n" end))
+end
+
 local function is_bad_rank_option(command, a, b)
   return beyond.has_rank_option(command) and a:find "^%-ERR [Ww]rong number of arg" and b == "-ERR syntax error\r\n"
 end
@@ -382,6 +396,7 @@ end
 function M.agree(command, a, b, before)
   if command[1]:find("^[Bb]?[Zz]") or command[1]:upper() == "EXEC" then
     a, b = one_zero(a), one_zero(b)
+    a, b = M.with_17_digits(a), M.with_17_digits(b)
   end
   if a == b or is_stale_error(command, a) or is_bad_rank_option(command, a, b) then
     return true

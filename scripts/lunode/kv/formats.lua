@@ -68,6 +68,9 @@ M.CHANGES = {
   -- lunode 0.8.0
   all_option_keys = 10, -- every occurrence of an option such as STORE names a key, and XREADGROUP's are parsed
   revokes_first_arguments = 10, -- an ACL rule that denies a command also revokes a rule such as +select|1
+
+  -- lunode 0.12.0
+  shortest_doubles = 11, -- scripts and ONCE get the shortest text of a score, and not 17 digits
 }
 
 ---Sets the field of each change to whether a format has it.

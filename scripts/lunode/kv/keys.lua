@@ -60,7 +60,7 @@
 --   0xF0 expiry 0xFF version:u64be → (length:u32be row)…   the same of several
 --   0xF0 more slot 'd' hash key → ""               when to look for expired fields in a hash (format 4)
 --   0xE0 + place expiry …                          the same of a further database
---   0xFF "format"   → "10"                         the version of this grammar; "8", "9": commands have other outcomes;
+--   0xFF "format"   → "11"                         the version of this grammar; "8" to "10": other command outcomes;
 --                                                  "4" to "7": and no small hash has deadlines;
 --                                                  "3": without what is marked "format 4";
 --                                                  "2": and each element of a large list has a row, and `expiry` above
@@ -82,7 +82,7 @@
 --   0xFF "decided/…", "fence/…"                      kv.groups.transactions.parts
 --
 -- A collection that outgrows its row becomes a large one, and keeps that form until it is deleted or made anew. Where
--- the format is an older one, a node writes "10" with its first entry; members of a cluster, once all of them read it.
+-- the format is an older one, a node writes "11" with its first entry; members of a cluster, once all of them read it.
 --
 -- While a copy is being made (node.backup), its format is "unfinished".
 local collections = require "lunode.collections"
@@ -94,9 +94,9 @@ local slot_row = slot.row
 
 local M = {}
 
-M.FORMAT = "10"
+M.FORMAT = "11"
 M.PACKED_FORMAT = "3" -- the first one with small collections and chunked lists
-M.FORMATS = collections.set_of { "1", "2", "3", "4", "5", "6", "7", "8", "9", "10" } -- that are read
+M.FORMATS = collections.set_of { "1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11" } -- that are read
 M.FORMAT_ROW, M.UNFINISHED, M.SAVED_ROW = marks.FORMAT_ROW, marks.UNFINISHED, marks.SAVED_ROW
 M.saved, M.saved_value = marks.saved, marks.saved_value
 M.GROUPS_ROW = "\xFFgroups"

@@ -92,6 +92,19 @@ local RUN = {
   undo_keeps_clean = {
     observe = written, large_zadd(), { "ZADD", "z", "inf", "a" }, { "ZINCRBY", "z", "-inf", "a" }, { "SET", "k", "v" },
   },
+  shortest_doubles = {
+    observe = last_reply, old = ("19.989999999999998 "):rep(4) .. "1e+17",
+    new = ("19.99 "):rep(4) .. "100000000000000000",
+    { "ZADD", "z", "19.99", "a", "1e17", "b" },
+    { "EVAL", [[
+      local texts = {
+        redis.call('ZINCRBY', 'z', 0, 'a'), redis.call('ZRANGE', 'z', 0, 0, 'WITHSCORES')[2],
+        redis.call('ZSCAN', 'z', 0, 'MATCH', 'a')[2][2], redis.call('ONCE', 'id', 'ZINCRBY', 'z', 0, 'a'),
+        redis.call('ZSCORE', 'z', 'b'),
+      }
+      redis.call('SET', 'k', table.concat(texts, ' '))]], "0" },
+    { "GET", "k" },
+  },
   split_recordings = {
     observe = last_reply, old = "refused", new = 1,
     { "EVAL", "for _ = 1, 3 do redis.call('LARGE') end return redis.call('DEL', 'k')", "0" },

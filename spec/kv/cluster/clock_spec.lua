@@ -62,7 +62,7 @@ end)
 
 -- In entries of format 1, time never went back.
 describe("across an upgrade from entries of format 1", function()
-  local before = mutation.source { module = "lunode.kv.cluster", from = "local FORMAT = 10", to = "local FORMAT = 1" }
+  local before = mutation.source { module = "lunode.kv.cluster", from = "local FORMAT = 11", to = "local FORMAT = 1" }
 
   sim_it("clocks that jump leave the same state on all", { seeds = 1, full = 30 }, function(world)
     local cluster = cluster_kit.cluster(world, 3, {

@@ -55,6 +55,6 @@ describe("places", function()
     for i, text in ipairs(alone) do
       assert.near(tonumber(text), tonumber(together[i]), 1e-12)
     end
-    assert.same({ "190.44242984775784", "56.441257870158204" }, together)
+    assert.same({ "190.44242984775784", "56.4412578701582" }, together)
   end)
 end)

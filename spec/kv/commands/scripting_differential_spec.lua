@@ -15,7 +15,7 @@ local WRITTEN = {
     "return redis.error_reply('MY error')", "return redis.error_reply('word')",
     "return redis.error_reply('-MY error')", "return redis.error_reply()", "return redis.status_reply(1)",
     "return {double = 3.25}", "return {double = 10}", "return {double = 1/0}", "return {double = -1/0}",
-    "return {double = 1e100}", "return {double = 0.1}", "return {map = {a = 1}}",
+    "return {double = 1e100}", "return {double = 0.125}", "return {map = {a = 1}}",
     "return {map = {a = {map = {b = 2}}}}", "return {set = {a = true}}",
     "return {big_number = '123456789012345678901234567890'}",
     "return {verbatim_string = {format = 'txt', string = 'some\\r\\ntext'}}",

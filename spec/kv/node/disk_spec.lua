@@ -414,7 +414,7 @@ describe("a data directory that cannot be used is left as it is:", function()
       assert(handle:advance(handle:applied() + 1))
       assert(handle:commit(true))
     end
-    refused(dir, "its keys have format 999, this lunode reads format 10")
+    refused(dir, "its keys have format 999, this lunode reads format 11")
     local handle <close> = assert(store.open(dir))
     assert.equal("999", handle:get(keys.FORMAT_ROW))
   end)

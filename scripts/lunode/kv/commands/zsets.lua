@@ -4,6 +4,7 @@ local command = require "lunode.kv.command"
 local complexity = require "lunode.kv.complexity"
 local costs = require "lunode.kv.commands.script_costs"
 local dispatching = require "lunode.dispatching"
+local doubles = require "lunode.kv.doubles"
 local errors = require "lunode.kv.errors"
 local grammar = require "lunode.kv.grammar"
 local keys = require "lunode.kv.keys"
@@ -297,10 +298,8 @@ command.command("ZREVRANK", {
   grammar = "string view ...", member = 2, run = ranking("ZREVRANK", true),
 })
 
--- As ZSCAN writes it: an integer as such, up to a half of the 64-bit range.
 local function score_text(stored)
-  local number = type(stored) == "string" and score.decode(stored) or stored
-  return (number % 1 == 0 and number > -2 ^ 62 and number < 2 ^ 62 and "%d" or "%.17g"):format(number)
+  return doubles.text(type(stored) == "string" and score.decode(stored) or stored)
 end
 
 command.command("ZSCAN", {

@@ -9,6 +9,7 @@
 -- `find` gives a key's row and its present value, `put` and `remove` take them back; so nothing is looked up twice.
 local databases = require "lunode.kv.data.databases"
 local deadlines = require "lunode.kv.data.field_deadlines"
+local doubles = require "lunode.kv.doubles"
 local errors = require "lunode.kv.errors"
 local expiries = require "lunode.kv.data.expiries"
 local formats = require "lunode.kv.formats"
@@ -108,6 +109,7 @@ end
 local function set_format(self, format)
   self.format_in_force, self.has_newest_format = format, tostring(format) == keys.FORMAT
   formats.set(self, format)
+  doubles.refresh()
 end
 
 local function nothing() end
