@@ -87,6 +87,23 @@ describe("a removed name", function()
     end)
   end)
 
+  scenario("service", "includes tokens without exp and key sets over plain HTTP", function(cluster, write)
+    local head = [[
+local jwt, secret = require "lunode.jwt", ("s"):rep(32)
+assert(jwt.verify(jwt.sign({}, secret), secret, { now = 0 }))
+jwt.key_set "http://provider.invalid/keys"
+]]
+    write(head)
+    cluster:stop(cluster[1])
+    cluster:start(cluster[1])
+    deploys.await_label(cluster, "old binary")
+    restart_all(cluster)
+    deploys.await_label(cluster, "earlier")
+    write(head .. "-- edited\n")
+    local code, out = cluster:lunode("reload", "n1")
+    assert.matches("^1 .*require_exp = false", code .. " " .. out)
+  end)
+
   for _, name in ipairs { "kv", "service", "own store" } do
     scenario(name, "works in the files of an upgraded member, until they are edited", function(cluster, write)
       for _ = 1, 2 do
