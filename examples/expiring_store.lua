@@ -29,8 +29,7 @@ end
 local function execute(command, now)
   local name, key = command[1]:upper(), command[2]
   if name == "GET" and #command == 2 then
-    local row, err = rows:get("k" .. key)
-    assert(not err, err)
+    local row = rows:get("k" .. key)
     return resp.encode(row and row:sub(9))
   elseif name == "SET" and #command == 3 then
     return set(key, NEVER, command[3])

@@ -41,21 +41,15 @@ end
 -- ---------------------------------------------------------------- the data and the log
 
 local host, port = split_address(address)
-local db = assert(store.open(dir, { group_commit = true })) -- output is sent once the writes before it are on disk
+local db = assert(store.open(dir)) -- output is sent once the writes before it are on disk
 
-local function get(row)
-  local value, err = db:get(row)
-  if err then exit(err) end
-  return value
-end
-
-local last = tonumber(get "last" or 0) -- the index of the newest write
+local last = tonumber(db:get "last" or 0) -- the index of the newest write
 
 -- Each start of a primary has its own epoch. If two logs have the same epoch at an index, they are equal up to there.
 local own_epoch = loop.random(1, math.maxinteger)
 
 local function epoch_at(index)
-  return get("epoch/" .. index) or "0"
+  return db:get("epoch/" .. index) or "0"
 end
 
 local function parse(line)
@@ -65,8 +59,8 @@ end
 
 local function append(epoch, line)
   local command, key, value = parse(line)
+  db:put("last", tostring(last + 1)) -- first, because it raises an error if the disk is full
   last = last + 1
-  db:put("last", tostring(last))
   db:put("log/" .. last, line)
   db:put("epoch/" .. last, epoch)
   if command == "SET" then
@@ -86,7 +80,7 @@ local progress = task.event() -- resolves when `confirmed` grows
 local function send_log(conn, backup)
   while backup.index < last and not backup.is_full do
     backup.index = backup.index + 1
-    backup.is_full = not conn:write { epoch_at(backup.index), " ", get("log/" .. backup.index), "\r\n" }
+    backup.is_full = not conn:write { epoch_at(backup.index), " ", db:get("log/" .. backup.index), "\r\n" }
   end
   if backup.round < round and not backup.is_full then
     backup.round = round
@@ -98,7 +92,7 @@ end
 local handlers = {}
 
 function handlers.GET(_, key)
-  local value = get("key/" .. key)
+  local value = db:get("key/" .. key)
   return value and "VALUE " .. value or "NONE", true -- the write may not be copied yet, or this primary be replaced
 end
 

@@ -24,13 +24,15 @@ local now = BUG == "lease_by_wall_clock" and loop.time or loop.now
 
 -- ---------------------------------------------------------------- storage
 
-local db = assert(store.open "data")
+local db = assert(store.open("data", { group_commit = false })) -- one of the bugs is a commit without a sync
 local function load(row, default)
   local bytes = db:get(row)
   return bytes and msgpack.decode(bytes) or default
 end
 local function save(row, value)
-  db:put(row, msgpack.encode(value))
+  if not pcall(db.put, db, row, msgpack.encode(value)) then -- the state in memory has changed already
+    os.exit(1)
+  end
 end
 
 local term, vote = table.unpack(load("state", { 0, false }))
@@ -42,7 +44,7 @@ while db:get("log/" .. last + 1) do
 end
 
 loop.before_sleep(function() -- messages leave after this
-  if db:pending() > 0 and not db:commit(BUG ~= "not_synced") then
+  if db:pending() > 0 and not pcall(db.commit, db, BUG ~= "not_synced") then
     os.exit(1)
   end
 end)

@@ -1,4 +1,4 @@
-/* lunode.barrier: holds back all TCP output of the process. Types in lunode.meta.lua. */
+/* lunode.barrier: holds back all TCP and UDP output of the process. Types in lunode.meta.lua. */
 #include "lua_process.h"
 #include "tcp_stream.h"
 
@@ -50,10 +50,11 @@ static int barrier_hold(lua_State *L) {
 }
 
 static int barrier_release(lua_State *L) {
-    struct ln_gate *barrier = &ln_process_of(L)->barrier;
+    struct ln_process *p = ln_process_of(L);
     uint64_t mark = (uint64_t)luaL_checkinteger(L, 1);
-    luaL_argcheck(L, mark <= barrier->mark, 1, "a result of hold expected");
-    ln_stream_release_barrier(barrier, mark);
+    luaL_argcheck(L, mark <= p->barrier.mark, 1, "a result of hold expected");
+    ln_stream_release_barrier(&p->barrier, mark);
+    ln_process_release_datagrams(p);
     return 0;
 }
 

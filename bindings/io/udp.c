@@ -59,6 +59,8 @@ static const char *reason(int status) {
         return "a datagram holds at most 65507 bytes";
     case -EAGAIN:
         return "the send buffer is full; send less, or raise net.core.wmem_default";
+    case -ENOBUFS:
+        return "16 MiB of datagrams are waiting for the disk; send less, or check the disk";
     case -ENOTCONN:
         return "the socket is closed";
     default:
@@ -110,6 +112,14 @@ static struct udp_box *check_socket(lua_State *L) {
     return luaL_checkudata(L, 1, SOCKET_TYPE);
 }
 
+static int send_or_hold(struct udp_box *box, const struct ln_addr *to, size_t count,
+                        const char *data, size_t len) {
+    struct ln_process *p = box->process;
+    if (ln_process_holds_datagrams(p))
+        return ln_udp_enqueue(&p->datagrams, p->barrier.mark, box->udp, to, count, data, len);
+    return ln_udp_send(box->udp, to, count, data, len);
+}
+
 static int socket_send(lua_State *L) {
     ln_check_excess(L, 5, "socket:send", "make one call for each datagram");
     struct udp_box *box = check_socket(L);
@@ -121,7 +131,7 @@ static int socket_send(lua_State *L) {
     struct ln_addr addrs[LN_ADDR_MAX];
     int rc = box->udp ? parse(host, port, addrs) : -ENOTCONN;
     if (rc > 0)
-        rc = ln_udp_send(box->udp, addrs, (size_t)rc, data, len);
+        rc = send_or_hold(box, addrs, (size_t)rc, data, len);
     else
         box->unaddressed++;
     if (rc != LN_OK)

@@ -10,6 +10,7 @@
 #include "lua_loop.h"
 #include "system.h"
 #include "tcp_gate.h"
+#include "udp_queue.h"
 
 #define LN_SIM_PROCESS_TYPE "lunode.sim.process"
 
@@ -34,7 +35,22 @@ struct ln_process {
     /* Both hold until commit_job ends the iteration. */
     bool has_failed_commit, drops_output;
     struct ln_job commit_job;
+    /* A datagram waits for the barrier, and for the stores whose group commit is due. */
+    struct ln_udp_queue datagrams;
+    struct ln_job datagram_job;
+    int due_stores;
+    int transactions; /* that are running: the loop must not run inside one */
 };
+
+static inline bool ln_process_holds_datagrams(const struct ln_process *p) {
+    return p->due_stores > 0 || ln_gate_is_closed(&p->barrier) || p->datagrams.first;
+}
+
+/* Sends the datagrams that need not wait any more, together with the output of connections. */
+void ln_process_release_datagrams(struct ln_process *p);
+
+/* Cancels its jobs and drops its datagrams, before its loop is closed. */
+void ln_process_end(struct ln_process *p);
 
 /* A commit has failed: if a before_sleep hook of this iteration raises, its output is dropped. */
 void ln_process_fail_commit(struct ln_process *p);
@@ -83,7 +99,8 @@ struct ln_sim_ops {
     lua_Integer (*box_number)(lua_State *L, int index);
     /* Counts a call into the node's code. False: the process has ended. */
     bool (*enter)(struct ln_process *p);
-    void (*report)(lua_State *L, struct ln_process *p);
+    /* cause: the index of the value that the error on top of the stack describes. */
+    void (*report)(lua_State *L, struct ln_process *p, int cause);
     /* A timer's delay, such that the script's floating-point clock never shows it to be early. */
     int64_t (*delay)(struct ln_process *p, int64_t delay);
     /* Records the end of a connection in the trace. fd may be -1. */

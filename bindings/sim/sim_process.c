@@ -100,7 +100,7 @@ static bool sim_enter(struct ln_process *p) {
     return !p->dead;
 }
 
-void ln_sim_report(lua_State *L, struct ln_process *p) {
+void ln_sim_report(lua_State *L, struct ln_process *p, int cause) {
     int error = lua_gettop(L);
     if (p->dead)
         return;
@@ -108,8 +108,9 @@ void ln_sim_report(lua_State *L, struct ln_process *p) {
     lua_getfield(L, -1, "report");
     lua_insert(L, -2);
     lua_pushvalue(L, error);
+    lua_pushvalue(L, cause);
     /* Only the watchdog makes this fail. It ends the process once `run` has returned. */
-    if (lua_pcall(L, 2, 0, 0) != LUA_OK)
+    if (lua_pcall(L, 3, 0, 0) != LUA_OK)
         p->dead = true;
     lua_settop(L, error);
 }
@@ -143,8 +144,7 @@ static int process_gc(lua_State *L) {
     s->base.loop = NULL;
     if (!loop)
         return 0;
-    ln_job_cancel(&s->base.job);
-    ln_job_cancel(&s->base.commit_job);
+    ln_process_end(&s->base);
     ln_async_stop(&s->completions);
     for (int i = 0; i < 4 && ln_loop_close(loop) != LN_OK; i++)
         (void)ln_loop_step(loop, 0);
@@ -214,6 +214,11 @@ static struct ln_sim_process *to_process(lua_State *L) {
 static int process_kill(lua_State *L) {
     to_process(L)->base.dead = true;
     return 0;
+}
+
+static int process_is_in_transaction(lua_State *L) {
+    lua_pushboolean(L, to_process(L)->base.transactions > 0);
+    return 1;
 }
 
 static int process_set_rate(lua_State *L) {
@@ -294,6 +299,7 @@ static int process_box_number(lua_State *L) {
 int luaopen_lunode_sim_process(lua_State *L) {
     static const luaL_Reg functions[] = {{"new", process_new},
                                          {"kill", process_kill},
+                                         {"is_in_transaction", process_is_in_transaction},
                                          {"set_rate", process_set_rate},
                                          {"run", process_run},
                                          {"due", process_due},

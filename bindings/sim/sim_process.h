@@ -29,7 +29,7 @@ struct ln_sim_process *ln_sim_find(int fd);
 int64_t ln_sim_clock(int process);
 
 /* As in struct ln_sim_ops. */
-void ln_sim_report(lua_State *L, struct ln_process *p);
+void ln_sim_report(lua_State *L, struct ln_process *p, int cause);
 void ln_sim_note_close(struct ln_process *p, int fd, int status);
 
 extern const struct ln_system ln_sim_system;

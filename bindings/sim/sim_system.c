@@ -110,7 +110,7 @@ static int ask(int fd, struct result *r, const char *method, const char *format,
     va_end(args);
     s->touched = true;
     if (lua_pcall(L, 2 + count, LUA_MULTRET, 0) != LUA_OK) {
-        ln_sim_report(L, &s->base);
+        ln_sim_report(L, &s->base, lua_gettop(L));
         error = EIO;
     } else if (lua_gettop(L) >= base + 2 && lua_isnil(L, base + 1) && lua_isstring(L, base + 2)) {
         error = errno_of(s, lua_tostring(L, base + 2));

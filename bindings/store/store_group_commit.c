@@ -1,7 +1,9 @@
 #include "store_group_commit.h"
 
 #include "loop.h"
+#include "store_box.h"
 #include "store_files.h"
+#include "store_guard.h"
 #include "store_simulator.h"
 
 #include <lauxlib.h>
@@ -12,30 +14,50 @@ static bool is_due(const struct ln_group_commit *g) {
 }
 
 /* Only a restart shows what the disk holds. Exiting also drops the replies that are queued. */
-static void exit_with(lua_State *L, struct ln_store_sim *sim, const char *cause) {
+void ln_group_commit_fail(lua_State *L, struct ln_group_commit *g, const char *cause) {
     const char *text = lua_pushfstring(L, "exiting, because a group commit has failed: %s", cause);
-    if (sim) {
-        ln_simulator_exit(L, sim, text);
+    (void)ln_uncommitted_end(g->uncommitted);
+    if (g->sim) {
+        ln_simulator_exit(L, g->sim, text);
         return;
     }
     ln_log_error(L, lua_gettop(L));
+    ln_uncommitted_note_failure();
     exit(EXIT_FAILURE);
+}
+
+static void end_batch(struct ln_group_commit *g) {
+    g->process->due_stores -= g->is_due && g->uncommitted->store;
+    g->is_due = g->has_savepoint = false;
+    ln_job_cancel(&g->wake);
 }
 
 void ln_group_commit_run(lua_State *L, struct ln_group_commit *g) {
     if (!is_due(g))
         return;
     struct ln_detail detail;
-    g->is_due = false;
-    ln_job_cancel(&g->wake);
-    if (ln_store_commit(g->store, true, &detail) != LN_OK) {
-        (void)ln_uncommitted_end(g->uncommitted);
-        exit_with(L, g->sim, detail.text);
+    if (ln_store_commit_guarded(g->store, true, &detail) != LN_OK) {
+        ln_group_commit_fail(L, g, detail.text);
+        return;
     }
+    end_batch(g);
+    ln_process_release_datagrams(g->process);
 }
 
+void ln_group_commit_finish(struct ln_group_commit *g) {
+    if (!g->process || !g->is_due)
+        return;
+    end_batch(g);
+    if (g->process->due_stores == 0)
+        ln_udp_release(&g->process->datagrams, g->process->barrier.released);
+}
+
+/* The handle stays on the stack, so that the collector cannot close the store meanwhile. If it is
+ * garbage already, the commit still has to precede the output. */
 static int call_run(lua_State *L) {
-    ln_group_commit_run(L, lua_touserdata(L, 1));
+    struct ln_group_commit *g = lua_touserdata(L, 1);
+    ln_store_push_box(L, LN_OWNER(struct store_box, group, g));
+    ln_group_commit_run(L, g);
     return 0;
 }
 
@@ -58,6 +80,7 @@ void ln_group_commit_request(struct ln_group_commit *g) {
     if (!g->process || !g->process->loop || g->is_due)
         return;
     g->is_due = true;
+    g->process->due_stores += g->uncommitted->store != NULL; /* it has none if it is in memory */
     ln_loop_defer(g->process->loop, &g->wake, on_wake);
 }
 

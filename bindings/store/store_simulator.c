@@ -88,11 +88,10 @@ static bool is_observed(struct ln_store_sim *sim) {
 }
 
 static void request(struct ln_store_sim *sim, enum ln_sim_request what) {
-    static const char *const methods[] = {[LN_SIM_JOBS] = "on_jobs",
-                                          [LN_SIM_RETRY] = "on_retry",
-                                          [LN_SIM_WAKE] = "on_wake",
-                                          [LN_SIM_WAIT] = "on_wait",
-                                          [LN_SIM_CLOSED] = "on_closed"};
+    static const char *const methods[] = {
+        [LN_SIM_JOBS] = "on_jobs",      [LN_SIM_RETRY] = "on_retry",   [LN_SIM_WAKE] = "on_wake",
+        [LN_SIM_WAIT] = "on_wait",      [LN_SIM_CLOSED] = "on_closed", [LN_SIM_SPEND] = "on_spend",
+        [LN_SIM_RESERVE] = "on_reserve"};
     (void)ask(sim, methods[what]);
 }
 
@@ -277,10 +276,15 @@ static int core_corrupt(lua_State *L) {
 int ln_store_simulator_module(lua_State *L) {
     static const luaL_Reg none[] = {{NULL, NULL}};
     static const luaL_Reg functions[] = {
-        {"open", core_open},       {"is_simulated", core_is_simulated},
-        {"jobs", core_jobs},       {"retry", core_retry},
-        {"work", core_work},       {"collect", core_collect},
-        {"corrupt", core_corrupt}, {NULL, NULL},
+        {"open", core_open},
+        {"is_simulated", core_is_simulated},
+        {"jobs", core_jobs},
+        {"retry", core_retry},
+        {"work", core_work},
+        {"collect", core_collect},
+        {"corrupt", core_corrupt},
+        {"finish", ln_store_finish},
+        {NULL, NULL},
     };
     ln_new_type(L, VERSION_TYPE, none, version_close);
     ln_new_weak_table(L, &hosts_key);

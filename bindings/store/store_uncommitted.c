@@ -1,14 +1,18 @@
 #include "store_uncommitted.h"
 
 #include "error_stream.h"
+#include "store_box.h"
 #include "store_files.h"
+#include "store_guard.h"
 
 #include <lauxlib.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 static _Thread_local LIST_HEAD(, ln_uncommitted) watched;
+static _Thread_local bool is_failing;
 
 static void abandon_all(void) {
     while (!LIST_EMPTY(&watched))
@@ -42,10 +46,44 @@ bool ln_uncommitted_end(struct ln_uncommitted *u) {
     return loses;
 }
 
+void ln_uncommitted_note_failure(void) {
+    is_failing = true;
+}
+
+int ln_uncommitted_keep(struct ln_uncommitted *u, struct ln_detail *detail) {
+    if (!u->store || !u->is_kept)
+        return LN_OK;
+    if (u->is_in_transaction)
+        ln_store_rollback(u->store);
+    /* The writes of a node that no log entry has yet take the next index. */
+    if (ln_store_is_in_entry(u->store))
+        (void)ln_store_advance(u->store, ln_store_applied(u->store) + 1);
+    int rc = ln_store_check_directory(u->store, detail);
+    if (rc == LN_OK || ln_store_pending(u->store) == 0)
+        rc = ln_store_commit_guarded(u->store, true, detail);
+    if (rc == LN_OK)
+        ln_group_commit_finish(&LN_OWNER(struct store_box, uncommitted, u)->group);
+    return rc;
+}
+
+/* An exit handler must not call exit. */
+static void keep_or_exit(struct ln_uncommitted *u) {
+    struct ln_detail detail;
+    if (ln_uncommitted_keep(u, &detail) == LN_OK)
+        return;
+    ln_error_stream_warn("exiting, because the last writes cannot be stored: %s", detail.text);
+    (void)fflush(NULL);
+    _exit(EXIT_FAILURE);
+}
+
 void ln_uncommitted_abandon(struct ln_uncommitted *u) {
     bool is_real = u->is_listed;
+    if (is_real && !is_failing)
+        keep_or_exit(u);
     char text[sizeof u->where + 128];
-    (void)snprintf(text, sizeof text, "%sa store was left open: " LN_UNCOMMITTED, u->where);
+    (void)snprintf(text, sizeof text, "%sa store was left open: %s", u->where,
+                   u->is_kept ? "its last writes are discarded, because the process has failed"
+                              : LN_UNCOMMITTED);
     if (ln_uncommitted_end(u) && is_real)
         ln_error_stream_warn("%s", text);
 }

@@ -1,4 +1,5 @@
-/* Warns when a store discards writes that its script has not committed. */
+/* The writes that are only in memory when a store ends without `close`. A store that commits by
+ * itself stores them, unless the process fails. Otherwise they are discarded with a warning. */
 #ifndef LUNODE_BINDINGS_STORE_UNCOMMITTED_H
 #define LUNODE_BINDINGS_STORE_UNCOMMITTED_H
 
@@ -13,6 +14,8 @@
 struct ln_uncommitted {
     struct ln_store *store;
     bool has_failed; /* the last commit, so the script knows */
+    bool is_kept;    /* a successful exit stores the writes, except those of a transaction */
+    bool is_in_transaction;
     bool is_listed;
     char where[LUA_IDSIZE + 16]; /* the line that opened it */
     LIST_ENTRY(ln_uncommitted) link;
@@ -26,7 +29,14 @@ void ln_uncommitted_watch(lua_State *L, struct ln_uncommitted *u, struct ln_stor
 /* Returns whether closing the store now loses writes. Idempotent. */
 bool ln_uncommitted_end(struct ln_uncommitted *u);
 
-/* The same for a store that was never closed: writes the warning, and calls no Lua. */
+/* The process is about to exit with a failure, perhaps in the middle of a handler. */
+void ln_uncommitted_note_failure(void);
+
+/* Commits the writes, if they are kept. LN_OK, or why they are not stored. */
+int ln_uncommitted_keep(struct ln_uncommitted *u, struct ln_detail *detail);
+
+/* For a store that was never closed: commits or warns, and calls no Lua. If the commit fails, the
+ * process ends with code 1. */
 void ln_uncommitted_abandon(struct ln_uncommitted *u);
 
 #endif

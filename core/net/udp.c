@@ -1,12 +1,14 @@
 #include "udp.h"
 
 #include "system.h"
+#include "udp_queue.h"
 
 #include <assert.h>
 #include <errno.h>
 #include <linux/sock_diag.h>
 #include <netinet/in.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/epoll.h>
 #include <unistd.h>
 
@@ -15,7 +17,9 @@ static_assert(LN_LOOP_READ >= UINT16_MAX, "the read buffer must hold any datagra
 struct ln_udp {
     struct ln_loop *loop;
     struct ln_io io;
-    int fd; /* -1 once closed */
+    int fd;
+    bool is_closed; /* the descriptor stays open while datagrams are held */
+    size_t held;    /* datagrams in a queue */
     sa_family_t family;
     ln_udp_fn on_message;
     void *arg;
@@ -28,7 +32,7 @@ static void on_io(struct ln_io *io, uint32_t events) {
     struct ln_udp *udp = LN_OWNER(struct ln_udp, io, io);
     char *space = ln_loop_space(udp->loop);
     (void)events;
-    for (int i = 0; i < LN_UDP_BATCH && udp->fd >= 0; i++) {
+    for (int i = 0; i < LN_UDP_BATCH && !udp->is_closed; i++) {
         struct ln_addr from = {.len = sizeof from.ss};
         ssize_t len = LN_SYS(recvfrom, udp->fd, space, LN_LOOP_READ, 0, (struct sockaddr *)&from.ss,
                              &from.len);
@@ -74,29 +78,33 @@ int ln_udp_bind(struct ln_loop *loop, const struct ln_addr *addr, ln_udp_fn on_m
     return LN_OK;
 }
 
-static int transmit(const struct ln_udp *udp, const struct ln_addr *to, size_t count,
-                    const char *data, size_t len) {
+/* Returns the index of the address to send to, or a status. */
+static int choose(const struct ln_udp *udp, const struct ln_addr *to, size_t count, size_t len) {
     if (len > LN_UDP_MAX)
         return -EMSGSIZE;
-    for (size_t i = 0; i < count; i++) {
-        if (to[i].ss.ss_family != udp->family)
-            continue;
-        ssize_t sent =
-            LN_SYS(sendto, udp->fd, data, len, 0, (const struct sockaddr *)&to[i].ss, to[i].len);
-        return sent < 0 ? -errno : LN_OK;
-    }
+    for (size_t i = 0; i < count; i++)
+        if (to[i].ss.ss_family == udp->family)
+            return (int)i;
     return -EAFNOSUPPORT;
+}
+
+static int refuse(struct ln_udp *udp, int status) {
+    udp->stats.send_errors++;
+    return status;
+}
+
+static int transmit(struct ln_udp *udp, const struct ln_addr *to, const char *data, size_t len) {
+    if (LN_SYS(sendto, udp->fd, data, len, 0, (const struct sockaddr *)&to->ss, to->len) < 0)
+        return refuse(udp, -errno);
+    udp->stats.sent++;
+    return LN_OK;
 }
 
 int ln_udp_send(struct ln_udp *udp, const struct ln_addr *to, size_t count, const char *data,
                 size_t len) {
-    assert(udp->fd >= 0);
-    int rc = transmit(udp, to, count, data, len);
-    if (rc == LN_OK)
-        udp->stats.sent++;
-    else
-        udp->stats.send_errors++;
-    return rc;
+    assert(!udp->is_closed);
+    int chosen = choose(udp, to, count, len);
+    return chosen < 0 ? refuse(udp, chosen) : transmit(udp, &to[chosen], data, len);
 }
 
 int ln_udp_sock(const struct ln_udp *udp, struct ln_addr *out) {
@@ -119,10 +127,73 @@ static void on_closing(struct ln_job *job) {
     free(LN_OWNER(struct ln_udp, close_job, job));
 }
 
-void ln_udp_close(struct ln_udp *udp) {
-    assert(udp->fd >= 0);
-    ln_io_stop(&udp->io);
+static void finish_close(struct ln_udp *udp) {
+    if (!udp->is_closed || udp->held > 0)
+        return;
     LN_SYS(close, udp->fd);
-    udp->fd = -1;
     ln_loop_closing(udp->loop, &udp->close_job, on_closing);
+}
+
+void ln_udp_close(struct ln_udp *udp) {
+    assert(!udp->is_closed);
+    ln_io_stop(&udp->io);
+    udp->is_closed = true;
+    finish_close(udp);
+}
+
+/* ---- the queue */
+
+struct ln_udp_held {
+    struct ln_udp_held *next;
+    struct ln_udp *udp;
+    uint64_t mark;
+    struct ln_addr to;
+    size_t len;
+    char data[];
+};
+
+int ln_udp_enqueue(struct ln_udp_queue *queue, uint64_t mark, struct ln_udp *udp,
+                   const struct ln_addr *to, size_t count, const char *data, size_t len) {
+    assert(!udp->is_closed);
+    int chosen = choose(udp, to, count, len);
+    if (chosen < 0)
+        return refuse(udp, chosen);
+    size_t size = sizeof(struct ln_udp_held) + len;
+    if (queue->bytes + size > LN_UDP_QUEUE_BYTES)
+        return refuse(udp, -ENOBUFS);
+    struct ln_udp_held *held = malloc(size);
+    if (!held)
+        return refuse(udp, -ENOMEM);
+    *held = (struct ln_udp_held){.udp = udp, .mark = mark, .to = to[chosen], .len = len};
+    memcpy(held->data, data, len);
+    if (queue->first)
+        queue->last->next = held;
+    else
+        queue->first = held;
+    queue->last = held;
+    queue->bytes += size;
+    udp->held++;
+    return LN_OK;
+}
+
+static void drop_first(struct ln_udp_queue *queue) {
+    struct ln_udp_held *held = queue->first;
+    queue->first = held->next;
+    queue->bytes -= sizeof *held + held->len;
+    held->udp->held--;
+    finish_close(held->udp);
+    free(held);
+}
+
+void ln_udp_release(struct ln_udp_queue *queue, uint64_t mark) {
+    while (queue->first && queue->first->mark <= mark) {
+        const struct ln_udp_held *held = queue->first;
+        (void)transmit(held->udp, &held->to, held->data, held->len);
+        drop_first(queue);
+    }
+}
+
+void ln_udp_discard(struct ln_udp_queue *queue) {
+    while (queue->first)
+        drop_first(queue);
 }

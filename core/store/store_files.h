@@ -22,4 +22,7 @@ void ln_store_to_files(struct ln_store *store, struct ln_store_files *files);
  * deleted range that is durable, and whose rows are still being removed. */
 bool ln_store_has_new_writes(const struct ln_store *s);
 
+/* Whether it is under a log, and has writes that no ln_store_advance has followed. */
+bool ln_store_is_in_entry(const struct ln_store *s);
+
 #endif

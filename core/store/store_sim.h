@@ -10,11 +10,13 @@
 #include "store.h"
 
 enum ln_sim_request {
-    LN_SIM_JOBS,   /* call ln_store_sim_jobs in the next loop iteration */
-    LN_SIM_RETRY,  /* call ln_store_sim_retry after LN_STORE_RETRY */
-    LN_SIM_WAKE,   /* call ln_store_sim_work, then ln_store_sim_collect, while there is work */
-    LN_SIM_WAIT,   /* the caller blocks: end the step in progress, or else run one now */
-    LN_SIM_CLOSED, /* the directory is unlocked; only ln_store_sim_jobs may follow */
+    LN_SIM_JOBS,    /* call ln_store_sim_jobs in the next loop iteration */
+    LN_SIM_RETRY,   /* call ln_store_sim_retry after LN_STORE_RETRY */
+    LN_SIM_WAKE,    /* call ln_store_sim_work, then ln_store_sim_collect, while there is work */
+    LN_SIM_WAIT,    /* the caller blocks: end the step in progress, or else run one now */
+    LN_SIM_CLOSED,  /* the directory is unlocked; only ln_store_sim_jobs may follow */
+    LN_SIM_SPEND,   /* the reserve is freed: let the store write to a full disk */
+    LN_SIM_RESERVE, /* that has ended */
 };
 
 #define LN_STORE_RETRY (LN_SECOND / 2) /* between two attempts to flush to a full disk */

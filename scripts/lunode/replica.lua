@@ -212,6 +212,7 @@ function M.open(options)
     overlay = options.overlay,
     limit = options.limit,
     for_node = options.for_node,
+    group_commit = false,
     grows = not (options.overlay or options.limit), -- a bound that was given is kept exactly
     on_flushed = function(flush_err, _, index)
       self:flushed(flush_err, index)
@@ -504,6 +505,15 @@ function methods:flush_store()
   end) ~= nil
 end
 
+-- The store of a node returns its failure, and that of a script raises it.
+local function commit_store(self)
+  local has_returned, result, err, code = pcall(self.store.commit, self.store, true)
+  if has_returned then
+    return result, err, code
+  end
+  return nil, tostring(result), result.code
+end
+
 ---Makes the store durable, blocking until that is done.
 ---@param has_writes boolean  the store has writes that no entry has. They take the next index, and bypass the log
 ---@return boolean? ok  nil if it failed and on_failure was called
@@ -512,7 +522,7 @@ function methods:checkpoint(has_writes)
     self.applied = self.applied + 1
     self.store:advance(self.applied)
   end
-  local ok, err = self.store:commit(true)
+  local ok, err = commit_store(self)
   if ok then
     ok, err = align(self)
   end
@@ -576,7 +586,7 @@ function methods:close()
   if self.closed then
     return true
   end
-  local ok, err, code = self.store:commit(true)
+  local ok, err, code = commit_store(self)
   self:abandon()
   return ok, err, code
 end

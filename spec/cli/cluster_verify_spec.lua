@@ -25,7 +25,7 @@ end
 -- Rewrites the store of a stopped member with one row changed, at the same log index.
 local function change_row(dir, row, value)
   local path = dir .. (stores.inspect(dir .. "/data-0") and "/data-0" or "/data-1")
-  local store, rows = assert(stores.open(path)), {}
+  local store, rows = assert(stores.open(path, { for_node = true })), {}
   for key, old in store:scan "" do
     rows[key] = old
   end

@@ -17,7 +17,7 @@ local KINDS = {
     text = [[
       local VERSION = "one"
       local dir, port = arg[1], arg[2]:match "%d+$"
-      local db = assert(require("lunode.store").open(dir, { group_commit = true }))
+      local db = assert(require("lunode.store").open(dir))
       assert(require("lunode.repl").listen(dir .. "/console.sock"))
       assert(require("lunode.rpc").serve("127.0.0.1:" .. port, {
         put = function(_, key, value) db:put(key, value) end,

@@ -178,7 +178,7 @@ local function contract(world)
   end)
 
   it("give all arguments as one list", function()
-    local b, store, told = batch.new(), assert(world.store.open(world.directory())), {}
+    local b, store, told = batch.new(), assert(world.store.open(world.directory(), { for_node = true })), {}
     local rows = store:rows "k"
     local client, seen = serve(function(names)
       names:bind("mset", "MSET", 0, 40, "list")

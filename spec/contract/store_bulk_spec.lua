@@ -14,7 +14,7 @@ local function contract(world)
   local s
 
   before_each(function()
-    s = assert(world.store.open(world.directory()))
+    s = assert(world.store.open(world.directory(), { for_node = true }))
     cleanup.add(function() s:close() end)
   end)
 

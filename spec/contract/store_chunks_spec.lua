@@ -11,7 +11,7 @@ local function contract(world)
   local s, chunks
 
   before_each(function()
-    s = assert(world.store.open(world.directory()))
+    s = assert(world.store.open(world.directory(), { for_node = true }))
     chunks = s:chunks()
     cleanup.add(function() s:close() end)
   end)

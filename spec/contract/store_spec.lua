@@ -17,7 +17,7 @@ local function contract(world, engine)
   probe:close()
 
   local function open(dir, options)
-    local all = { engine = engine }
+    local all = { engine = engine, group_commit = false }
     for name, value in pairs(options or {}) do
       all[name] = value
     end
@@ -348,7 +348,7 @@ local function contract(world, engine)
       local scoped <close> = assert(world.store.open(dir, { engine = engine }))
       scoped:put("k", "v")
     end
-    assert.is_nil(open(dir):get("k"))
+    assert.equal("v", open(dir):get("k"))
   end)
 
   it("refuses arguments of the wrong type", function()
@@ -356,7 +356,7 @@ local function contract(world, engine)
     assert.error_matches(function() s:get() end, "string expected")
     assert.error_matches(function() s:put("k") end, "string expected")
     assert.error_matches(function() s:put({}, "v") end, "string expected")
-    assert.error_matches(function() s:scan() end, "string expected")
+    assert.error_matches(function() s:scan {} end, "string expected")
     assert.error_matches(function() s.get({}, "k") end, "store_handle expected")
     assert.equal(0, s:pending())
     assert.error_matches(function() world.store.open("x", { cache = "much" }) end, "number of bytes expected")
@@ -470,9 +470,9 @@ local function contract(world, engine)
       assert.error_matches(function() s:advance(index) end, "greater than the index before expected")
     end
     s:put("b", "1")
-    local none, err, code = s:commit()
-    assert.same({ nil, "commit in the middle of an entry: advance first", "EINVAL" }, { none, err, code })
-    none, err, code = s:snapshot()
+    local _, failure = pcall(s.commit, s)
+    assert.same({ "commit in the middle of an entry: advance first", "EINVAL" }, { failure.message, failure.code })
+    local none, err, code = s:snapshot()
     assert.same({ nil, "a snapshot in the middle of an entry: advance first", "EINVAL" }, { none, err, code })
     s:advance(2)
     assert.is_true(s:commit())

@@ -55,7 +55,7 @@ end
 
 -- Changes rows behind the node's back.
 local function tamper(dir, fn)
-  local handle = assert(store.open(dir))
+  local handle = assert(store.open(dir, { for_node = true }))
   fn(handle)
   handle:advance(handle:applied() + 1)
   assert(handle:commit(true))
@@ -137,7 +137,7 @@ describe("lunode check", function()
     local dir = made(false, function(client)
       data.fill(client, 10, 1 << 20)
     end)
-    assert(store.open(dir)):close() -- LevelDB makes a table of its own log
+    assert(store.open(dir, { for_node = true })):close() -- LevelDB makes a table of its own log
     local path = data.sh("ls -S %s/*.ldb | head -1", dir .. "/db"):gsub("\n", "")
     data.flip(path, 500000)
     local report = check(1, dir)
@@ -151,7 +151,7 @@ describe("lunode check", function()
   it("finds a store whose files are missing or not to be used", function()
     for _, harm in ipairs { "rm %s/db/CURRENT", "rm %s/db/*.ldb %s/db/MANIFEST*", "echo nonsense >%s/db/CURRENT" } do
       local dir = made(false)
-      assert(store.open(dir)):close() -- so that there is a table
+      assert(store.open(dir, { for_node = true })):close() -- so that there is a table
       data.sh(harm, dir, dir)
       has("\ndamage: store: ", check(1, dir))
     end

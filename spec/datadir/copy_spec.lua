@@ -10,7 +10,7 @@ local wait = require "lunode.test.wait"
 describe("a backup", function()
   it("is whole if its source is closed after the last row, as when a member installs a snapshot", function()
     local dir, outcome = tmp.dir(), nil
-    local source = assert(store.open(dir .. "/source"))
+    local source = assert(store.open(dir .. "/source", { for_node = true }))
     source:put("key", "value")
     source:put(marks.FORMAT_ROW, "8")
     assert(source:commit(true))
@@ -20,15 +20,15 @@ describe("a backup", function()
       on_end = function(err) outcome = { err } end,
     })
     wait.till(function() return outcome end)
-    local copy <close> = assert(store.open(dir .. "/copy"))
+    local copy <close> = assert(store.open(dir .. "/copy", { for_node = true }))
     assert.same({ {}, "value", "8" }, { outcome, copy:get "key", (copy:get(marks.FORMAT_ROW)) })
   end)
 
   for _, lost in ipairs { "own", "state" } do
     it(("reports the cause if the %s store of a state machine's member is lost"):format(lost), function()
       local dir, outcome = tmp.dir(), nil
-      local own <close> = assert(store.open(dir .. "/own"))
-      local state <close> = assert(store.open(dir .. "/state"))
+      local own <close> = assert(store.open(dir .. "/own", { for_node = true }))
+      local state <close> = assert(store.open(dir .. "/state", { for_node = true }))
       local snapshot = machine_backup.combine(own:snapshot(), state:snapshot(), nil, { index = 1, version = 1 })
       assert(backup.start { dir = dir .. "/copy", snapshot = snapshot, now = 1,
         on_end = function(_, code) outcome = { code } end })

@@ -115,7 +115,7 @@ describe("lunode restore --to", function()
 
   it("uses an earlier copy while a later one is open", function()
     add_copy(out, { at = 0, index = 5, watermark = 30, 10 })
-    local _ <close> = assert(store.open(add_copy(out, { at = 50, index = 9 })))
+    local _ <close> = assert(store.open(add_copy(out, { at = 50, index = 9 }), { for_node = true }))
     assert.equal(6, (restore(at(30))))
     add_copy(out, { at = 55, index = 10 })
     local code, text = lunode.run { "check", out }
@@ -123,7 +123,7 @@ describe("lunode restore --to", function()
   end)
 
   it("refuses a copy of a later release before it reads its time", function()
-    local rows = assert(store.open(add_copy(out, { at = 50, index = 5 })))
+    local rows = assert(store.open(add_copy(out, { at = 50, index = 5 }), { for_node = true }))
     rows:put(keys.FORMAT_ROW, "99")
     assert(rows:advance(6) and rows:commit(true))
     rows:close()

@@ -115,6 +115,24 @@ describe("a directory that store.open has created", function()
     assert.matches("run a newer lunode", fails("backup", "data", "copy"))
   end)
 
+  it("is not opened if its record is unknown", function()
+    fill("data", { a = "1" })
+    for _, text in ipairs { "script 2\n", "script 10\n", "other 1\n", "" } do
+      tmp.write(home .. "/data/KIND", text)
+      local _, err, code = store.open(home .. "/data")
+      assert.equal("EVERSION", code)
+      assert.matches("KIND file that this lunode does not know", err)
+    end
+  end)
+
+  it("is not opened if it has the mark of an unfinished copy, and no record", function()
+    fill("data", { ["\xFFformat"] = "unfinished" })
+    assert(os.remove(home .. "/data/KIND"))
+    for _ = 1, 2 do -- a refusal leaves no lock and no record
+      assert.matches("never finished; delete it", select(2, store.open(home .. "/data")))
+    end
+  end)
+
   it("is deleted by store.remove", function()
     fill("data", {})
     assert(store.remove(home .. "/data"))
@@ -218,7 +236,10 @@ end)
 
 describe("a running script", function()
   it("is backed up without its uncommitted writes, which it can still roll back", function()
-    start 'db = store.open "data" db:put("a", "1") db:commit() db:put("b", "2") repl.listen "data/console.sock"'
+    start [[
+      db = store.open("data", { group_commit = false })
+      db:put("a", "1") db:commit() db:put("b", "2")
+      repl.listen "data/console.sock"]]
     succeeds("backup", "data", "copy")
     assert.same({ a = "1" }, rows_in "copy")
     assert.equal("1\n", succeeds("attach", "data", "-e", "db:rollback() return #rows()"))
@@ -226,7 +247,7 @@ describe("a running script", function()
 
   it("is not taken for damaged if its console makes no backup", function()
     start [[
-      db = store.open "data"
+      db = store.open("data", { group_commit = false })
       db:advance(1)
       db:put("a", "1")
       repl.listen "data/console.sock"
@@ -260,7 +281,7 @@ describe("a running script", function()
   it("with two stores is backed up from the one that has the console", function()
     start [[
       for _, name in ipairs { "a", "b" } do
-        _G[name] = store.open(name, { group_commit = true })
+        _G[name] = store.open(name)
         _G[name]:put(name, "1")
       end
       repl.listen "b/console.sock"
@@ -285,7 +306,7 @@ describe("a running script", function()
   end)
 
   it("is backed up through a console elsewhere, if it has one store", function()
-    start 'db = store.open("data", { group_commit = true }) db:put("a", "1") repl.listen "console.sock"'
+    start 'db = store.open("data") db:put("a", "1") repl.listen "console.sock"'
     succeeds("backup", "unix:console.sock", "copy")
     assert.same({ a = "1" }, rows_in "copy")
   end)

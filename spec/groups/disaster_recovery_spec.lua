@@ -66,7 +66,7 @@ local function catch_up(backup, group)
 end
 
 local function write_backup(backup)
-  local store, log = require("lunode.store").open "data", require("lunode.log").open "data/log"
+  local store, log = require("lunode.store").open("data", { for_node = true }), require("lunode.log").open "data/log"
   for _, row in ipairs(backup.rows) do
     store:put(row[1], row[2])
   end

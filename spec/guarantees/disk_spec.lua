@@ -53,15 +53,6 @@ rows.simulated(sim_it, "a full disk loses no write, and writes resume", {
     fault:stop()
     assert_durable(cluster)
   end,
-  ["own store"] = function(cluster) -- `put` has no way to refuse, so the process ends before it replies
-    cluster:launch()
-    cluster:fill(3)
-    local fault = fill_disk(cluster, cluster[1])
-    assert.equal(1, cluster:exit_code(cluster[1]))
-    fault:stop()
-    cluster:start(cluster[1])
-    assert_durable(cluster)
-  end,
   clustered = function(cluster)
     cluster:launch()
     local full, other = cluster:roles()

@@ -11,7 +11,7 @@ local stores = require "lunode.store"
 local function change_row(cluster, member)
   local is_kv = cluster.kind.family == "kv"
   local path, all = member.dir .. "/data-0", {}
-  local store = assert(stores.open(path))
+  local store = assert(stores.open(path, { for_node = true }))
   local index = store:applied()
   for row, value in store:scan "" do
     all[row] = value

@@ -49,7 +49,7 @@ task.spawn(function()
   objects["etcd.client"] = require("lunode.etcd").connect { endpoints = { url }, timeout = 0.01 }
   objects["redis.client"] = require("lunode.redis").connect(host .. ":" .. port, { timeout = 0.01 })
   objects["service.client"] = require("lunode.service").connect({ address }, { timeout = 0.01 })
-  objects["store_handle"] = require("lunode.store").open(nil, { engine = "memory" })
+  objects["store_handle"] = require("lunode.store").open(nil, { engine = "memory", group_commit = false })
   objects["log_handle"] = assert(require("lunode.log").open "log")
   objects["udp_socket"] = assert(require("lunode.udp").bind("127.0.0.1", 0, { on_message = nothing }))
   objects["snapshot"] = objects.store_handle:snapshot()

@@ -39,7 +39,7 @@ local function restart_all(cluster)
   end
 end
 
-local function scenario(name, title, fn)
+local function scenario(name, title, fn, first_head)
   for _, kind in ipairs(kinds) do
     if kind.name == name then
       it(("%s: %s"):format(title, name), function()
@@ -47,7 +47,7 @@ local function scenario(name, title, fn)
           return pending "this checkout has no such history"
         end
         real.new(kind):run(function(cluster)
-          cluster.script = script_of(kind, RETIRED)
+          cluster.script = script_of(kind, first_head or RETIRED)
           cluster.words = kind.family == "kv" and { "--load", "map.lua" } or {}
           cluster.words[#cluster.words + 1] = cluster.init and "--cluster-secret=" .. ("s"):rep(32)
           for _, member in ipairs(cluster) do
@@ -177,4 +177,26 @@ jwt.key_set "http://provider.invalid/keys"
       deploys.await_label(cluster, "earlier")
     end
   end)
+end)
+
+describe("a store that is opened without options", function()
+  local SAVEPOINTS = [[
+    do
+      local db <close> = assert(require("lunode.store").open(nil, { engine = "memory" }))
+      db:begin() db:put("a", "undone") db:rollback() db:put("b", "kept")
+      assert(db:commit(true) and db:count "" == 1)
+    end
+  ]]
+
+  for _, name in ipairs { "service cluster", "store machine" } do
+    scenario(name, "has begin and rollback only in a stored release", function(cluster, write)
+      local words = deploys.words_of(cluster, "map.lua")
+      assert.equal(0, (require("lunode.test.process").run { cwd = cluster.dir, cluster[1].bin, table.unpack(words) }))
+      write ""
+      restart_all(cluster)
+      deploys.await_label(cluster, "earlier")
+      write(SAVEPOINTS .. "-- edited\n")
+      assert.matches("use store:transaction", deploys.deploy(cluster, 1, "map.lua"))
+    end, SAVEPOINTS)
+  end
 end)

@@ -5,7 +5,7 @@ local unflushed = require "lunode.raft.unflushed"
 local wait = require "lunode.test.wait"
 
 it("a long log forces no flush during another one, unless it has twice its limit", function()
-  local rows <close> = assert(store.open(tmp.dir() .. "/store"))
+  local rows <close> = assert(store.open(tmp.dir() .. "/store", { for_node = true }))
   local function due_at()
     return { unflushed.is_due(99, 100, rows), unflushed.is_due(199, 100, rows), unflushed.is_due(200, 100, rows) }
   end

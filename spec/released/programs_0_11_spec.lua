@@ -29,6 +29,7 @@ local FILES = [[
 local IGNORED = "input that would be ignored raises an error"
 
 programs.describe { commit = RELEASE, files = FILES, exceptions = {
+  ["ends the process without a reply on disk_enospc"] = "`self.store:put` raises an error, and the process goes on",
   ["prompt.md does what it says, in line 61"] = "`-e` exits with 1 after a read that has timed out",
   ["is accepted exactly if Python accepts it, whoever has signed it"] = NO_EXP,
   ["past the keys for other purposes"] = NO_EXP,

@@ -93,7 +93,7 @@ describe("lunode run, with settings,", function()
     local node = start(dir .. "/s.lua")
     node:kill "TERM"
     node:wait()
-    local store = assert(require("lunode.store").open(dir .. "/data/data-0"))
+    local store = assert(require("lunode.store").open(dir .. "/data/data-0", { for_node = true }))
     store:put("dt/1", require("lunode.msgpack").encode { a = "x" })
     store:advance(store:applied() + 1)
     assert(store:commit(true))

@@ -189,7 +189,7 @@ it("disk_torn tears a record in each power cut that loses one, which is otherwis
   local function run(has_fault)
     local world = sim.new()
     world:node("server", function()
-      local db = assert(require("lunode.store").open "data")
+      local db = assert(require("lunode.store").open("data", { group_commit = false }))
       require("lunode.loop").timer(0.01, function() db:put("k", "v") db:commit() end, 0.01)
     end)
     local fault = has_fault and world:fault { kind = "disk_torn" }

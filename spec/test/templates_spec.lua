@@ -57,9 +57,9 @@ describe("the spec of a new server", function()
   it("fails if the commits are not synced", function()
     assert.equal(0, (lunode.run { "new", "server", "app", cwd = kit.dir }))
     local path = kit.dir .. "/app/app.lua"
-    local text, count = tmp.read(path):gsub("group_commit = true", "")
+    local text, count = tmp.read(path):gsub("store.open%(dir%)", "store.open(dir, { group_commit = false })")
     assert.equal(1, count)
-    local hook = 'require("lunode.loop").before_sleep(function() if not db:commit() then os.exit(1) end end)'
+    local hook = 'require("lunode.loop").before_sleep(function() if not pcall(db.commit, db) then os.exit(1) end end)'
     tmp.write(path, text .. hook)
     local code, out = lunode.run { cwd = kit.dir .. "/app", env = kit.env(), seconds = 200, "test" }
     assert.equal(1, code, out)

@@ -145,6 +145,7 @@ int ln_disk_reopen(struct ln_disk *d) {
     int rc = open_engine(d, &d->failure);
     if (rc == LN_OK) {
         d->full = LN_OK;
+        d->guard.is_reopened = true;
         d->failure.text[0] = '\0';
     }
     return rc;

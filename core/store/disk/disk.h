@@ -13,6 +13,19 @@
 #include "store_sim.h"
 #include "store_write.h"
 
+/* See disk_guard.h. */
+struct ln_guard {
+    bool is_on;
+    bool is_reopened;      /* since the last look, so the engine may be compacting */
+    bool is_spending;      /* a simulated disk takes writes although it is full */
+    int status;            /* of the last look: LN_OK, -ENOENT, -ENOSPC or -EDQUOT */
+    uint64_t log_bytes;    /* the size of the engine's log, as last measured */
+    uint64_t table_bytes;  /* that of its other files */
+    uint64_t measure_at;   /* bytes written, at which it is measured again */
+    uint64_t compacted_at; /* bytes written, when it was last compacted */
+    size_t freed;          /* bytes of the reserve, since the last look */
+};
+
 struct ln_disk {
     /* Other parts may read these. */
     const struct ln_engine_ops *ops;
@@ -22,6 +35,7 @@ struct ln_disk {
     struct ln_detail failure;  /* describes `failed` or `full` */
     char *dir;                 /* NULL: memory only */
     struct ln_gaps write_gaps; /* for struct ln_write, which owns it during a write */
+    struct ln_guard guard;
 
     /* Private. */
     struct ln_store_sim *sim; /* NULL in production */

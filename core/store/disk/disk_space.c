@@ -48,12 +48,18 @@ bool ln_disk_has_space(const struct ln_disk *d, size_t unflushed) {
     if (d->sim)
         return d->sim->has_space(d->sim);
     struct statvfs v;
-    uint64_t need = 2 * unflushed + (1 << 18) + engine_bytes(d, ".log");
+    uint64_t need = 2 * unflushed + (1 << 18) + ln_disk_log_bytes(d);
+    if (d->guard.freed >= need) /* statvfs omits it if root has filled the disk */
+        return true;
     return statvfs(d->dir, &v) != 0 || (uint64_t)v.f_bavail * v.f_frsize >= need;
 }
 
 uint64_t ln_disk_used_bytes(const struct ln_disk *d) {
     return engine_bytes(d, "");
+}
+
+uint64_t ln_disk_log_bytes(const struct ln_disk *d) {
+    return engine_bytes(d, ".log");
 }
 
 /* ---- renewal */

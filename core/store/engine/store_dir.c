@@ -22,7 +22,8 @@
 
 #define DAMAGED_ENGINE "db.damaged"
 
-#define KIND "KIND"
+#define KIND        "KIND"
+#define SCRIPT_KIND "script 1\n"
 
 enum { FORMAT_NUMBER = 2 };
 
@@ -254,7 +255,32 @@ int ln_store_dir_give_to_script(const char *path, struct ln_detail *detail) {
     struct dir d = {.path = path, .fd = -1, .lock = -1, .detail = detail};
     int rc = make_and_open(&d, false);
     if (rc == LN_OK)
-        rc = write_file(&d, KIND, "script 1\n");
+        rc = write_file(&d, KIND, SCRIPT_KIND);
+    if (d.fd >= 0)
+        close(d.fd);
+    return rc;
+}
+
+static int check_kind(struct dir *d) {
+    char text[sizeof SCRIPT_KIND] = {0};
+    int fd = openat(d->fd, KIND, O_RDONLY | O_CLOEXEC);
+    if (fd < 0)
+        return errno == ENOENT ? -ENOENT : fail_errno(d, "read KIND in");
+    int rc = read_whole(fd, text, sizeof text - 1) < 0 ? fail_errno(d, "read KIND in") : LN_OK;
+    close(fd);
+    if (rc != LN_OK || strcmp(text, SCRIPT_KIND) == 0)
+        return rc;
+    return ln_detail_set(d->detail, LN_EVERSION,
+                         "data directory %s has a KIND file that this lunode does not know; run a "
+                         "newer lunode, or delete that file if it is damaged",
+                         d->path);
+}
+
+int ln_store_dir_check_kind(const char *path, struct ln_detail *detail) {
+    struct dir d = {.path = path, .fd = -1, .lock = -1, .detail = detail};
+    int rc = make_and_open(&d, false);
+    if (rc == LN_OK)
+        rc = check_kind(&d);
     if (d.fd >= 0)
         close(d.fd);
     return rc;

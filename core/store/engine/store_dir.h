@@ -24,6 +24,9 @@ int ln_store_dir_upgrade(const char *dir, const char *engine, struct ln_detail *
  * has the store open. LN_OK; -ENOSPC, … */
 int ln_store_dir_give_to_script(const char *path, struct ln_detail *detail);
 
+/* Reads that record. LN_OK; -ENOENT: there is none; LN_EVERSION: its text is unknown; -EIO, … */
+int ln_store_dir_check_kind(const char *path, struct ln_detail *detail);
+
 /* Removes that record, if there is one. REQUIRES: a node has the store open, has found no rows but
  * its own, and has not created its log yet. LN_OK; LN_EFOREIGN if the script has a log; -EIO, … */
 int ln_store_dir_give_to_node(const char *path, struct ln_detail *detail);

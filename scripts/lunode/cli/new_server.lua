@@ -14,14 +14,13 @@ local dir, address = arg[1] or "data", arg[2] or "127.0.0.1:7000"
 local host, port = address:match "^(.+):(%d+)$"
 assert(host and not dir:find "^%-", "usage: lunode run NAME.lua DIR ADDRESS; an address must be HOST:PORT")
 
-local db = assert(store.open(dir, { group_commit = true })) -- a reply is sent once the writes before it are on disk
+local db = assert(store.open(dir)) -- a reply is sent once the writes before it are on disk
 assert(repl.listen(dir .. "/console.sock")) -- for `lunode attach` and `lunode backup`
 
 local handlers = {}
 
 function handlers.GET(key)
-  local value, err = db:get(key)
-  if err then return "ERR " .. err end
+  local value = db:get(key)
   return value and "VALUE " .. value or "NONE"
 end
 
@@ -44,6 +43,10 @@ end
 assert(tcp_server.listen(host, tonumber(port), {
   decoder = "line", max_line = MAX_LINE,
   on_message = function(_, line) return execute(line) end,
+  on_error = function(_, err)
+    if not err.code then error(err, 0) end -- a bug, which is logged and closes the connection
+    return "ERR " .. err.message -- the disk is full or damaged
+  end,
 }))
 print("listening on " .. address)
 ]]

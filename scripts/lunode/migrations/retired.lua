@@ -35,6 +35,10 @@ M.NAMES = {
   ["a fetched secret"] = { step = "set allow_secrets = true", meaning = "`allow_secrets = true`" },
   ["a token without exp"] = { step = "set require_exp = false", meaning = "`require_exp = false`" },
   ["member:figures"] = { step = "call `member:metrics`", meaning = "`member:metrics`" },
+  ["store:begin"] = {
+    step = "use `store:transaction`, or open the store with `group_commit = false`",
+    meaning = "a store commits in groups only with `group_commit = true`, and has `begin` and `rollback` even then",
+  },
 }
 
 local ask ---@type (fun(): boolean?)?
@@ -90,6 +94,24 @@ function M.rename(subject, given, level)
     end
   end
   return given
+end
+
+---Opens a store for earlier code, with the meaning of "store:begin".
+---@param open fun(dir: string?, options: table?): lunode.store_handle?, string?, string?
+---@param dir string?
+---@param options any
+---@return lunode.store_handle? store
+---@return string? err, string? code
+function M.open_store(open, dir, options)
+  if options == nil or type(options) == "table" then
+    options = collections.merge({ group_commit = false }, options or {})
+  end
+  local store, err, code = open(dir, options)
+  if not store then
+    return nil, err, code
+  end
+  store:allow_savepoints()
+  return store
 end
 
 return M

@@ -24,6 +24,17 @@ function M.has_data(rows)
   return #keys > (keys[1] == M.SAVED_ROW and 1 or 0)
 end
 
+---Asks a snapshot whose scan has failed for the cause.
+---@param snapshot lunode.snapshot
+---@return string? err, lunode.code? code  "ESTALE": a full disk has taken the snapshot
+function M.failure_of(snapshot)
+  local has_returned, result, err, code = pcall(snapshot.get, snapshot, M.FORMAT_ROW)
+  if has_returned then
+    return err, code
+  end
+  return tostring(result), result.code
+end
+
 ---@param milliseconds integer  since the epoch
 ---@return string value  of SAVED_ROW
 function M.saved_value(milliseconds)

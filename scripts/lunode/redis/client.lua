@@ -43,7 +43,7 @@ local function on_push(self, value)
   if handler then
     local ok, traceback = xpcall(handler, tracebacks.add, value[#value], value[#value - 1])
     if not ok then
-      loop.report(tostring(traceback))
+      loop.report(tostring(traceback), traceback)
     end
   elseif observers[self] then
     observers[self].on_push(value)

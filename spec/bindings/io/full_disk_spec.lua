@@ -55,7 +55,7 @@ describe("a store of rocksdb on a full disk", function()
     if not disk then
       return pending(reason)
     end
-    local s <close>, err, code = store.open(disk .. "/data", { engine = "rocksdb" })
+    local s <close>, err, code = store.open(disk .. "/data", { engine = "rocksdb", for_node = true })
     if code == "ENOSYS" then
       return pending(err)
     end

@@ -10,7 +10,7 @@ local wait = require "lunode.test.wait"
 describe("a before_sleep hook that raises", function()
   local SERVER = [[
     local loop = require "lunode.loop"
-    local db, hook, late = assert(require("lunode.store").open "data"), nil, nil
+    local db, hook, late = assert(require("lunode.store").open("data", { group_commit = false })), nil, nil
     loop.on_error(function() end)
     loop.before_sleep(function()
       local fn = hook
@@ -21,18 +21,18 @@ describe("a before_sleep hook that raises", function()
       if late then late:write "OK\n" end
       late = nil
     end)
-    local function commit() assert(db:commit(true)) end
+    local function commit() db:commit(true) end
     local requests = {
       reply = function() hook = commit return "OK" end,
       close = function(conn) hook = commit conn:close() end,
       later_hook = function(conn) hook, late = commit, conn end,
-      earlier_commit = function() db:commit(true) hook = error return "OK" end,
-      handled = function() hook = function() db:commit(true) end return "OK" end,
+      earlier_commit = function() pcall(db.commit, db, true) hook = error return "OK" end,
+      handled = function() hook = function() pcall(db.commit, db, true) end return "OK" end,
       unrelated = function() hook = error return "OK" end,
     }
     local server = assert(require("lunode.tcp_server").listen(arg[1], arg[2], { decoder = "line",
       on_message = function(conn, name)
-        db:put("key", ("x"):rep(300000))
+        pcall(db.put, db, "key", ("x"):rep(300000)) -- it raises once a commit has failed
         return requests[name](conn)
       end,
     }))
@@ -60,7 +60,7 @@ describe("a before_sleep hook that raises", function()
     local world, outcomes = sim.new(), {}
     world:node("server", tmp.write(tmp.dir() .. "/server.lua", SERVER), { "0.0.0.0", 7000 })
     world:run(1)
-    world:fault { kind = "disk_enospc", nodes = { "server" } }
+    world:fault { kind = "disk_eio", nodes = { "server" } }
     local client = world:node("client"):require "lunode.task"
     client.spawn(ask, client.connect, "server", 7000,
       { "reply", "close", "later_hook", "earlier_commit", "handled", "unrelated" }, outcomes)
@@ -123,7 +123,7 @@ end)
 describe("uncommitted writes", function()
   local function script(ending, options)
     local text = 'local db = assert(require("lunode.store").open("data", %s)) db:put("a", "1")\n%s'
-    return tmp.write(tmp.dir() .. "/put.lua", text:format(options, ending))
+    return tmp.write(tmp.dir() .. "/put.lua", text:format(options or "{ group_commit = false }", ending))
   end
 
   local function log_of(...)
@@ -147,7 +147,7 @@ describe("uncommitted writes", function()
   it("get none after a commit, under a log, or in memory", function()
     assert.equal("", log_of "db:commit()")
     assert.equal("", log_of "db:advance(1) db:close()")
-    assert.equal("", log_of("db:close()", '{ engine = "memory" }'))
+    assert.equal("", log_of("db:close()", '{ engine = "memory", group_commit = false }'))
   end)
 
   it("get none while the rows of a committed range deletion are being removed", function()

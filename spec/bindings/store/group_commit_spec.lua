@@ -1,4 +1,4 @@
--- store.open's option group_commit. The same server runs in the simulator and in a process.
+-- The group commit of a script's store. The same server runs in the simulator and in a process.
 
 local cleanup = require "lunode.test.cleanup"
 local kit = require "spec.contract.kit"
@@ -13,7 +13,7 @@ local wait = require "lunode.test.wait"
 -- Each request writes a large row, and is answered with OK.
 local SERVER = [[
   local loop = require "lunode.loop"
-  local db, late = assert(require("lunode.store").open("data", { group_commit = true })), nil
+  local db, late = assert(require("lunode.store").open("data")), nil
   loop.on_error(function() end)
   local function put(conn)
     db:put("key", ("x"):rep(300000))
@@ -74,18 +74,18 @@ for _, request in ipairs(REQUESTS) do
       end
     end)
 
-    it("gets no reply from a simulated node with a full disk, which exits", function()
+    it("gets no reply from a simulated node whose disk fails, which exits", function()
       local world, call = simulate(1)
-      world:fault { kind = "disk_enospc", nodes = { "server" } }
+      world:fault { kind = "disk_eio", nodes = { "server" } }
       assert.is_nil(call(request))
-      assert.matches("group commit has failed: .*No space", world:get("server"):output "stderr")
+      assert.matches("group commit has failed: .*Input/output error", world:get("server"):output "stderr")
     end)
 
     it("gets no reply from a process that cannot store it, which exits", function()
       local dir = tmp.dir()
       tmp.write(dir .. "/server.lua", SERVER)
       local server = process.start {
-        "sh", "-c", 'trap "" XFSZ; ulimit -f 200; exec "$0" run server.lua 127.0.0.1 0', lunode.bin, cwd = dir,
+        "sh", "-c", 'ulimit -f 200; exec "$0" run server.lua 127.0.0.1 0', lunode.bin, cwd = dir,
       }
       assert.is_nil(ask(task.connect, "127.0.0.1", wait.till(function() return tonumber(server:stdout()) end), request))
       assert.equal(1, server:wait())
@@ -95,9 +95,9 @@ for _, request in ipairs(REQUESTS) do
   end)
 end
 
-kit.describe("a store with group_commit", function(world)
+kit.describe("a store that commits in groups", function(world)
   local function open()
-    local db = assert(world.store.open(world.directory(), { group_commit = true }))
+    local db = assert(world.store.open(world.directory()))
     cleanup.add(function() db:close() end)
     return db
   end
@@ -110,6 +110,37 @@ kit.describe("a store with group_commit", function(world)
     world.loop.timer(0.01, function() is_later = true end)
     kit.till(world, function() return is_later end)
     assert.same({ 0, 1 }, { db:pending(), db:stats().batches - before })
+  end)
+
+  it("refuses the methods that would undo or divide a batch, and names the remedy", function()
+    local db = open()
+    assert.error_matches(function() db:begin() end, "use store:transaction")
+    assert.error_matches(function() db:rollback() end, "use store:transaction")
+    assert.error_matches(function() db:advance(1) end, "group_commit = false")
+  end)
+
+  it("reads, but does not write, a directory that was written under a log", function()
+    local dir = world.directory()
+    local logged = assert(world.store.open(dir, { group_commit = false }))
+    logged:put("a", "1")
+    logged:advance(1)
+    logged:sync()
+    logged:close()
+    local db <close> = assert(world.store.open(dir))
+    assert.equal("1", db:get "a")
+    assert.error_matches(function() db:put("a", "2") end, "group_commit = false")
+  end)
+
+  it("gives earlier code no rollback past the end of a batch", function()
+    local retired = require "lunode.migrations.retired"
+    local db <close> = assert(retired.open_store(world.store.open, world.directory(), { group_commit = true }))
+    db:begin()
+    db:put("a", "undone")
+    db:rollback()
+    db:put("b", "kept")
+    kit.till(world, function() return db:pending() == 0 end)
+    assert.error_matches(function() db:rollback() end, "use store:transaction")
+    assert.same({ "b", "kept" }, db:collect())
   end)
 
   it("commits what on_close writes, although nothing else happens", function()
@@ -128,7 +159,7 @@ end)
 describe("a script that ends after a write", function()
   local function stored(ending)
     local dir = tmp.dir()
-    local text = 'require("lunode.store").open("data", { group_commit = true }):put("a", "1") ' .. ending
+    local text = 'require("lunode.store").open("data"):put("a", "1") ' .. ending
     local _, _, err = lunode.run { "run", tmp.write(dir .. "/put.lua", text), cwd = dir }
     local db <close> = assert(store.open(dir .. "/data"))
     return db:get "a", err
@@ -138,11 +169,38 @@ describe("a script that ends after a write", function()
     assert.same({ "1", "" }, { stored "collectgarbage()" })
   end)
 
-  it("discards it with a warning at an error or os.exit, because the iteration is incomplete", function()
-    for _, ending in ipairs { "error 'stop'", "os.exit(0)" } do
+  it("commits it at a successful os.exit", function()
+    for _, ending in ipairs { "os.exit()", "os.exit(0)", "os.exit(true, true)" } do
+      assert.same({ "1", "" }, { stored(ending) })
+    end
+  end)
+
+  it("discards it with a warning at a failure, because the iteration is incomplete", function()
+    for _, ending in ipairs { "error 'stop'", "os.exit(3)", "os.exit(false, true)" } do
       local value, err = stored(ending)
       assert.is_nil(value)
-      assert.matches("uncommitted writes are discarded", err)
+      assert.matches("its last writes are discarded", err)
     end
+  end)
+
+  it("fails with the cause if the exit cannot store it", function()
+    local dir = tmp.dir()
+    tmp.write(dir .. "/put.lua", 'require("lunode.store").open("data"):put("a", ("x"):rep(300000)) os.exit(0)')
+    local code, _, err = process.run { "sh", "-c", 'ulimit -f 200; exec "$0" run put.lua', lunode.bin, cwd = dir }
+    assert.equal(1, code)
+    assert.matches("the last writes cannot be stored: .*File too large", err)
+  end)
+
+  it("fails in the simulator too", function()
+    local world = sim.new()
+    local node = world:node("n", function()
+      local db = assert(require("lunode.store").open "data")
+      require("lunode.loop").timer(2, function() db:put("a", "1") os.exit(0) end)
+    end)
+    world:run(1)
+    world:fault { kind = "disk_eio" }
+    world:run(2)
+    assert.equal(1, node.exit_code)
+    assert.matches("the last writes cannot be stored: .*Input/output error", node:output "stderr")
   end)
 end)

@@ -37,7 +37,7 @@ end
 describe("a store that grows", function()
   it("keeps its row cache within a size that was given, even the default one", function()
     local dir, size, count, value = new_dir(), 64 << 20, 80000, ("x"):rep(1000)
-    local s = assert(store.open(dir, { grows = true, cache = size }))
+    local s = assert(store.open(dir, { grows = true, cache = size, group_commit = false }))
     finally(function()
       s:close()
       remove_dir(dir)
@@ -61,7 +61,7 @@ describe("a store", function()
 
   before_each(function()
     dir = new_dir()
-    s = assert(store.open(dir))
+    s = assert(store.open(dir, { group_commit = false }))
   end)
 
   after_each(function()
@@ -71,12 +71,12 @@ describe("a store", function()
 
   local function reopen()
     s:close()
-    s = assert(store.open(dir))
+    s = assert(store.open(dir, { group_commit = false }))
   end
 
   it("tells what ranges that are read again take of memory, which is an eighth of its cache at most", function()
     s:close()
-    s = assert(store.open(dir, { cache = 80000 }))
+    s = assert(store.open(dir, { cache = 80000, group_commit = false }))
     for i = 1, 3000 do
       s:put(("%05d"):format(i), "value")
     end
@@ -159,7 +159,7 @@ describe("a store", function()
         if i % 2 == 0 then next_row() end
       end
       collectgarbage()
-      local next_row = store.open(dir .. "/other"):scan("")
+      local next_row = store.open(dir .. "/other", { group_commit = false }):scan("")
       collectgarbage() -- the iterator keeps its store
       assert.is_nil(next_row())
     end)
@@ -228,10 +228,10 @@ describe("a store", function()
     s:put("a", "1")
     assert.is_true(s:advance(7))
     s:put("b", "half an entry")
-    local ok, err, code = s:commit(true)
-    assert.is_nil(ok)
-    assert.matches("advance first", err)
-    assert.equal("EINVAL", code)
+    local ok, err = pcall(s.commit, s, true)
+    assert.is_false(ok)
+    assert.matches("advance first", err.message)
+    assert.equal("EINVAL", err.code)
     local told
     assert.is_true(s:flush(function(...) told = table.pack(...) end))
     assert.is_nil(told)
@@ -307,7 +307,7 @@ describe("a store", function()
     assert.error_matches(next_row, "the store is closed")
     local orphan <close> = assert(s:snapshot())
     s:close()
-    assert.same({ nil, "the store is closed", "EBADF" }, { orphan:get("a") })
+    assert.error_matches(function() orphan:get("a") end, "the store is closed")
     assert.error_matches(function() orphan:scan("") end, "the store is closed")
   end)
 
@@ -327,15 +327,15 @@ describe("a store", function()
   it("closes at the end of its scope, and when it is collected", function()
     s:close()
     do
-      local scoped <close> = assert(store.open(dir))
+      local scoped <close> = assert(store.open(dir, { group_commit = false }))
       scoped:put("k", "v")
     end
     do
-      local lost = assert(store.open(dir))
+      local lost = assert(store.open(dir, { group_commit = false }))
       assert.is_nil(lost:get("k"))
     end
     collectgarbage()
-    s = assert(store.open(dir))
+    s = assert(store.open(dir, { group_commit = false }))
   end)
 end)
 
@@ -356,21 +356,21 @@ describe("store.open", function()
 
   it("makes the directory only where it may", function()
     assert_fails("ENOENT", "No such file or directory", { create = false })
-    store.open(dir, { create = true }):close()
-    store.open(dir, { create = false }):close()
+    store.open(dir, { create = true, group_commit = false }):close()
+    store.open(dir, { create = false, group_commit = false }):close()
   end)
 
   it("says who has the directory in use", function()
-    local s = assert(store.open(dir))
+    local s = assert(store.open(dir, { group_commit = false }))
     assert_fails("ELOCKED", "in use by process ")
     s:put("still", "works")
     assert.is_true(s:commit())
     s:close()
-    store.open(dir):close()
+    store.open(dir, { group_commit = false }):close()
   end)
 
   it("leaves a newer format and a stranger's files alone", function()
-    store.open(dir):close()
+    store.open(dir, { group_commit = false }):close()
     write_file(dir .. "/FORMAT", "lunode data 3\n")
     assert_fails("EVERSION", "has format 3")
     assert(os.remove(dir .. "/FORMAT"))
@@ -381,6 +381,7 @@ describe("store.open", function()
   it("tells of flushes and of room", function()
     local indices, rooms = {}, 0
     local s = assert(store.open(dir, {
+      group_commit = false,
       overlay = 100000,
       limit = 150000,
       on_flushed = function(err, code, index)
@@ -405,7 +406,7 @@ describe("store.open", function()
     assert.is_true(s:room())
     assert.equal(indices[#indices], s:stats().durable)
     s:close()
-    s = assert(store.open(dir))
+    s = assert(store.open(dir, { group_commit = false }))
     assert.is_true(s:applied() >= indices[#indices])
     assert.equal(("%08d"):format(s:applied()), (s:scan("", nil, { reverse = true })()))
     s:close()
@@ -433,37 +434,37 @@ describe("store.open", function()
     local weak = setmetatable({}, { __mode = "v" })
     do
       local s
-      s = assert(store.open(dir, { on_room = function() s:put("a", "1") end }))
+      s = assert(store.open(dir, { on_room = function() s:put("a", "1") end, group_commit = false }))
       weak[1] = s
     end
     collectgarbage()
     collectgarbage()
     assert.is_nil(weak[1])
-    store.open(dir):close()
+    store.open(dir, { group_commit = false }):close()
   end)
 
   it("remembers the engine, and refuses another one", function()
-    store.open(dir):close()
+    store.open(dir, { group_commit = false }):close()
     assert_fails("EENGINE", "holds data of the engine leveldb, not memory", { engine = "memory" })
     assert_fails("EINVAL", "there is no engine granite; give leveldb", { engine = "granite" })
-    store.open(dir, { engine = "leveldb" }):close()
+    store.open(dir, { engine = "leveldb", group_commit = false }):close()
     write_file(dir .. "/FORMAT", "lunode data 2\nengine granite\n")
     assert_fails("EVERSION", "of the engine granite")
   end)
 
   it("takes RocksDB, where there is one", function()
-    local s, err, code = store.open(dir, { engine = "rocksdb" })
+    local s, err, code = store.open(dir, { engine = "rocksdb", group_commit = false })
     if code == "ENOSYS" then
       assert.matches("install", err)
       assert.is_nil(io.open(dir .. "/FORMAT")) -- nothing was made
-      return store.open(dir):close()
+      return store.open(dir, { group_commit = false }):close()
     end
     s:put("a", "1")
     s:put("b", "1")
     s:delete_range("b")
     assert.is_true(s:commit(true))
     s:close()
-    s = assert(store.open(dir)) -- as it remembers
+    s = assert(store.open(dir, { group_commit = false })) -- as it remembers
     assert.equal("rocksdb", s:stats().engine)
     assert.equal("a=1", rows(s))
     s:close()
@@ -471,22 +472,22 @@ describe("store.open", function()
   end)
 
   it("upgrades format 1", function()
-    local s = assert(store.open(dir))
+    local s = assert(store.open(dir, { group_commit = false }))
     s:put("a", "1")
     s:put("\xffcount", "2")
     assert.is_true(s:commit(true))
     s:close()
     write_file(dir .. "/FORMAT", "lunode data 1\n")
-    s = assert(store.open(dir))
+    s = assert(store.open(dir, { group_commit = false }))
     assert.equal("2", s:get("\xffcount"))
     s:close()
     assert.equal("lunode data 2\nengine leveldb\n", assert(io.open(dir .. "/FORMAT")):read("a"))
-    s = assert(store.open(dir))
+    s = assert(store.open(dir, { group_commit = false }))
     s:put("\xff\xff", "")
     assert.is_true(s:commit(true))
     s:close()
     write_file(dir .. "/FORMAT", "lunode data 1\n")
-    local opened, err, code = store.open(dir)
+    local opened, err, code = store.open(dir, { group_commit = false })
     assert.is_nil(opened)
     assert.matches("cannot be upgraded", err)
     assert.equal("EVERSION", code)
@@ -494,7 +495,7 @@ describe("store.open", function()
 
   it("keeps rows in memory only, without a directory", function()
     assert.error_matches(function() store.open(nil) end, "string expected")
-    local s = assert(store.open(nil, { engine = "memory" }))
+    local s = assert(store.open(nil, { engine = "memory", group_commit = false }))
     s:put("a", "1")
     assert.is_true(s:commit(true))
     s:put("b", "2")
@@ -504,17 +505,17 @@ describe("store.open", function()
     assert.equal("b=2", rows(s))
     assert.equal("memory", s:stats().engine)
     s:close()
-    store.open(dir):close() -- for after_each
+    store.open(dir, { group_commit = false }):close() -- for after_each
   end)
 
   it("tells damage", function()
-    store.open(dir):close()
+    store.open(dir, { group_commit = false }):close()
     write_file(dir .. "/db/CURRENT", "MANIFEST-000099\n")
     assert_fails("ECORRUPT", "is damaged")
   end)
 
   it("takes a cache size, and refuses what is none", function()
-    store.open(dir, { cache = 1 << 20 }):close()
+    store.open(dir, { cache = 1 << 20, group_commit = false }):close()
     assert.error_matches(function() store.open(dir, { cache = "much" }) end, "number of bytes expected")
     assert.error_matches(function() store.open(dir, { cache = -1 }) end, "number of bytes expected")
     assert.error_matches(function() store.open(dir, { overlay = 1.5 }) end, "overlay: a number of bytes expected")
@@ -536,19 +537,19 @@ describe("a scan of a table with a flipped bit", function()
 
   local function damaged_store(engine)
     local dir = tmp.dir() .. "/data"
-    local s = store.open(dir, { engine = engine }) or pending("this build has no " .. engine)
+    local s = store.open(dir, { engine = engine, group_commit = false }) or pending("this build has no " .. engine)
     for i = 1, ROWS do
       s:put(key_of(i), ("%016x"):format(require("lunode.hash").of(0, key_of(i))):rep(2))
     end
     assert.is_true(s:commit(true))
     s:close()
-    store.open(dir):close() -- turns the engine's log into a table
+    store.open(dir, { group_commit = false }):close() -- turns the engine's log into a table
     local listing <close> = assert(io.popen(("ls -S %s/db/*.sst %s/db/*.ldb 2>/dev/null"):format(dir, dir)))
     local path = listing:read "l"
     local bytes = tmp.read(path)
     local at = #bytes // 2
     tmp.write(path, bytes:sub(1, at - 1) .. string.char(bytes:byte(at) ~ 1) .. bytes:sub(at + 1))
-    return assert(store.open(dir))
+    return assert(store.open(dir, { group_commit = false }))
   end
 
   for _, engine in ipairs { "leveldb", "rocksdb" } do
@@ -583,14 +584,14 @@ describe("a table whose last blocks change while the store is open", function()
         return pending "only the lunode binary copies these blocks"
       end
       local dir, keys = tmp.dir() .. "/data", {}
-      local s = store.open(dir, { engine = engine }) or pending("this build has no " .. engine)
+      local s = store.open(dir, { engine = engine, group_commit = false }) or pending("this build has no " .. engine)
       for i = 1, count do
         keys[i] = ("%016x"):format(require("lunode.hash").of(0, tostring(i)))
         s:put(keys[i], keys[i])
       end
       assert.is_true(s:commit(true))
       s:close()
-      local reopened <close> = assert(store.open(dir, { cache = 1 }))
+      local reopened <close> = assert(store.open(dir, { cache = 1, group_commit = false }))
       assert.is_nil(reopened:get "0")
       local listing <close> = assert(io.popen(("ls -S %s/db/*.sst %s/db/*.ldb 2>/dev/null"):format(dir, dir)))
       local file <close> = assert(io.open(listing:read "l", "r+b"))
@@ -620,7 +621,7 @@ for _, engine in ipairs { "leveldb", "rocksdb" } do
 
     it("fails its scrub while it is open, as it does for CURRENT", function()
       local dir = tmp.dir() .. "/data"
-      local s <close>, err, code = store.open(dir, { engine = engine })
+      local s <close>, err, code = store.open(dir, { engine = engine, group_commit = false })
       if code == "ENOSYS" then
         return pending(err)
       end
@@ -641,7 +642,7 @@ for _, engine in ipairs { "leveldb", "rocksdb" } do
     for _, starts in ipairs { 1, 3 } do
       it(("does not open after a cut, and keeps its tables (start %d)"):format(starts), function()
         local dir = tmp.dir() .. "/data"
-        local s, err, code = store.open(dir, { engine = engine })
+        local s, err, code = store.open(dir, { engine = engine, group_commit = false })
         if code == "ENOSYS" then
           return pending(err)
         end
@@ -650,7 +651,7 @@ for _, engine in ipairs { "leveldb", "rocksdb" } do
           s:delete_range("a", "b")
           assert.is_true(s:commit(true))
           s:close()
-          s = assert(store.open(dir))
+          s = assert(store.open(dir, { group_commit = false }))
         end
         local manifest, log = find(dir .. "/db/MANIFEST-*"), find(dir .. "/db/*.log")
         local before = tmp.read(manifest)
@@ -666,10 +667,10 @@ for _, engine in ipairs { "leveldb", "rocksdb" } do
         local whole = tmp.read(manifest)
         for _, length in ipairs { #before, #before + 10 } do
           tmp.write(manifest, whole:sub(1, length))
-          assert.equal("ECORRUPT", select(3, store.open(dir)))
+          assert.equal("ECORRUPT", select(3, store.open(dir, { group_commit = false })))
         end
         tmp.write(manifest, whole)
-        local restored <close> = assert(store.open(dir))
+        local restored <close> = assert(store.open(dir, { group_commit = false }))
         assert.equal(1 << 20, #restored:get "k1")
       end)
     end
@@ -694,14 +695,14 @@ for _, engine in ipairs { "leveldb", "rocksdb" } do
       local what, zeros, record = table.unpack(case)
       it(("is not confused with one that has %s for the first of two unsynced logs"):format(what), function()
         local dir = tmp.dir() .. "/data"
-        local s, err, code = store.open(dir, { engine = engine })
+        local s, err, code = store.open(dir, { engine = engine, group_commit = false })
         if code == "ENOSYS" then
           return pending(err)
         end
         s:put("synced", "yes")
         assert.is_true(s:commit(true))
         s:close()
-        s = assert(store.open(dir))
+        s = assert(store.open(dir, { group_commit = false }))
         local manifest, log = find(dir .. "/db/MANIFEST-*"), find(dir .. "/db/*.log")
         local before = tmp.read(manifest)
         for i = 1, 20 do -- more than a memtable
@@ -719,7 +720,7 @@ for _, engine in ipairs { "leveldb", "rocksdb" } do
         tmp.write(log, ("\0"):rep(zeros))
         tmp.write(second, unsynced)
         for _ = 1, 2 do
-          local reopened <close> = assert(store.open(dir))
+          local reopened <close> = assert(store.open(dir, { group_commit = false }))
           assert.equal("yes", reopened:get "synced")
           assert.is_true(reopened:get "k20" == nil, "a write has survived without those before it")
         end

@@ -30,7 +30,7 @@ local function fill(backwards)
 end
 
 local function rows_of(dir, step)
-  local store <close> = assert(stores.open(dir))
+  local store <close> = assert(stores.open(dir, { for_node = true }))
   local view <close> = assert(store:snapshot())
   local rows, from = {}, ""
   repeat

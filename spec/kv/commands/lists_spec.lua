@@ -14,7 +14,7 @@ describe("the elements of a list, " .. how .. ",", function()
   local handle, db
 
   before_each(function()
-    handle = assert(store.open(nil, { engine = "memory" }))
+    handle = assert(store.open(nil, { engine = "memory", for_node = true }))
     db = assert(database.open(handle, is_replicated))
   end)
 

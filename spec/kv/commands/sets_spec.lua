@@ -114,7 +114,7 @@ describe("members of sets that are remembered", function()
   before_each(function()
     handles, ctxs = {}, {}
     for i = 1, 2 do
-      handles[i] = assert(store.open(nil, { engine = "memory" }))
+      handles[i] = assert(store.open(nil, { engine = "memory", for_node = true }))
       ctxs[i] = context.new({}, assert(database.open(handles[i])))
       ctxs[i].now, ctxs[i].db.now = 1000, 1000
     end

@@ -15,7 +15,7 @@ describe("a large sorted set", function()
   local model -- member → score, and the same in order
 
   before_each(function()
-    handle = assert(store.open(nil, { engine = "memory" }))
+    handle = assert(store.open(nil, { engine = "memory", for_node = true }))
     db = assert(database.open(handle))
     db.now = 1000
     chance = prng.new(11)
@@ -266,7 +266,7 @@ end)
 
 describe("pops from a sorted set", function()
   it("meet what comes, moves and goes near the ends, whatever was read ahead", function()
-    local handle = assert(store.open(nil, { engine = "memory" }))
+    local handle = assert(store.open(nil, { engine = "memory", for_node = true }))
     local db, chance, model = assert(database.open(handle)), prng.new(17), {}
     db.now = 1000
     local function sorted()

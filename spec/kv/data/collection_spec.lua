@@ -15,7 +15,7 @@ describe("a key's collection", function()
   end
 
   before_each(function()
-    handle = assert(store.open(nil, { engine = "memory" }))
+    handle = assert(store.open(nil, { engine = "memory", for_node = true }))
     open_db()
   end)
 

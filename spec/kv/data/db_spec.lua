@@ -8,7 +8,7 @@ describe("the keys of a node", function()
   local dir, db
 
   local function open()
-    db = assert(database.open(assert(store.open(dir))))
+    db = assert(database.open(assert(store.open(dir, { for_node = true }))))
     db.now = 1000
   end
 
@@ -324,7 +324,7 @@ describe("the keys of a node", function()
     db.store:put(keys.FORMAT_ROW, "99")
     assert(db.store:commit(false))
     db.store:close()
-    local handle = assert(store.open(dir))
+    local handle = assert(store.open(dir, { for_node = true }))
     local none, err, code = database.open(handle)
     assert.is_nil(none)
     assert.matches("format 99", err)

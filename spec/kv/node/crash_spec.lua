@@ -38,7 +38,7 @@ local function with_copy(dir, fn)
   assert(os.execute(("cp -a %s %s"):format(tmp.quote(dir), tmp.quote(copy))))
   local node = lunode.kv { dir = copy }
   assert.equal(0, node:stop(), node.process:stderr())
-  local handle <close> = assert(store.open(copy))
+  local handle <close> = assert(store.open(copy, { for_node = true }))
   return fn(handle)
 end
 

@@ -121,7 +121,7 @@ describe("the data of a custom node", function()
         says(0, "", "restore", "online", "again")
         member = run "again"
         stop(member)
-        local rows <close> = assert(store.open(dir .. "/again/raft", { create = false }))
+        local rows <close> = assert(store.open(dir .. "/again/raft", { create = false, for_node = true }))
         assert.matches("lunode%.release%.1", rows:get "snapshot")
       end)
     end
@@ -152,7 +152,7 @@ describe("the data of a custom node", function()
 
   it("is reported as damaged if a value is malformed or a restore was interrupted", function()
     stop((start ""))
-    local handle = assert(store.open(dir .. "/data/store"))
+    local handle = assert(store.open(dir .. "/data/store", { for_node = true }))
     handle:put("rk", "\x92\x01")
     handle:put("\xFFformat", "unfinished")
     handle:advance(handle:applied() + 1)

@@ -147,7 +147,7 @@ describe("a flipped length or type in a synced record of the engine", function()
 
   it("is not taken for a torn write", function()
     local dir = tmp.dir() .. "/store"
-    local rows = assert(store.open(dir))
+    local rows = assert(store.open(dir, { for_node = true }))
     for i = 1, 3 do
       rows:put("k" .. i, "v")
       assert(rows:commit(true))
@@ -155,6 +155,6 @@ describe("a flipped length or type in a synced record of the engine", function()
     local manifest = data.sh("ls %s/db/MANIFEST-*", dir):match "%S+"
     each_flip(manifest, 7 + ("<I2"):unpack(tmp.read(manifest), 5), function() return rows:scrub(1 << 20) end)
     rows:close()
-    each_flip(data.sh("ls %s/db/*.log", dir):match "%S+", 0, function() return store.open(dir) end)
+    each_flip(data.sh("ls %s/db/*.log", dir):match "%S+", 0, function() return store.open(dir, { for_node = true }) end)
   end)
 end)

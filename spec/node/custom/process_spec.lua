@@ -142,7 +142,7 @@ describe("lunode run, of a custom node,", function()
     assert.is_nil(select(2, peer:call("put", { "a", { 1 } })))
     member:kill "KILL"
     member:wait(60)
-    local rows = assert(store.open(dir .. "/data/store"))
+    local rows = assert(store.open(dir .. "/data/store", { for_node = true }))
     assert.same({ "identity", msgpack.encode { 3, "test", "n1" } }, rows:collect "")
     local log = assert(require("lunode.log").open(dir .. "/data/store/log"))
     assert.equal(msgpack.encode { "ra", "\x91\x01" }, log:read(2)[1].payload:sub(17))

@@ -219,17 +219,26 @@ describe("a custom node's store", function()
     assert.equal(assert(found[1]), found[2])
   end)
 
-  for _, kind in ipairs { "disk_enospc", "disk_eio" } do
-    it("ends the process without a reply on " .. kind, function()
-      local world = start [[
-        self:listen { decoder = "line", on_message = function() self.store:put("k", 1) return "ok" end }]]
-      world:fault { kind = kind, nodes = { "n1" }, duration = 1000 }
-      local got = client(world, "go\n")
-      assert(world:run_until(function() return world:get "n1".exit_code end, 1))
-      world:run(1)
-      assert.same({ 1, "." }, { world:get "n1".exit_code, got.text })
-    end)
+  local PUT = 'self:listen { decoder = "line", on_message = function() self.store:put("k", 1) return "ok" end }'
 
+  it("ends the process without a reply on disk_eio", function()
+    local world = start(PUT)
+    world:fault { kind = "disk_eio", nodes = { "n1" }, duration = 1000 }
+    local got = client(world, "go\n")
+    assert(world:run_until(function() return world:get "n1".exit_code end, 1))
+    world:run(1)
+    assert.same({ 1, "." }, { world:get "n1".exit_code, got.text })
+  end)
+
+  it("refuses a put on disk_enospc, which is no error of the script", function()
+    local world = start(PUT)
+    world:fault { kind = "disk_enospc", nodes = { "n1" }, duration = 1000 }
+    local got = client(world, "go\n")
+    world:run(1)
+    assert.same({ "up", ".", {} }, { world:get "n1".state, got.text, world.failures })
+  end)
+
+  for _, kind in ipairs { "disk_enospc", "disk_eio" } do
     it("exits at a start during " .. kind .. ", which is no error of the script", function()
       local world = start [[self.store:put("k", 1) assert(self.store:get "k")]]
       world:crash "n1"
@@ -239,6 +248,23 @@ describe("a custom node's store", function()
       assert.same({ 1, {} }, { world:get "n1".exit_code, world.failures })
     end)
   end
+
+  it("raises a failed read of a state machine's store too", function()
+    local world, cluster = start [[
+      self:replicate { apply = function() end, attach = function(store)
+        self.state.rows = store
+        if store:applied() == 0 then store:put("unread", "100") end
+        return true
+      end }]]
+    world:run(5)
+    cluster:stop "n1"
+    world:restart "n1"
+    world:run(0.5)
+    world:fault { kind = "read_error", nodes = { "n1" } }
+    local rows = cluster:get "n1".state.rows
+    local ok, err = pcall(rows.get, rows, "unread")
+    assert.same({ false, "EIO" }, { ok, err.code })
+  end)
 
   it("reports an error of the script at a start on a full disk", function()
     local world = start [[assert(not self.store:get "k", "a bug of recovery") self.store:put("k", 1)]]

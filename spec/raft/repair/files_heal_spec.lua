@@ -70,7 +70,7 @@ for _, kind in ipairs { "kv", "service" } do
       cluster:inside(odd, function(node, load)
         node.cluster:close()
         assert(load("lunode.raft.store_repair").mend("data", true))
-        assert(load("lunode.store").open "data"):close()
+        assert(load("lunode.store").open("data", { for_node = true })):close()
         return true
       end)
       world:kill(odd)

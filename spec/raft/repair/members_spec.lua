@@ -12,7 +12,7 @@ end
 
 local function kept_row(cluster, name, key)
   return cluster:inside(name, function(_, load)
-    local store <close> = assert(load("lunode.store").open("data/data-kept", { create = false }))
+    local store <close> = assert(load("lunode.store").open("data/data-kept", { create = false, for_node = true }))
     return store:get(cluster.row(key))
   end)
 end

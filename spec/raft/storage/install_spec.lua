@@ -65,7 +65,7 @@ describe("a member that is sent a copy of the store", function()
       away.kill()
       local applied = 0
       for _, name in ipairs { "data-0", "data-1" } do -- what it is, it is as a whole
-        local handle = store.open(dir .. "/n2/" .. name, { create = false })
+        local handle = store.open(dir .. "/n2/" .. name, { create = false, for_node = true })
         if handle then
           applied = math.max(applied, handle:applied())
           handle:close()

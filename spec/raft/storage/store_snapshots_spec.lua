@@ -28,14 +28,14 @@ local function owner(dir, handle)
   end
   function self.open_other(_, on_room)
     self.opened = self.opened + 1
-    return store.open(dir .. "/data-1", { overlay = 100000, limit = 300000, on_room = on_room })
+    return store.open(dir .. "/data-1", { overlay = 100000, limit = 300000, on_room = on_room, for_node = true })
   end
   return self
 end
 
 local function filled(rng, count)
   local dir = tmp.dir()
-  local handle = assert(store.open(dir .. "/data-0"))
+  local handle = assert(store.open(dir .. "/data-0", { for_node = true }))
   for i = 1, count do
     local key = ("%s\0%d"):format(string.char(rng:int(0, 255)), i)
     local bytes = rng:int(1, 10) == 1 and rng:int(0, 600000) or rng:int(0, 300)

@@ -5,7 +5,7 @@ describe("a data directory whose first row is corrupt", function()
     local is_left
     world:node("n1", function()
       if world.now == 0 then
-        local store = assert(require("lunode.store").open "data")
+        local store = assert(require("lunode.store").open("data", { for_node = true }))
         store:put("identity", "n1")
         store:advance(1)
         assert(store:commit(true))

@@ -203,7 +203,7 @@ describe("the rows of migrate", function()
   it("behave as a table does, also when they are written during a scan, and yield only their own writes", function()
     local random = require("spec.support.prng").new(1)
     for _ = 1, 40 do
-      local store <close> = assert(require("lunode.store").open(nil, { engine = "memory" }))
+      local store <close> = assert(require("lunode.store").open(nil, { engine = "memory", for_node = true }))
       local pending, model, written = require("lunode.service.state.pending").new(store), {}, {}
       local function write(view)
         local key, value = string.char(random:int(97, 112)), ({ "", "x", "D" })[random:int(1, 4)]

@@ -46,7 +46,7 @@ describe("deferred work on a real member", function()
     assert.matches("call " .. failed .. ': fragile [^\n]* failed at [%d.]+, last error "EBROKEN: not repaired"', out)
     assert.matches("index: " .. later .. " is called at ", out, 1, true)
 
-    local store = assert(stores.open(copy))
+    local store = assert(stores.open(copy, { for_node = true }))
     store:delete_range("a", "b")
     store:advance(store:applied() + 1)
     assert(store:commit(true))

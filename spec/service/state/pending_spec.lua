@@ -125,7 +125,7 @@ end
 
 describe("pending rows", function()
   it("read, scan, roll back and release as a plain table does", function()
-    local store <close> = assert(stores.open(tmp.dir() .. "/store"))
+    local store <close> = assert(stores.open(tmp.dir() .. "/store", { for_node = true }))
     for seed = 1, SEEDS do
       store:delete_range("", "\xff")
       run(seed, store)
@@ -133,7 +133,7 @@ describe("pending rows", function()
   end)
 
   it("show a row in a long run of deleted ones after it is written again, and after a rollback", function()
-    local store <close> = assert(stores.open(nil, { engine = "memory" }))
+    local store <close> = assert(stores.open(nil, { engine = "memory", for_node = true }))
     local pending = pendings.new(store)
     pending:begin()
     for i = 10, 40 do
@@ -149,7 +149,7 @@ describe("pending rows", function()
   end)
 
   it("give their memory back after a rollback, and after they are applied", function()
-    local store <close> = assert(stores.open(nil, { engine = "memory" }))
+    local store <close> = assert(stores.open(nil, { engine = "memory", for_node = true }))
     local pending = pendings.new(store)
     local function heap()
       collectgarbage()

@@ -32,7 +32,7 @@ end
 
 describe("the sweep of deduplication records", function()
   it("keeps a record that came back renewed from another shard, until its new expiry", function()
-    local store <close> = assert(stores.open(nil, { engine = "memory" }))
+    local store <close> = assert(stores.open(nil, { engine = "memory", for_node = true }))
     local writer, call = new_writer(store), new_call "k"
     local function is_known()
       return not requests.find(writer, call, "account")
@@ -52,7 +52,7 @@ describe("a new idempotency key", function()
   local CRASH = { code = "EHANDLER", message = "it crashed" }
 
   it("is recorded under its owner, and a crash under the code too", function()
-    local store <close> = assert(stores.open(nil, { engine = "memory" }))
+    local store <close> = assert(stores.open(nil, { engine = "memory", for_node = true }))
     local writer = new_writer(store)
     writer.executor.rejection = { code = "ENO", message = "no" }
     for i, case in ipairs { { "ann" }, { "bob", writer.executor.rejection }, { "ann", CRASH, (">i8"):pack(1) } } do
@@ -64,7 +64,7 @@ describe("a new idempotency key", function()
   end)
 
   it("takes one lookup, and one more for each rare kind of record until the last of them is deleted", function()
-    local store <close> = assert(stores.open(nil, { engine = "memory" }))
+    local store <close> = assert(stores.open(nil, { engine = "memory", for_node = true }))
     requests.convert(store, requests.NO_SLOT, requests.id_of("pay", "old"), "\1", 0)
     local writer, lookups = new_writer(store), {}
     execute(writer, "first crash", CRASH)
@@ -83,7 +83,7 @@ describe("a new idempotency key", function()
   end)
 
   it("gets the failure of an expired crash, so that the sweep deletes no newer record of it", function()
-    local store <close> = assert(stores.open(nil, { engine = "memory" }))
+    local store <close> = assert(stores.open(nil, { engine = "memory", for_node = true }))
     local first = new_writer(store)
     execute(first, "k", CRASH)
     for _, writer in ipairs { first, new_writer(store) } do
@@ -93,7 +93,7 @@ describe("a new idempotency key", function()
   end)
 
   it("takes three lookups only until a new leader has surveyed the records, a few with each call", function()
-    local store <close> = assert(stores.open(nil, { engine = "memory" }))
+    local store <close> = assert(stores.open(nil, { engine = "memory", for_node = true }))
     local writer, slow_calls = new_writer(store), 0
     for i = 1, 1000 do
       assert.equal(1, execute(writer, "earlier " .. i))
@@ -108,7 +108,7 @@ describe("a new idempotency key", function()
 
   it("leaves a crash known throughout a survey, wherever its record is", function()
     for _, position in ipairs { 1, 172, 173, 300 } do
-      local store <close> = assert(stores.open(nil, { engine = "memory" }))
+      local store <close> = assert(stores.open(nil, { engine = "memory", for_node = true }))
       local writer = new_writer(store)
       for i = 1, 300 do
         writer.time = i

@@ -8,7 +8,7 @@ local write_set = require "lunode.service.state.write_set"
 describe("a segment of a write set", function()
   it("is the MessagePack list of its rows, and applies them", function()
     for _, count in ipairs { 0, 1, 7, 8, 300 } do
-      local store <close> = assert(stores.open(nil, { engine = "memory" }))
+      local store <close> = assert(stores.open(nil, { engine = "memory", for_node = true }))
       local pending, values, rows = pendings.new(store), {}, {}
       for i = 1, count do
         local key = ("k"):rep(i % 40) .. i
@@ -52,7 +52,7 @@ describe("a segment of a write set", function()
   end)
 
   it("is refused if it is truncated, or no list of rows", function()
-    local store <close> = assert(stores.open(nil, { engine = "memory" }))
+    local store <close> = assert(stores.open(nil, { engine = "memory", for_node = true }))
     local whole = msgpack.encode { "a", ("v"):rep(40), "b", false }
     local bad = { msgpack.encode "a", msgpack.encode { "a" }, msgpack.encode { 1, "v" }, msgpack.encode { "a", true } }
     for length = 0, #whole - 1 do

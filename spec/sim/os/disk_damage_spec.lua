@@ -5,7 +5,7 @@ describe("a simulated disk", function()
   local world, node
 
   local function open()
-    return node:require("lunode.store").open("data", { cache = 1 })
+    return node:require("lunode.store").open("data", { cache = 1, group_commit = false })
   end
 
   local function open_log()
@@ -87,9 +87,9 @@ describe("a simulated disk", function()
 
   it("refuses a directory whose parent does not exist", function()
     local store, log = node:require "lunode.store", node:require "lunode.log"
-    assert.equal("ENOENT", select(3, store.open "missing/n1"))
+    assert.equal("ENOENT", select(3, store.open("missing/n1", { group_commit = false })))
     assert.equal("ENOENT", select(3, log.open "./missing/n1"))
-    assert(store.open "data/n1")
+    assert(store.open("data/n1", { group_commit = false }))
     assert(log.open "./log/inner/")
     assert(world:node("b", nil, nil, { files = { ["given/"] = "" } }):require("lunode.store").open "given/n1")
   end)

@@ -5,7 +5,7 @@ local sim = require "lunode.sim"
 -- Counts up in a store, a row and a commit a time; tells how far it is. Every `sync`-th commit is synced.
 local function counter(told, sync)
   local loop, store = require "lunode.loop", require "lunode.store"
-  local s = assert(store.open "data")
+  local s = assert(store.open("data", { group_commit = false }))
   local n = tonumber(s:get "n" or 0)
   told.found = n
   for key, value in s:scan "row" do
@@ -13,11 +13,13 @@ local function counter(told, sync)
   end
   local function step()
     n = n + 1
-    s:put("n", tostring(n))
-    s:put("row" .. n % 7, tostring(n))
-    local ok, err, code = s:commit(n % sync == 0)
+    local ok, err = pcall(function()
+      s:put("n", tostring(n))
+      s:put("row" .. n % 7, tostring(n))
+      s:commit(n % sync == 0)
+    end)
     if not ok then
-      told.failed = { err, code }
+      told.failed = { err.message, err.code }
       return loop.stop()
     end
     told.committed = n
@@ -73,7 +75,7 @@ describe("a store in the simulator", function()
       local told = 0
       world:node("server", function()
         local loop, store = require "lunode.loop", require "lunode.store"
-        local s = assert(store.open "data")
+        local s = assert(store.open("data", { group_commit = false }))
         local changed = {}
         loop.before_sleep(function()
           if next(changed) then assert(s:commit(true)) end
@@ -162,7 +164,7 @@ describe("a store in the simulator", function()
       local committed = told.committed
       local fault = world:fault { kind = kind }
       world:run(1)
-      assert.matches("^cannot write to data directory data: " .. text .. " %(.*%); ", told.failed[1])
+      assert.matches("^cannot write to data directory data: " .. text .. ".*; ", told.failed[1])
       assert.equal(kind == "disk_eio" and "EIO" or "ENOSPC", told.failed[2])
       assert.equal("ended", world:get("n").state)
       fault:stop()
@@ -173,7 +175,7 @@ describe("a store in the simulator", function()
   -- A state machine over the store, with its log in the test: entries n add up; each life replays from applied().
   local function machine(log, told)
     local loop, store = require "lunode.loop", require "lunode.store"
-    local s = assert(store.open("data", { overlay = 2000 }))
+    local s = assert(store.open("data", { overlay = 2000, group_commit = false }))
     local function apply(index)
       local sum = tonumber(s:get "sum" or 0) + log[index]
       s:put("sum", tostring(sum))

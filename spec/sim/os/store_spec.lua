@@ -9,7 +9,7 @@ local ROWS = 3000 -- more than a flush deletes in its own batch
 
 -- Entry 1 writes rows; entry 2 deletes their range, and writes one of them again.
 local function purger(told, engine, count)
-  local s = assert(require("lunode.store").open("data", { engine = engine }))
+  local s = assert(require("lunode.store").open("data", { engine = engine, group_commit = false }))
   if s:applied() > 0 then
     told.found = { applied = s:applied(), count = s:count "row", survivor = s:get "row7" }
     return s:flush(function()
@@ -39,7 +39,7 @@ describe("the store of a simulated node", function()
     local function first_flush(seed)
       local world, flushed = sim.new { seed = seed }, nil
       world:node("a", function()
-        local s = assert(require("lunode.store").open("data", { grows = true }))
+        local s = assert(require("lunode.store").open("data", { grows = true, group_commit = false }))
         for index = 1, 100 do
           s:put(tostring(index), ("x"):rep(1000))
           s:advance(index)
@@ -64,7 +64,8 @@ describe("the store of a simulated node", function()
     -- Reads every row twice, then rewrites or deletes most of them, and so on.
     local function reader(told, cache)
       local task = require "lunode.task"
-      local s, rows = assert(require("lunode.store").open("data", { grows = true, cache = cache })), {}
+      local options = { grows = true, cache = cache, group_commit = false }
+      local s, rows = assert(require("lunode.store").open("data", options)), {}
       local function write(round)
         for i = round, count, round do
           rows[i] = i % 7 ~= round and ("%040d"):format(i * round) or nil
@@ -145,7 +146,7 @@ describe("the store of a simulated node", function()
     tmp.write(script, [[
       local world = require("lunode.sim").new()
       world:node("n", function()
-        local s = assert(require("lunode.store").open("data", { cache = 16 << 10 }))
+        local s = assert(require("lunode.store").open("data", { cache = 16 << 10, group_commit = false }))
         for i = 1, 30000 do
           s:put("key" .. i, "value")
           if i % 1000 == 0 then print(s:stats().overlay_bytes) end
@@ -178,7 +179,7 @@ describe("the store of a simulated node", function()
   it("may be an upvalue of the node's function, and is closed when the node is killed", function()
     local world, s = sim.new(), nil
     world:node("n", function()
-      s = assert(require("lunode.store").open "data")
+      s = assert(require("lunode.store").open("data", { group_commit = false }))
       require("lunode.loop").timer(10, function() end)
     end)
     world:run(1)

@@ -4,7 +4,7 @@ return {
   {
     name = "output that precedes its sync, when a before_sleep hook syncs the store",
     module = "lunode.node.custom.storage",
-    from = "    barrier.after_iteration(self.end_iteration)\n",
+    from = "  barrier.after_iteration(self.end_iteration)\n",
     to = [[
     barrier.release(self.mark)
     self.hook = self.hook or loop.before_sleep(function() self:sync() end)

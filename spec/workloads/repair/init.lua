@@ -38,7 +38,7 @@ local function look_at(run, name)
   add_copies(run, copies, node.cluster.store)
   if run.world:get(name).disk:find "data/data-kept" then
     run.cluster:inside(name, function(_, load)
-      local kept <close> = assert(load("lunode.store").open("data/data-kept", { create = false }))
+      local kept <close> = assert(load("lunode.store").open("data/data-kept", { create = false, for_node = true }))
       add_copies(run, copies, kept)
     end)
   end

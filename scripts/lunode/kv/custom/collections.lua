@@ -7,6 +7,15 @@ local suggest = require "lunode.options.suggest"
 
 local M = {}
 
+-- A handler would take a row that cannot be read for one that does not exist.
+local function get(db, row)
+  local value, err = db.store:get(row)
+  if err then
+    error(err, 0)
+  end
+  return value
+end
+
 M.no_assignment = suggest.no_assignment "ctx.db:set(key, value) or ctx:call"
 local FACADE = { __newindex = M.no_assignment }
 
@@ -77,7 +86,10 @@ function M.facades(db, opened, perform)
       return perform(name, number, row, ...)
     end
   end
-  for _, name in ipairs { "get", "scan", "collect" } do
+  function store.get(_, row)
+    return get(db, row)
+  end
+  for _, name in ipairs { "scan", "collect" } do
     store[name] = function(_, ...)
       return db.store[name](db.store, ...)
     end
@@ -117,7 +129,9 @@ function M.read_only(db, on_read)
   return {
     collections = overriding(db.collections,
       { read = open, open = open, count = count, create = refuse, replace = refuse, make = refuse, changed = refuse }),
-    store = overriding(db.store, { put = refuse, delete = refuse, delete_range = refuse }),
+    store = overriding(db.store, {
+      get = function(_, row) return get(db, row) end, put = refuse, delete = refuse, delete_range = refuse,
+    }),
   }
 end
 

@@ -1,5 +1,5 @@
 -- Commits the writes of a custom node's store: those of one loop iteration are one entry of a lunode.replica. From a
--- write until its sync, the barrier holds the process's TCP output, so nothing is acknowledged before it is durable.
+-- write until its sync, the barrier holds the process's output, so nothing is acknowledged before it is durable.
 --
 -- Raft restores the member list of a `self:replicate` member, so its store can be replaced while the script has no rows
 -- in it. A damaged store cannot tell whether that is so; the file USAGE beside it does.
@@ -25,10 +25,12 @@ local MAX_ENTRY = 16 << 20 -- bytes; the loop waits while a larger batch is writ
 -- With less free space than SMALL_DISK, the usual log would take the room of the rows. It then has segments of
 -- SMALL_LOG bytes, and is emptied whenever it has grown by that much.
 local SMALL_DISK, SMALL_LOG = 256 << 20, 256 << 10
+local FOR_DELETIONS = 16 << 10 -- bytes at the end of the log that no `put` begins to use
+local ITEM_BYTES = 5 -- the most that MessagePack adds to a row, a value or their list
 local TICK, IDLE_TICK, POLL = 0.1, 1, 0.002 -- seconds
 local DAMAGE = { ECORRUPT = true, EIO = true, ENOENT = true }
 local UNRECOGNIZED = { EFOREIGN = true, EVERSION = true, EINVAL = true, ENOSYS = true } -- as after a flip in FORMAT
-local FULL = "the disk is full: the node exits when a write cannot be stored"
+local FULL = { ENOSPC = true, EDQUOT = true }
 local REMEDY = "self.store has no second copy: to continue with an empty one, move %s away and restart the member"
 
 ---@class lunode.node.custom.storage
@@ -42,6 +44,8 @@ local REMEDY = "self.store has no second copy: to continue with an empty one, mo
 ---@field package writes (string|false)[]  the open batch: see store_format.apply
 ---@field package bytes integer  its size
 ---@field package is_open boolean  there is an open batch
+---@field package has_range boolean  it deletes a range, which no log entry can express
+---@field package is_in_transaction boolean
 ---@field package mark integer  of the barrier, for the latest batch
 ---@field package synced integer  the mark of the latest durable batch
 ---@field package offset integer  a batch's mark minus the index of its entry
@@ -82,21 +86,42 @@ local function note_used(self)
   end)
 end
 
+-- A batch for which the log has no room goes to the engine, and all that the engine lacks with it. On a full disk,
+-- only a little of that fits.
+local function check_log(self, bytes)
+  local ok, err, code = self.replica:reserve(bytes > 0 and math.min(bytes, MAX_ENTRY) + FOR_DELETIONS or 0)
+  if ok or FULL[code] and bytes == 0 and self.handle:stats().pending_bytes <= 2 * SMALL_LOG then
+    return
+  end
+  self.handle:raise(err, code)
+end
+
+---Raises a store error unless the script may put this many bytes; with 0 bytes, unless it may delete.
+---@param bytes integer
+function methods:admit(bytes)
+  self.handle:admit(bytes)
+  if not self.is_open then -- never in the middle of a batch
+    check_log(self, bytes)
+  end
+end
+
+local function open_batch(self)
+  self.is_open, self.mark = true, barrier.hold()
+  self.offset = self.mark - (self.replica.applied + 1)
+  barrier.after_iteration(self.end_iteration)
+end
+
 ---Adds a write to the batch of this iteration.
 ---@param row string
 ---@param bytes string|false  false deletes the row
 function methods:write(row, bytes)
-  if not self.is_open and self.replica.refusal and row ~= format.MEMBERS then -- never in the middle of a batch
-    error(self.replica.refusal, 3)
-  elseif bytes then
+  if bytes then
     self.handle:put(row, bytes)
   else
     self.handle:delete(row)
   end
   if not self.is_open then
-    self.is_open, self.mark = true, barrier.hold()
-    self.offset = self.mark - (self.replica.applied + 1)
-    barrier.after_iteration(self.end_iteration)
+    open_batch(self)
   end
   if self.usage == "empty" and row ~= format.MEMBERS and row ~= format.IDENTITY then
     note_used(self)
@@ -105,10 +130,52 @@ function methods:write(row, bytes)
   writes[n + 1], writes[n + 2], self.bytes = row, bytes, self.bytes + #row + (bytes and #bytes or 0)
 end
 
+---Adds the deletion of a range of the script's rows to the batch.
+---@param from string
+---@param to string
+function methods:delete_range(from, to)
+  self:admit(0)
+  if self.handle:stats().full and self.handle:stats().pending_bytes > 2 * SMALL_LOG then
+    self.handle:raise("the disk is too full to delete a range; free some space, or delete single rows", "ENOSPC")
+  end
+  self:write(format.ROWS_END, false) -- there is no such row, but this opens the batch and counts for `track_writes`
+  self.handle:delete_range(from, to)
+  self.has_range = true
+end
+
 local function close_batch(self)
   local writes = self.writes
-  self.writes, self.bytes, self.is_open = {}, 0, false
+  self.writes, self.bytes, self.is_open, self.has_range = {}, 0, false, false
   return writes
+end
+
+---Raises an error inside a transaction.
+---@param method string  of self.store, which is the caller
+function methods:check_idle(method)
+  if self.is_in_transaction then
+    error(("store:%s cannot be called inside a transaction"):format(method), 3)
+  end
+end
+
+local function end_transaction(self, count, bytes, has_range, ok, ...)
+  self.is_in_transaction = false
+  if ok then
+    return ...
+  end
+  for i = #self.writes, count + 1, -1 do
+    self.writes[i] = nil
+  end
+  self.bytes, self.has_range = bytes, has_range
+  error((...), 0)
+end
+
+---As the handle's `transaction`. If that undoes writes, they leave the batch too.
+---@param fn function
+---@return any ...
+function methods:transaction(fn, ...)
+  local handle = self.handle
+  self.is_in_transaction = true
+  return end_transaction(self, #self.writes, self.bytes, self.has_range, pcall(handle.transaction, handle, fn, ...))
 end
 
 ---As lunode.batch's, for the replica.
@@ -126,6 +193,11 @@ function methods:sync()
   end
 end
 
+local function has_log_room(self)
+  local _, _, code = self.replica:reserve(self.bytes + ITEM_BYTES * (#self.writes + 1))
+  return not FULL[code]
+end
+
 local function end_iteration(self)
   local replica = self.replica
   local written = self.is_open and self.cut_at and replica.log:stats().written_bytes
@@ -136,10 +208,20 @@ local function end_iteration(self)
     return self:sync()
   elseif self.bytes > MAX_ENTRY or self.is_volatile or select(3, self.handle:room()) == "EAGAIN" then
     return self:sync() -- a script cannot be told to wait, so this is the backpressure
+  elseif self.has_range or not has_log_room(self) then
+    return self:sync()
   end
   replica:record(self --[[@as lunode.batch]], math.floor(loop.time() * 1000), 0)
   local ok, err = replica.log:flush() -- now, so that the entry survives the death of the process
   return ok or replica:fail(err)
+end
+
+---Ends the batch, because a snapshot contains only whole log entries.
+---@return lunode.snapshot? snapshot
+---@return string? err, lunode.code? code
+function methods:snapshot()
+  end_iteration(self)
+  return self.handle:snapshot()
 end
 
 ---For output that does not wait behind the barrier.
@@ -215,11 +297,12 @@ local function open(self, engine)
     release = function(index) release(self, index + self.offset) end,
     on_failure = function(failure) self.options.on_failure("the store cannot be written: " .. failure) end,
     accept = function(rows) return accept(self, rows) end,
-  }, FULL)
+  })
   if not replica then
     return err, code
   end
   self.replica, self.handle, self.is_volatile = replica, replica.store, engine == "memory"
+  self.handle:guard()
   local ok, failure = pcall(replica.recover, replica)
   if not ok then
     replica:abandon()
@@ -233,6 +316,7 @@ local function open(self, engine)
     store_repair.mark_log(self.path) -- for their tools, which do not read that row; on a full disk, at a later start
   end
   self.health = self.runtime.replica_health
+  self.handle:raise_failures()
 end
 
 local function replace(self, reason)
@@ -247,7 +331,16 @@ local function replace(self, reason)
   return open(self, self.options.engine)
 end
 
+-- Keeps the reserve and the health up to date, also while the script writes nothing.
+local function watch_space(self)
+  local ok, err = pcall(self.handle.admit, self.handle, 1)
+  if not ok and FULL[err.code] then
+    self.handle:reclaim()
+  end
+end
+
 local function tick(self)
+  watch_space(self)
   self.timer:set_slack(self.runtime.check_replica() and IDLE_TICK - TICK or 0)
   local reason = self.usage == "empty" and (self.health.causes.damaged or self.health.causes.deleted)
   if reason and not self.is_open and stores.inspect(self.options.dir .. "/raft") then
@@ -285,7 +378,7 @@ function M.open(options, name)
   end
   local self = setmetatable({
     options = options, name = name, path = path, writes = {}, bytes = 0, is_open = false, mark = 0, synced = 0,
-    runtime = runtimes.new(),
+    has_range = false, is_in_transaction = false, runtime = runtimes.new(),
   }, metatable)
   self.usage = file_io.read_now(dir .. "/USAGE", 4096) == usage_text(self, "empty") and "empty" or "used"
   function self.end_iteration() end_iteration(self) end

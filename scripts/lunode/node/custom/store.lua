@@ -1,6 +1,6 @@
--- `self.store`, as the script of a custom node sees it. storage.lua commits its writes.
+-- `self.store`, as the script of a custom node sees it. The methods are those of lunode.store's handle, which does the
+-- work: this module only puts a prefix before the keys and encodes the values. storage.lua commits the writes.
 
-local collections = require "lunode.collections"
 local format = require "lunode.node.custom.store_format"
 local ignored = require "lunode.ignored"
 local msgpack = require "lunode.msgpack"
@@ -9,36 +9,163 @@ local suggest = require "lunode.options.suggest"
 local M = {}
 
 local ROW, ROWS_END, decode = format.ROW, format.ROWS_END, format.decode
-local STORAGE = {} -- the only field, which no key of the script can collide with
+local SOURCE = {} -- the only field, which no key of the script can collide with. Its `handle` has the rows
 
----The member's own ordered key-value store; it is not replicated. The writes of one loop iteration are atomic, and are
----on disk before anything that the member writes to a connection afterwards is sent. A failed write ends the process.
+---The member's own ordered key-value store; it is not replicated. It has the methods of a plain script's store, but
+---its values may be tables. The writes of one loop iteration are atomic, and are on disk before anything that the
+---member sends afterwards. A failed read, and a `put` on a full disk, raise a `lunode.store_error`.
 ---@class lunode.node.store
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.store", __inspect = function() return {} end }
 metatable.__newindex = suggest.no_assignment "self.store:put(key, value)"
 
+---A read-only view of `self.store` at one point in time.
+---@class lunode.node.snapshot
+---@field get fun(self: lunode.node.snapshot, key: string): any  as the store's
+---@field scan fun(self: lunode.node.snapshot, from?: string, to?: string, options?: table): function  as the store's
+---@field scan_prefix fun(self: lunode.node.snapshot, prefix: string, options?: table): function  as the store's
+local snapshot_methods = {}
+local snapshot_metatable = { __index = snapshot_methods, __name = "lunode.node.snapshot" }
+
+---@return lunode.node.custom.storage  for a snapshot, only its `handle`
+local function source_of(self, what, level)
+  local class = getmetatable(self)
+  if class ~= metatable and class ~= snapshot_metatable then
+    error(("call it with a colon, as in self.store:%s(…)"):format(what), level or 3)
+  end
+  return self[SOURCE]
+end
+
 ---@return string
 local function row_of(self, key, what)
   if getmetatable(self) ~= metatable then
-    error(("call it with a colon, as in self.store:%s(…)"):format(what), 3)
-  elseif type(key) ~= "string" then
+    source_of(self, what, 4)
+  end
+  if type(key) ~= "string" then
     error(("store:%s: a key must be a string, got a %s"):format(what, type(key)), 3)
   end
   return ROW .. key
 end
 
----Returns a copy of the value, or nil. Raises an error if the disk cannot be read.
+-- Takes the results of pcall around a method of the handle, and blames a wrong argument on the script's line.
+local function checked(ok, ...)
+  if not ok then
+    error((...), 3)
+  end
+  return ...
+end
+
+-- ---------------------------------------------------------------- reading
+
+---Returns a copy of the value, or nil.
 ---@param key string
 ---@return any
 function methods:get(key)
   local row = row_of(self, key, "get")
-  local bytes, err = self[STORAGE].handle:get(row)
-  if bytes then
-    return (decode(bytes))
-  end
-  return err and error(err, 2)
+  local bytes = self[SOURCE].handle:get(row)
+  return bytes and (decode(bytes))
 end
+
+local function decoded(step, _, _, scan)
+  return function()
+    local row, bytes = step()
+    return row and row:sub(#ROW + 1), bytes and (decode(bytes))
+  end, nil, nil, scan
+end
+
+---Iterates in the order of the keys' bytes: `for key, value in store:scan() do`.
+---@param from? string  first key, inclusive (default: no bound)
+---@param to? string  last key, exclusive (default: no bound)
+---@param options? lunode.scan_options
+---@return fun(): string?, any
+function methods:scan(from, to, options)
+  local first, last = row_of(self, from or "", "scan"), to and row_of(self, to, "scan") or ROWS_END
+  local handle = self[SOURCE].handle
+  return decoded(checked(pcall(handle.scan, handle, first, last, options)))
+end
+
+---As `scan`, over the keys that start with the prefix.
+---@param prefix string
+---@param options? lunode.scan_options
+---@return fun(): string?, any
+function methods:scan_prefix(prefix, options)
+  local first = row_of(self, prefix, "scan_prefix")
+  local handle = self[SOURCE].handle
+  return decoded(checked(pcall(handle.scan_prefix, handle, first, options)))
+end
+
+---Returns the rows of a range as one ordered list, which is faster than a scan.
+---@param from? string  first key, inclusive (default: no bound)
+---@param to? string  last key, exclusive (default: no bound)
+---@param what? string  "keys", "values", or "both": key, value, key, value … (default "both")
+---@param limit? integer  maximum number of rows (default: all)
+---@param skip? integer  leading bytes to omit from each key (default 0)
+---@param reverse? boolean  from the last row to the first (default false)
+---@param offset? integer  number of rows to skip (default 0)
+---@return any[]
+function methods:collect(from, to, what, limit, skip, reverse, offset)
+  local first, last = row_of(self, from or "", "collect"), to and row_of(self, to, "collect") or ROWS_END
+  if skip and not (math.tointeger(skip) and skip >= 0) then
+    error("store:collect: skip must be a non-negative integer, got " .. suggest.non_number(skip), 2)
+  end
+  local handle = self[SOURCE].handle
+  local list = checked(pcall(handle.collect, handle, first, last, what, limit, #ROW + (skip or 0), reverse, offset))
+  if what ~= "keys" then
+    local stride = what == "values" and 1 or 2
+    for i = stride, #list, stride do
+      list[i] = decode(list[i])
+    end
+  end
+  return list
+end
+
+---Counts the rows of a range by iterating over them.
+---@param from? string  first key, inclusive (default: no bound)
+---@param to? string  last key, exclusive (default: no bound)
+---@param limit? integer  stop counting at this number (default: no limit)
+---@return integer
+function methods:count(from, to, limit)
+  local first, last = row_of(self, from or "", "count"), to and row_of(self, to, "count") or ROWS_END
+  local handle = self[SOURCE].handle
+  return (checked(pcall(handle.count, handle, first, last, limit)))
+end
+
+---Returns a view that later writes do not affect. The writes before it and after it are stored separately.
+---@return lunode.node.snapshot? snapshot
+---@return string? err, lunode.code? code  "EAGAIN": too many snapshots were taken while the flush was behind
+function methods:snapshot()
+  local storage = source_of(self, "snapshot")
+  storage:check_idle "snapshot"
+  local snapshot, err, code = storage:snapshot()
+  if not snapshot then
+    return nil, err, code
+  end
+  return setmetatable({ [SOURCE] = { handle = snapshot } }, snapshot_metatable)
+end
+
+for _, name in ipairs { "get", "scan", "scan_prefix" } do
+  snapshot_methods[name] = methods[name]
+end
+
+---Frees the snapshot. A `<close>` variable does that too.
+function snapshot_methods:close()
+  source_of(self, "close").handle:close()
+end
+snapshot_metatable.__close = snapshot_methods.close
+
+---Returns the counters of the store and its engine. They include the member's two rows of its own.
+---@return lunode.store_stats
+function methods:stats()
+  return source_of(self, "stats").handle:stats()
+end
+
+---Returns the number of writes that the engine does not have yet. The member's log may have them on disk already.
+---@return integer
+function methods:pending()
+  return source_of(self, "pending").handle:pending()
+end
+
+-- ---------------------------------------------------------------- writing
 
 ---Stores a value under a key, and replaces any earlier one.
 ---@param key string
@@ -51,7 +178,9 @@ function methods:put(key, value, excess, excess2)
   if value == nil then
     error("store:put: the value is nil; use store:delete to remove a key", 2)
   end
-  self[STORAGE]:write(row, msgpack.encode(value))
+  local storage, bytes = self[SOURCE], msgpack.encode(value)
+  storage:admit(#row + #bytes)
+  storage:write(row, bytes)
 end
 
 ---Deletes a key, if it exists.
@@ -61,57 +190,50 @@ function methods:delete(key, excess, excess2)
     ignored.argument("store:delete", "make one call for each", excess or excess2)
   end
   local row = row_of(self, key, "delete")
-  self[STORAGE]:write(row, false)
+  local storage = self[SOURCE]
+  storage:admit(0)
+  storage:write(row, false)
 end
 
-local function walk(self, from, to, options)
-  local left = type(options) == "table" and options.limit or math.huge
-  if options ~= nil then
-    suggest.check("store:scan", options, { "limit", "reverse" }, 3)
-    if options.limit ~= nil and not (type(options.limit) == "number" and left >= 0 and math.tointeger(left)) then
-      error(("store:scan: the limit must be a non-negative integer, got %s"):format(
-        suggest.non_number(options.limit)), 3)
-    end
-  end
-  local step = self[STORAGE].handle:scan(from, to, { reverse = options and options.reverse })
-  return function()
-    if left > 0 then
-      left = left - 1
-      local row, bytes = step()
-      return row and row:sub(#ROW + 1), bytes and (decode(bytes))
-    end
-  end
-end
-
----Iterates in the order of the keys' bytes: `for key, value in store:scan() do`.
----@param from? string  first key, inclusive (default: no bound)
+---Deletes all rows of a range at once, however many they are. The loop blocks while that iteration is stored.
+---@param from string  first key, inclusive
 ---@param to? string  last key, exclusive (default: no bound)
----@param options? {reverse?: boolean, limit?: integer}  `reverse` starts at the last key; `limit` is the maximum number
----  of rows
----@return fun(): string?, any
-function methods:scan(from, to, options)
-  return (walk(self, row_of(self, from or "", "scan"), to and row_of(self, to, "scan") or ROWS_END, options))
+function methods:delete_range(from, to)
+  local first, last = row_of(self, from, "delete_range"), to and row_of(self, to, "delete_range") or ROWS_END
+  self[SOURCE]:delete_range(first, last)
 end
 
----As `scan`, over the keys that start with the prefix.
----@param prefix string
----@param options? {reverse?: boolean, limit?: integer}
----@return fun(): string?, any
-function methods:scan_prefix(prefix, options)
-  local first = row_of(self, prefix, "scan_prefix")
-  return (walk(self, first, collections.prefix_end(first), options))
+---Calls the function, which cannot wait. If it raises an error, its writes are undone, and the error is raised again.
+---@param fn fun(...): ...
+---@param ... any  its arguments
+---@return any ...  its results
+function methods:transaction(fn, ...)
+  local storage = source_of(self, "transaction")
+  storage:check_idle "transaction"
+  return storage:transaction(fn, ...)
 end
 
----Syncs the writes so far now, blocking the loop. Call it before sending a UDP datagram that depends on them, because
----datagrams leave at once.
+---Blocks the loop until the writes so far are on disk. Call it before an effect that lunode does not hold back, such as
+---a `print`, a file or a program.
+---@return true
 function methods:sync()
-  self[STORAGE]:sync()
+  local storage = source_of(self, "sync")
+  storage:check_idle "sync"
+  storage:sync()
+  return true
+end
+
+---The same as `sync`, so that a module can serve both a plain script and a node.
+---@return true
+function methods:commit()
+  source_of(self, "commit"):check_idle "commit"
+  return methods.sync(self)
 end
 
 ---@param storage lunode.node.custom.storage
 ---@return lunode.node.store
 function M.new(storage)
-  return setmetatable({ [STORAGE] = storage }, metatable)
+  return setmetatable({ [SOURCE] = storage }, metatable)
 end
 
 return M

@@ -69,7 +69,7 @@ function M.call(fn, ...)
   end
   local ok, err = xpcall(fn, tracebacks.add, ...)
   if not ok then
-    loop.report(err)
+    loop.report(tostring(err), err)
   end
 end
 

@@ -58,6 +58,13 @@ local function keep_checkpoint(self)
   self.checkpoint = latest
 end
 
+-- kv and services look at the results of their reads. A script's machine may not, so its reads raise.
+local function hand_to_machine(self, store)
+  if not (self.options.node and self.options.node.kind) then
+    store:raise_failures()
+  end
+end
+
 local function open_store(self, name, create, on_room)
   local handle, err, code
   local o = self.options.store or {}
@@ -225,7 +232,7 @@ local function stand_in(self, err, code)
   if self.store then
     self.store:close()
   end
-  self.store, self.marks = assert(stores.open(nil, { engine = "memory" })), {}
+  self.store, self.marks = assert(stores.open(nil, { engine = "memory", for_node = true })), {}
   self.health:set("blank", err)
   self.applier:stand_at(self.storage.snapshot)
   return self
@@ -238,6 +245,7 @@ local function import_snapshot(self)
   local meta, chunks = disk.snapshot, disk:chunks(disk.snapshot)
   assert(M.remove(self.dir .. "/" .. self.name))
   local store <close> = assert(open_store(self, self.name, true))
+  hand_to_machine(self, store)
   local is_attached, refusal = machine.attach(store)
   assert(is_attached, refusal or "attach has refused the store")
   machine.restore(function()
@@ -317,6 +325,7 @@ end
 function methods:attach()
   self.applier:set_store(self.store)
   self.health.store_dir = self.dir .. "/" .. self.name
+  hand_to_machine(self, self.store)
   local ok, done, err, code = xpcall(self.applier.machine.attach, debug.traceback, self.store)
   local failures, failure, failure_code = self.store:failures()
   if failures > 0 then -- whatever the machine has made of it

@@ -24,7 +24,7 @@ local metatable = { __index = methods, __name = "lunode.service.staged" }
 ---@param max_bytes integer
 ---@return lunode.service.staged
 function M.new(pending, max_bytes)
-  local own = assert(stores.open(nil, { engine = "memory" }))
+  local own = assert(stores.open(nil, { engine = "memory", for_node = true }))
   for _, key in ipairs(pending:keys()) do
     local value = pending:find(key)
     own:put(key, value and EARLIER_PUT .. value or EARLIER_DELETE)

@@ -75,6 +75,13 @@ function M.is_assertion(text)
   return last_assertion ~= nil and text:find(last_assertion, 1, true) ~= nil
 end
 
+---Whether a store has raised the value, because its disk has failed or is full.
+---@param err any
+---@return boolean
+function M.is_store_error(err)
+  return type(err) == "userdata" and (getmetatable(err) or {}).__name == "lunode.store_error"
+end
+
 local MISTAKES = { "attempt to ", "bad argument #", "number has no integer representation", "stack overflow", "'for' " }
 
 ---Whether Lua itself has raised an error, which a script then has not done on purpose.
@@ -233,10 +240,13 @@ local function explain(err, thread)
   return advise(M.describe(M.blame(err, thread)), thread, {})
 end
 
----A message handler: any error as a string with its traceback.
+---A message handler: any error as a string with its traceback, except for a store error, which keeps its kind.
 ---@param err any
----@return string
+---@return any
 function M.handle(err)
+  if M.is_store_error(err) then
+    return err
+  end
   return trim(explain(err) .. debug.traceback("", 2))
 end
 

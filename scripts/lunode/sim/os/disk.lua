@@ -25,6 +25,7 @@ local SYNC_MIN, SYNC_MAX = 0.0005, 0.002 -- seconds
 ---@field unsynced table<string, {old: string?, safe_at: number}>  changes of plain files, by path
 ---@field free integer?  bytes that remain for log entries; unlimited by default
 ---@field accesses integer  reads, writes and syncs so far
+---@field has_reserve boolean?  a store has just freed its reserve, so its commit finds space on a full disk
 ---@field failed boolean  the node's current process has met an error
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.disk" }
@@ -39,6 +40,7 @@ local metatable = { __index = methods, __name = "lunode.sim.disk" }
 ---@field ahead {at: number, count: integer}[]  writes that are still to come, see will_write: the records before each
 ---@field corrupt table<any, true>  the rows or records that fail their checksum
 ---@field holder any         who has it open, where only one may
+---@field finish (fun(): string?)?  stores the last writes of a process that exits, or returns why it cannot
 ---@field released fun()?    hears that the process has ended
 
 ---@param node lunode.sim.node
@@ -153,7 +155,8 @@ end
 ---@param what "write"|"sync"
 ---@return string? code  "EIO", "ENOSPC"
 function methods:failure(what)
-  local code = meet(self, "eio") and "EIO" or what == "write" and meet(self, "enospc") and "ENOSPC" or nil
+  local needs_space = what == "write" and not self.has_reserve
+  local code = meet(self, "eio") and "EIO" or needs_space and meet(self, "enospc") and "ENOSPC" or nil
   self.failed = self.failed or code ~= nil
   return code
 end
@@ -305,7 +308,7 @@ end
 ---Whether there is no room left.
 ---@return boolean
 function methods:is_full()
-  local is_full = meet(self, "enospc") ~= nil
+  local is_full = not self.has_reserve and meet(self, "enospc") ~= nil
   self.failed = self.failed or is_full
   return is_full
 end
@@ -402,6 +405,18 @@ function methods:damage_file(is_lost)
 end
 
 -- ---------------------------------------------------------------- death
+
+---The process is exiting with code 0, so its stores commit their last writes.
+---@return string? err
+function methods:finish()
+  for _, name in ipairs(self.names) do
+    local journal = self.journals[name]
+    local err = journal.finish and journal.finish()
+    if err then
+      return err
+    end
+  end
+end
 
 ---The process has ended: what it had open is closed.
 function methods:release()

@@ -13,6 +13,7 @@ local watchdog = require "lunode.watchdog"
 ---@class lunode.sim.process_module
 ---@field new fun(loop: lunode.sim.loop, system: table, handle: function, try_handle: function, world: table): userdata
 ---@field kill fun(process: userdata)
+---@field is_in_transaction fun(process: userdata): boolean
 ---@field set_rate fun(process: userdata, rate: number)
 ---@field run fun(process: userdata, phase: integer, now: number): integer, integer
 ---@field due fun(process: userdata): number, boolean
@@ -113,7 +114,8 @@ end
 
 ---Gives an error to the node's loop.on_error; without one it is the world's.
 ---@param err any
-function methods:report(err)
+---@param cause? any  the value that was raised, if `err` only describes it
+function methods:report(err, cause)
   local text, handler = errors.describe(err), debug.getuservalue(self.process, 1)
   if handler then
     local ok, second = self:try(handler, text)
@@ -122,6 +124,8 @@ function methods:report(err)
     elseif self.node.waiting == "driven" or not errors.is_assertion(text) then -- describe_both: as on a real loop
       return
     end
+  elseif self.node.disk.failed and errors.is_store_error(cause or err) then
+    return self.node:note("error", text) -- the store has refused a request because of an injected fault, as it should
   end
   self.node:fail(text)
 end
@@ -447,11 +451,19 @@ local function new_module(self)
     self:wake(world.now)
   end
 
+  local function check_idle()
+    if processes.is_in_transaction(self.process) then
+      error("the event loop cannot run inside a transaction; wait before or after it", 3)
+    end
+  end
+
   function module.run()
+    check_idle()
     node:wait "run"
   end
 
   function module.step(seconds)
+    check_idle()
     seconds = check_number(seconds == nil and 0 or seconds, 1, "step")
     if seconds < 0 or seconds ~= seconds then
       error("bad argument #1 to 'step' (seconds must not be negative)", 2)

@@ -1,6 +1,8 @@
 -- The data directory of a simulated store: its engine, its lock, and its versions. A version has all rows as of one
 -- batch, and is one record of the directory's journal; sim/os/disk.lua decides which records survive a power failure.
 
+local core = require "lunode.sim.store_core" --[[@as lunode.sim.store_core]]
+
 local M = {}
 
 local TEXTS = {
@@ -55,6 +57,12 @@ local function create(disk, dir, engine)
   local journal = disk:create(dir)
   local self = setmetatable({ engine = engine, journal = journal, holder = nil }, metatable)
   journal.directory = self
+  function journal.finish()
+    if self.holder then
+      local _, err = core.finish(self.holder)
+      return err
+    end
+  end
   function journal.released()
     if self.holder then
       self.holder:close()

@@ -11,6 +11,7 @@ local directories = require "lunode.sim.os.store_directory"
 ---@field retry fun(handle: lunode.store_handle)
 ---@field work fun(handle: lunode.store_handle): boolean
 ---@field collect fun(handle: lunode.store_handle)
+---@field finish fun(handle: lunode.store_handle): true?, string?
 ---@field corrupt fun(handle: lunode.store_handle, row: string, value: string?)
 local core = require "lunode.sim.store_core"
 
@@ -113,6 +114,14 @@ end
 ---@return boolean
 function methods:has_space()
   return not self.disk:is_full()
+end
+
+function methods:on_spend()
+  self.disk.has_reserve = true
+end
+
+function methods:on_reserve()
+  self.disk.has_reserve = false
 end
 
 ---@return integer

@@ -1,0 +1,16 @@
+/* The errors that a store raises when its disk fails or is full. Types in lunode.meta.lua.
+ *
+ * They are userdata, because servers take a raised table for the answer of a handler, and would
+ * neither log it nor count it as a failure. */
+#ifndef LUNODE_BINDINGS_STORE_ERROR_H
+#define LUNODE_BINDINGS_STORE_ERROR_H
+
+#include <lua.h>
+
+/* Registers the type. */
+void ln_store_error_open(lua_State *L);
+
+/* Raises an error with this code, such as "ENOSPC", and this message. */
+int ln_store_raise(lua_State *L, const char *code, const char *message);
+
+#endif
