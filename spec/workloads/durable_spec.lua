@@ -1,0 +1,75 @@
+-- With no options, neither a plain script nor a custom node loses an acknowledged write, whatever its protocol. The
+-- parts are in durable/, and durable_real_spec.lua runs them on real processes.
+-- To search for bugs: lunode test --for 10m --random spec/workloads/durable_spec.lua
+
+local clients = require "spec.workloads.durable.clients"
+local common = require "spec.workloads.common"
+local sim = require "lunode.sim"
+
+local KINDS = { "kill", "crash", "disk_eio", "disk_enospc", "disk_latency", "disk_torn" }
+local PROTOCOLS = { "tcp", "udp", "http", "rpc" }
+
+local servers = {}
+
+function servers.plain(world, env)
+  return world:node("n1", "spec/workloads/durable/plain.lua", { "data", "0.0.0.0:7000" }, { env = env })
+end
+
+function servers.node(world, env)
+  world:cluster("spec/workloads/durable/node.lua", 1, { env = env })
+  return world:get "n1"
+end
+
+local function advance(world, run, count)
+  assert(world:run_until(clients.progress(run, count), 30), "the clients get no replies")
+end
+
+local function workload(world, kind, env)
+  local server = servers[kind](world, env)
+  local run = { seed = world.seed, protocol = env.PROTOCOL, host = server.address, port = 7000, answered = { 0, 0, 0 } }
+  world:node("clients", function() require("spec.workloads.durable.clients").start(run) end)
+  if env.PROTOCOL == "udp" then
+    world:fault { kind = "udp", nodes = { server }, loss = 0.02, duplicate = 0.05, reorder = 0.05, duration = 3 }
+  end
+  common.explore(world, { duration = 3, nodes = { server }, kinds = KINDS })
+  world:run(3)
+  advance(world, run, 2)
+
+  -- With slow syncs, a reply that does not wait for its sync arrives well before it.
+  local slow = world:fault { kind = "disk_latency", nodes = { server }, seconds = 0.05 }
+  advance(world, run, 2)
+  world:crash(server)
+  slow:stop()
+  world:restart(server)
+
+  run.operations = { "get", "delete", "clear" }
+  advance(world, run, 2)
+  local full = world:fault { kind = "disk_enospc", nodes = { server } }
+  advance(world, run, 3)
+  world:crash(server)
+  world:restart(server)
+  advance(world, run, 3)
+  full:stop()
+  run.operations = nil
+  advance(world, run, 5)
+  run.is_over = true
+  world:run(1)
+end
+
+for _, protocol in ipairs(PROTOCOLS) do
+  describe("under kills, power cuts, failed syncs and a full disk, over " .. protocol, function()
+    for _, kind in ipairs { "plain", "node" } do
+      sim_it(kind .. ".lua loses no acknowledged write", common.options(2, 100), function(world)
+        workload(world, kind, { PROTOCOL = protocol })
+      end)
+    end
+
+    it("a script that never syncs is found out", function()
+      assert.error_matches(function()
+        for seed = 1, 10 do
+          workload(sim.new { seed = seed, errors = "record" }, "plain", { PROTOCOL = protocol, NEVER_SYNC = "1" })
+        end
+      end, "a write is lost")
+    end)
+  end)
+end
