@@ -10,7 +10,6 @@ local global_changes = require "lunode.node.code.global_changes"
 local logger = require "lunode.logger"
 local modules = require "lunode.node.code.modules"
 local outer_source = require "lunode.node.code.outer_source"
-local ownership = require "lunode.node.code.ownership"
 local release_files = require "lunode.node.release.files"
 local retired = require "lunode.migrations.retired"
 local secrets = require "lunode.secrets"
@@ -67,12 +66,14 @@ end
 ---@type lunode.node.resources?
 M.in_service = nil
 
+-- The simulator's nodes share text_file, which refers to this module. As an upvalue, `ownership` would lead the leak
+-- check from there to the tasks of the spec.
 local function runs_earlier_code()
   local set = assert(latest).resources
   if not set.is_loading then
     set = M.in_service or set
   end
-  return (ownership.find(set) or set).is_earlier
+  return (require("lunode.node.code.ownership").find(set) or set).is_earlier
 end
 
 -- A library that requires "utf8" means Lua's own, even if the project has a file of that name.

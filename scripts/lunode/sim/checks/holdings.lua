@@ -212,7 +212,8 @@ end
 ---@param outgoing table<lunode.sim.socket, any>  the sockets that nodes have connected
 ---@return lunode.sim.holdings
 function M.count(node, outgoing)
-  local holdings, queue, is_seen = {}, {}, {}
+  local holdings, queue = {}, {}
+  local is_seen = { [coroutine.running()] = true } -- its stack has the queue, so the walk would never end
   local parent ---@type lunode.sim.holdings.link?
   local function visit(value, step)
     if HAS_REFERENCES[type(value)] and not is_seen[value] then
