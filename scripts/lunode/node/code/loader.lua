@@ -66,8 +66,8 @@ end
 ---@type lunode.node.resources?
 M.in_service = nil
 
--- The simulator's nodes share text_file, which refers to this module. As an upvalue, `ownership` would lead the leak
--- check from there to the tasks of the spec.
+-- A simulated service reaches the spec's copy of this module through its finder. As an upvalue, `ownership` would lead
+-- the leak check from there to the tasks of the spec.
 local function runs_earlier_code()
   local set = assert(latest).resources
   if not set.is_loading then
