@@ -55,6 +55,7 @@ programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["warns of a route with a method that no request can have"] = IGNORED,
   ["and reports the fields that it ignores"] = IGNORED,
 }, steps = {
+  ["spec/service/tables/tables_spec.lua"] = { '{ "", "AA", "____" }', "{}" }, -- text that is no cursor is refused
   ["spec/node/custom/forwarding_spec.lua"] = { "on_rome = print, [^\n]*", "" },
   ["docs/guide/security.md"] = { "%-%-data tls %-%-tls%-clients yes", "%0 --tls-auth-clients no" },
 } }

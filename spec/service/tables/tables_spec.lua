@@ -1,5 +1,6 @@
 -- ctx.tables: validation, indexes, pages, the online filling of an index, and `lunode check`.
 
+local crypto = require "lunode.crypto"
 local check_service = require "lunode.datadir.kinds.service"
 local index_key = require "lunode.index_key"
 local indexes = require "lunode.service.state.indexes"
@@ -220,7 +221,8 @@ describe("a table", function()
     local cursor = people.on("page", "by_age", { where = where, limit = 1 }).cursor
     people.on("delete", "058")
     assert.equal("055", people.ids("by_age", { where = where, after = cursor, to = -4 }))
-    for _, forged in ipairs { "", "AA", "____" } do
+    for _, position in ipairs { "", "\0", "\255\255\255" } do
+      local forged = crypto.base64url(position .. crypto.from_base64url(cursor):sub(-9))
       for _, reverse in ipairs { false, true } do
         local page = people.on("page", "by_age", { where = where, after = forged, reverse = reverse })
         for _, record in ipairs(page.records) do
@@ -230,6 +232,7 @@ describe("a table", function()
     end
     for _, case in ipairs {
       { "by_age", { limit = 1001 }, "the limit must be" }, { "by_age", { after = "?" }, "is not a cursor" },
+      { "by_age", { after = "AA" }, "is not a cursor" },
       { "by_age", { where = {} }, "`where` must list" }, { "by_age", { where = { "t1", null } }, "people.age must be" },
       { "email", { where = { "a", "b" } }, "no field number 2" }, { "age", {}, "there is no index age" },
       { "by_ag", {}, "no index by_ag; did you mean by_age" },
