@@ -32,9 +32,9 @@ static uint64_t step_of(const struct ln_disk *d) {
 }
 
 static void measure(struct ln_disk *d, uint64_t written) {
-    uint64_t used = ln_disk_used_bytes(d);
-    d->guard.log_bytes = ln_disk_log_bytes(d);
-    d->guard.table_bytes = used - least(used, d->guard.log_bytes);
+    struct ln_engine_size size = ln_disk_engine_size(d);
+    d->guard.log_bytes = size.logs;
+    d->guard.table_bytes = size.all - size.logs;
     d->guard.measure_at = written + step_of(d);
 }
 

@@ -24,22 +24,23 @@ void ln_disk_keep_reserve(struct ln_disk *d) {
         ln_space_keep_reserve(d->dir, &d->reserve);
 }
 
-/* The size of the engine's files whose names end with the suffix. */
-static uint64_t engine_bytes(const struct ln_disk *d, const char *suffix) {
+struct ln_engine_size ln_disk_engine_size(const struct ln_disk *d) {
     char path[4096];
     struct stat st;
-    uint64_t bytes = 0;
+    struct ln_engine_size size = {0};
     DIR *dir =
         snprintf(path, sizeof path, "%s/db", d->dir) < (int)sizeof path ? opendir(path) : NULL;
     for (struct dirent *e; dir && (e = readdir(dir));) {
-        size_t n = strlen(e->d_name), end = strlen(suffix);
-        if (n > end && strcmp(e->d_name + n - end, suffix) == 0 &&
-            fstatat(dirfd(dir), e->d_name, &st, 0) == 0)
-            bytes += (uint64_t)st.st_size;
+        const char *suffix = strrchr(e->d_name, '.');
+        if (e->d_name[0] == '.' || fstatat(dirfd(dir), e->d_name, &st, 0) != 0)
+            continue;
+        size.all += (uint64_t)st.st_size;
+        if (suffix && strcmp(suffix, ".log") == 0)
+            size.logs += (uint64_t)st.st_size;
     }
     if (dir)
         closedir(dir);
-    return bytes;
+    return size;
 }
 
 /* Opening the engine turns its logs into tables, and then the unflushed rows follow. It must not
@@ -48,18 +49,14 @@ bool ln_disk_has_space(const struct ln_disk *d, size_t unflushed) {
     if (d->sim)
         return d->sim->has_space(d->sim);
     struct statvfs v;
-    uint64_t need = 2 * unflushed + (1 << 18) + ln_disk_log_bytes(d);
+    uint64_t need = 2 * unflushed + (1 << 18) + ln_disk_engine_size(d).logs;
     if (d->guard.freed >= need) /* statvfs omits it if root has filled the disk */
         return true;
     return statvfs(d->dir, &v) != 0 || (uint64_t)v.f_bavail * v.f_frsize >= need;
 }
 
 uint64_t ln_disk_used_bytes(const struct ln_disk *d) {
-    return engine_bytes(d, "");
-}
-
-uint64_t ln_disk_log_bytes(const struct ln_disk *d) {
-    return engine_bytes(d, ".log");
+    return ln_disk_engine_size(d).all;
 }
 
 /* ---- renewal */

@@ -15,8 +15,11 @@ void ln_disk_keep_reserve(struct ln_disk *d);
 bool ln_disk_has_space(const struct ln_disk *d, size_t unflushed);
 /* The size of the engine's files. */
 uint64_t ln_disk_used_bytes(const struct ln_disk *d);
-/* The size of its logs. */
-uint64_t ln_disk_log_bytes(const struct ln_disk *d);
+
+struct ln_engine_size {
+    uint64_t all, logs; /* bytes */
+};
+struct ln_engine_size ln_disk_engine_size(const struct ln_disk *d);
 
 struct ln_renewal {
     uint64_t index;     /* the last log entry in the rows */
