@@ -159,14 +159,15 @@ end)
 describe("a script that ends after a write", function()
   local function stored(ending)
     local dir = tmp.dir()
-    local text = 'require("lunode.store").open("data"):put("a", "1") ' .. ending
+    local text = 'db = require("lunode.store").open "data" db:put("a", "1") ' .. ending
     local _, _, err = lunode.run { "run", tmp.write(dir .. "/put.lua", text), cwd = dir }
     local db <close> = assert(store.open(dir .. "/data"))
     return db:get "a", err
   end
 
   it("commits it, even if it has dropped the store", function()
-    assert.same({ "1", "" }, { stored "collectgarbage()" })
+    assert.same({ "1", "" }, { stored "" })
+    assert.same({ "1", "" }, { stored "db = nil collectgarbage()" })
   end)
 
   it("commits it at a successful os.exit", function()
@@ -185,7 +186,7 @@ describe("a script that ends after a write", function()
 
   it("fails with the cause if the exit cannot store it", function()
     local dir = tmp.dir()
-    tmp.write(dir .. "/put.lua", 'require("lunode.store").open("data"):put("a", ("x"):rep(300000)) os.exit(0)')
+    tmp.write(dir .. "/put.lua", 'db = require("lunode.store").open "data" db:put("a", ("x"):rep(300000)) os.exit()')
     local code, _, err = process.run { "sh", "-c", 'ulimit -f 200; exec "$0" run put.lua', lunode.bin, cwd = dir }
     assert.equal(1, code)
     assert.matches("the last writes cannot be stored: .*File too large", err)
