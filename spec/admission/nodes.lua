@@ -88,9 +88,9 @@ M.kinds = {
 }
 
 ---Returns a node that runs, or nil and what it has written to standard error.
----@param given table  as above; also `env`, `files`, and further words in its list part
+---@param given table  as above; also `dir`, `env`, `files`, and further words in its list part
 function M.start(kind, given)
-  local dir, node = tmp.dir(), { host = "127.0.0.1", ports = { own = ports.free() } }
+  local dir, node = given.dir or tmp.dir(), { host = "127.0.0.1", ports = { own = ports.free() } }
   for name, value in pairs(given) do
     if type(name) == "string" then
       node[name] = value

@@ -33,6 +33,7 @@ function M.changes.LOAD(host)
     return nil, host.no_file
   end
   local words, err = files.load(host.file, host.users.vocabulary, host.users.password)
+  words = words and host.users:with_record(words)
   return words and table.move(words, 1, #words, 2, { "replace" }), err
 end
 

@@ -4,17 +4,26 @@
 --   prefix name → the user's rules, as acl.rules.describe returns them
 --
 -- Without a row, the user `default` may do everything, with the node's `requirepass`. The caller logs the changes.
+--
+-- One more row, the *record*, has the hash of the last `requirepass` that a member was given. A node without a
+-- `requirepass` uses it instead, so that a forgotten option does not open the data. The record has the form of a user
+-- that is off, so it is logged and copied between shards as users are, but `find` and `list` omit it.
 local check = require "lunode.acl.check"
+local logger = require "lunode.logger"
 local rules = require "lunode.acl.rules"
 local sorted = require "lunode.sorted"
 
 local M = {}
 
-local DEFAULT = "default"
+local DEFAULT, RECORD = "default", "lunode:requirepass"
+local USES_RECORD = "this node has no --requirepass, so it requires the password that its data were last given. To "
+  .. "replace that, start with --requirepass NEW. To remove it, authenticate, run `ACL SETUSER default nopass`, and "
+  .. "omit the option from then on"
 
 ---@class lunode.acl.store
 ---@field rules table<string, string>  the rows, by user name
 ---@field password string?  the node's `requirepass`
+---@field is_removed boolean  the password was removed at run time, and the record is about to be deleted
 ---@field on_change fun()?  called after each `load`
 ---@field prefix string
 ---@field limit string  the first row after those with the prefix
@@ -23,6 +32,8 @@ local DEFAULT = "default"
 ---@field private everything string
 ---@field private users table<string, lunode.acl.user>  the users that have rows
 ---@field private plain lunode.acl.user?  `default` without a row, created on first use
+---@field private recorded string?  the hash in the record
+---@field private has_warned boolean  of the use of the record
 local methods = {}
 local metatable = { __name = "lunode.acl.store", __index = methods }
 
@@ -34,13 +45,29 @@ function M.new(prefix, vocabulary, everything)
   return setmetatable({
     prefix = prefix, limit = prefix:sub(1, -2) .. string.char(prefix:byte(-1) + 1), vocabulary = vocabulary,
     everything = everything, rules = {}, users = {}, password = nil, plain = nil,
-    on_change = nil, handle = nil,
+    on_change = nil, handle = nil, recorded = nil, is_removed = false, has_warned = false,
   }, metatable)
+end
+
+---The recorded hash, if it stands in for a `requirepass` that this node lacks.
+---@private
+---@return string?
+function methods:inherited()
+  return not (self.password or self.is_removed) and self.recorded or nil
+end
+
+---@private
+function methods:warn_of_record()
+  if not self.has_warned then
+    self.has_warned = true
+    logger.warn(USES_RECORD)
+  end
 end
 
 ---@private
 function methods:password_rule()
-  return self.password and "#" .. rules.sha256(self.password) or "nopass"
+  local hash = self.password and rules.sha256(self.password) or self:inherited()
+  return hash and "#" .. hash or "nopass"
 end
 
 ---@private
@@ -49,8 +76,22 @@ function methods:default_text()
 end
 
 ---@param password string?
-function methods:set_password(password)
-  self.password, self.plain = password, nil
+---@param is_change? boolean  it is set at run time, so nil removes the recorded password too
+function methods:set_password(password, is_change)
+  self.password, self.plain, self.is_removed = password, nil, is_change == true and not password
+end
+
+---Whether `default` has neither a row nor a password, and so admits everybody to everything.
+---@return boolean
+function methods:is_open()
+  return not (self.rules[DEFAULT] or self.password or self:inherited())
+end
+
+---The name of the user whose credentials or permissions a row decides.
+---@param name string  of the row
+---@return string
+function M.user_of_row(name)
+  return name == RECORD and DEFAULT or name
 end
 
 ---@param name string
@@ -58,6 +99,8 @@ end
 function methods:find(name)
   if self.users[name] or name ~= DEFAULT then
     return self.users[name]
+  elseif self:inherited() then
+    self:warn_of_record()
   end
   self.plain = self.plain or rules.parse(DEFAULT, self:default_text(), self.vocabulary)
   return self.plain
@@ -73,7 +116,12 @@ end
 ---@param text string?
 ---@param user? lunode.acl.user  `text`, parsed
 function methods:set(name, text, user)
-  self.rules[name], self.users[name] = text, user or text and rules.parse(name, text, self.vocabulary)
+  self.rules[name], user = text, user or text and rules.parse(name, text, self.vocabulary)
+  if name == RECORD then
+    self.recorded, self.plain = user and user.passwords[1], self.password and self.plain
+  else
+    self.users[name] = user
+  end
 end
 
 ---The rows as they are in the store, by user name.
@@ -156,10 +204,44 @@ function methods:words_of_password(allows_others)
   return { "set", DEFAULT, "resetpass", rule }
 end
 
+---The change that brings the record in line with this node's `requirepass`, if one is needed.
+---@return string[]?
+function methods:words_of_record()
+  if self.password then
+    local hash = rules.sha256(self.password)
+    return hash ~= self.recorded and { "set", RECORD, "resetpass", "#" .. hash } or nil
+  end
+  return self.is_removed and self.recorded and { "delete", RECORD } or nil
+end
+
+---Adds the record to the users of a file, so that they can replace all rows. If `default` has the recorded password, and
+---the file gives it none, it keeps that password, as it would if the node had its `requirepass`.
+---@param users string[]  (name, rules)…
+---@return string[] users
+function methods:with_record(users)
+  local hash, stored, all = self:inherited(), self.users[DEFAULT], {}
+  local keeps_hash = hash and (not stored or stored.passwords[1] == hash)
+  for i = 1, #users, 2 do
+    local name, text = users[i], users[i + 1]
+    if name == DEFAULT and keeps_hash and rules.parse(name, text, self.vocabulary).nopass then
+      text = rules.describe(assert(self:changed(name, text, { "#" .. hash })))
+      self:warn_of_record()
+    end
+    if name ~= RECORD then
+      all[#all + 1], all[#all + 2] = name, text
+    end
+  end
+  if self.rules[RECORD] then
+    all[#all + 1], all[#all + 2] = RECORD, self.rules[RECORD]
+  end
+  return all
+end
+
 ---The change that leaves these users and no others, if one is needed.
 ---@param users string[]  (name, rules)…
 ---@return string[]?
 function methods:words_of_replace(users)
+  users = self:with_record(users)
   local is_same = #sorted.keys(self.rules) * 2 == #users
   for i = 1, #users, 2 do
     is_same = is_same and self.rules[users[i]] == users[i + 1]

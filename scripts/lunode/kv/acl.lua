@@ -86,7 +86,7 @@ end
 ---@param session lunode.kv.session
 function methods:welcome(session)
   self.node.gate:watch(session)
-  if not self.users.rules[DEFAULT] and not self.node.requirepass then
+  if self.users:is_open() then
     return session:set_user(DEFAULT)
   end
   local user = self:find(DEFAULT)
@@ -167,7 +167,8 @@ local function was_admitted_wrongly(session, user)
 end
 
 -- Sessions follow their users; those of one that is gone end.
-local function update_sessions(self, name, is_loaded)
+local function update_sessions(self, row_name, is_loaded)
+  local name = stores.user_of_row(row_name)
   local user, current = self:find(name), self.node.ctx.session
   for _, session in ipairs(self.node:list_sessions()) do
     if session.user_name ~= name then
@@ -371,9 +372,10 @@ end
 
 ---The node has another `requirepass`.
 function methods:password_changed()
-  self.users:set_password(self.node.requirepass)
+  self.users:set_password(self.node.requirepass, true)
   update_sessions(self, DEFAULT)
   self.node.gate:password_changed()
+  self.node.gate:record_password()
 end
 
 ---Writes a user's row. REQUIRES: an entry of the log says so.

@@ -34,6 +34,8 @@ local STANDALONE_INTERVAL = 0.1 -- seconds
 ---@field private last_change integer  the index of the last such change
 ---@field private pending (fun(): string[]?)[]  each returns the words of a change, or nil if none is needed
 ---@field private submitted string?  the words of the first of them, once they were submitted
+---@field private must_record boolean  the node's `requirepass` has not been compared with the record (acl.store) yet
+---@field private recording string[]?  the change of the record that has been submitted
 local methods = {}
 M.methods = methods
 
@@ -42,7 +44,7 @@ M.methods = methods
 ---@return any self
 function M.init(self)
   self.started, self.has_caught_up, self.closed, self.is_reading = loop.now(), false, false, false
-  self.scanned, self.last_change, self.pending = 0, 0, {}
+  self.scanned, self.last_change, self.pending, self.must_record = 0, 0, {}, false
   return self
 end
 
@@ -124,6 +126,9 @@ function methods:was_applied(words)
     self.submitted = nil
     table.remove(self.pending, 1)
     self:wake()
+  elseif self.recording and table.concat(self.recording, "\n") == table.concat(words, "\n") then
+    self.recording = nil
+    self:wake()
   end
 end
 
@@ -142,6 +147,29 @@ local function configure(self)
     end
   end
   return true
+end
+
+-- Submits the change of the record, and returns whether none is left. Clients do not wait for it, because it changes
+-- nothing on this node. REQUIRES: the users are current.
+local function record(self)
+  if not self.recording then
+    local users = self:users()
+    self.recording, self.must_record = self.must_record and users:words_of_record() or nil, false
+    users.is_removed = users.is_removed and self.recording ~= nil
+  end
+  if self.recording then
+    self:submit(self.recording)
+  end
+  return not (self.recording or self.must_record)
+end
+
+---Has the data record the node's `requirepass`, or that it was removed.
+function methods:record_password()
+  local users = self:users()
+  self.must_record = users.password ~= nil or users.is_removed
+  if self.must_record and (self:driver() or not record(self)) then
+    self:wake()
+  end
 end
 
 local function add_pending(self, words_of)
@@ -194,7 +222,7 @@ end
 
 local function tick(self)
   local is_current = self.has_caught_up or not self:driver()
-  local is_done = is_current and self:may_configure() and configure(self)
+  local is_done = is_current and self:may_configure() and configure(self) and record(self)
   if not self:review() and is_done and self:is_configured() then
     stop_timer(self)
   elseif not is_current then

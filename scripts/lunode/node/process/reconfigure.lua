@@ -142,7 +142,7 @@ local function needs_restart()
 end
 
 local function keeps_password()
-  return "the password stays, because removing it requires a restart"
+  return "the password stays; to remove it, run `ACL SETUSER default nopass` and restart the node"
 end
 
 local function change(self, name, step, ...)

@@ -102,6 +102,7 @@ function methods:start(is_reload)
   else
     self:enforce_password()
   end
+  self:record_password()
   self:wake()
 end
 

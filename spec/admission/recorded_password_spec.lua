@@ -1,0 +1,101 @@
+-- A node that is started without the password of its data must not be open, on any kind of node that has users.
+
+local lunode = require "spec.support.lunode"
+local nodes = require "spec.admission.nodes"
+local ports = require "lunode.test.ports"
+local redis = require "lunode.redis"
+local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
+
+local SECRET = ("s"):rep(32)
+
+local function call(node, password, ...)
+  local client <close> = redis.connect("127.0.0.1:" .. (node.ports.kv or node.ports.redis),
+    { password = password, timeout = 20 })
+  return client:call(...)
+end
+
+-- The passwords with which a client is served; "none" if it needs none.
+local function accepted(node)
+  if call(node, nil, "ACL", "LIST") then
+    return "none"
+  end
+  local list = {}
+  for _, password in ipairs { "pw", "new" } do
+    list[#list + 1] = call(node, password, "ACL", "LIST") and password or nil
+  end
+  return table.concat(list, " ")
+end
+
+-- Returns once the node has made durable what it has submitted at its start.
+local function settled(node, password)
+  assert(call(node, password, "ACL", "DELUSER", "nobody"))
+  assert(call(node, password, "ACL", "DELUSER", "nobody"))
+  return node
+end
+
+local function restart(kind, node, given)
+  node.process:kill "KILL"
+  node.process:wait(60)
+  given.dir = node.dir
+  return assert(nodes.start(kind, given))
+end
+
+for _, kind in ipairs { table.unpack(nodes.kinds, 1, 4) } do
+  describe(kind.name, function()
+    it("keeps the last password until it is removed explicitly", function()
+      local node = settled(assert(nodes.start(kind, { password = "pw" })), "pw")
+      assert.same({ "default" }, call(node, "pw", "ACL", "USERS"))
+      node = restart(kind, node, {})
+      assert.equal("pw", accepted(node))
+      assert.matches("ACL SETUSER default nopass", node.process:stderr(), 1, true)
+      node = settled(restart(kind, node, { password = "new" }), "new")
+      assert.equal("new", accepted(node))
+      node = restart(kind, node, {})
+      assert.equal("new", accepted(node))
+      assert(call(node, "new", "ACL", "SETUSER", "default", "nopass"))
+      assert.equal("none", accepted(restart(kind, node, {})))
+    end)
+
+    it("keeps the password that it has given to the default user of an ACL file", function()
+      local users = "user default on nopass +@all ~* &*"
+      local node = settled(assert(nodes.start(kind, { password = "pw", users = users })), "pw")
+      node = restart(kind, node, { users = users })
+      assert.equal("pw", accepted(node))
+      assert(call(node, "pw", "ACL", "SETUSER", "default", "nopass"))
+      assert.equal("none", accepted(restart(kind, node, { users = users })))
+    end)
+
+    it("keeps the password through ACL LOAD", function()
+      local node = settled(assert(nodes.start(kind, { password = "pw", users = "user app on >its +@all ~*" })), "pw")
+      assert(call(node, "pw", "ACL", "LOAD"))
+      assert.equal("pw", accepted(restart(kind, node, {})))
+    end)
+
+    if kind.is_command then
+      it("has the password when it joins, and when it is restored", function()
+        local first = settled(assert(nodes.start(kind, { password = "pw", cluster = { secret = SECRET } })), "pw")
+        local second = assert(nodes.start(kind, {
+          "--id=n2", "--cluster-listen=127.0.0.1:" .. ports.free(), "--join", first.members, "--cluster-secret", SECRET,
+        }))
+        wait.till(function() return accepted(second) ~= "" end, 60)
+        assert.equal("pw", accepted(second))
+        local dir = tmp.dir()
+        assert.equal(0, (lunode.run { "backup", first.dir .. "/data", dir .. "/backup" }))
+        assert.equal(0, (lunode.run { "restore", dir .. "/backup", dir .. "/data" }))
+        assert.equal("pw", accepted(assert(nodes.start(kind, { dir = dir, cluster = {} }))))
+      end)
+    end
+  end)
+end
+
+it("CONFIG SET requirepass outlasts a restart, and so does its removal", function()
+  local kind = nodes.kinds[1]
+  local node = assert(nodes.start(kind, {}))
+  assert(call(node, nil, "CONFIG", "SET", "requirepass", "pw"))
+  node = restart(kind, node, {})
+  assert.equal("pw", accepted(node))
+  assert(call(node, "pw", "CONFIG", "SET", "requirepass", ""))
+  assert.equal("none", accepted(node))
+  assert.equal("none", accepted(restart(kind, node, {})))
+end)
