@@ -6,10 +6,11 @@
 #include <errno.h>
 
 enum {
-    BATCH_BYTES = 64,         /* about what the engine's log adds to a batch */
-    ROW_BYTES = 16,           /* the same for a row */
-    MAX_BORROWED = 256 << 10, /* bytes of puts that follow deletions on a full disk */
-    COMMIT_BYTES = 32 << 10,  /* a margin for the file system's blocks */
+    BATCH_BYTES = 64,          /* about what the engine's log adds to a batch */
+    ROW_BYTES = 16,            /* the same for a row */
+    MAX_BORROWED = 256 << 10,  /* bytes of puts that follow deletions on a full disk */
+    MIN_RECLAIMED = 256 << 10, /* bytes of an engine that are worth a renewal */
+    COMMIT_BYTES = 32 << 10,   /* a margin for the file system's blocks */
 };
 
 /* A look takes two system calls, which would add half to the five of a small commit. */
@@ -85,7 +86,9 @@ static uint64_t unflushed_bytes(const struct ln_store *s) {
 static void reclaim(struct ln_store *s) {
     if (s->host.sim || s->writer.logged || !is_engine_idle(s))
         return;
-    ln_store_renew(s, ln_disk_used_bytes(&s->disk) / 2);
+    uint64_t used = ln_disk_used_bytes(&s->disk);
+    if (used >= MIN_RECLAIMED)
+        ln_store_renew(s, used / 2);
 }
 
 int ln_store_commit_guarded(struct ln_store *s, bool sync, struct ln_detail *detail) {

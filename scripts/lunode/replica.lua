@@ -97,6 +97,7 @@ local IN_FLIGHT = buggify.value("replica bytes in flight", 64 << 20, 500)
 ---@field closed boolean
 ---@field refusal string?  why nothing may be written, although that would succeed
 ---@field on_flush_error fun(err: string)?  called instead of failing
+---@field private is_log_behind boolean  the store has a later index than the log, which had no room to record that
 ---@field private flushed_to integer  the store has made entries up to there durable
 ---@field private max_unflushed number  bytes of log
 ---@field private retained { index: integer, ends: number }?
@@ -110,14 +111,24 @@ local replica_mt = { __name = "lunode.replica", __index = methods }
 local function align(self)
   local handle, applied = self.log, self.applied
   if handle:last() < applied then
-    return handle:truncate_prefix(applied, TERM)
+    -- A full disk may have no room for that record. The store has every entry, so it can wait for the next append.
+    local ok, err, code = handle:truncate_prefix(applied, TERM)
+    self.is_log_behind = not ok
+    return ok or FULL[code], err, code
   elseif handle:first() > applied + 1 then
     return nil, ("the log in %s starts at entry %d, but the store contains entries only up to %d: the files belong to "
       .. "different nodes; restore a backup, "
       .. "or run `lunode check %s`"):format(self.dir, handle:first(), applied, self.dir),
       "ECORRUPT"
   end
+  self.is_log_behind = false
   return true
+end
+
+-- Gives the log the store's index, so that the next entry follows it.
+local function catch_up(self)
+  local _, err, code = align(self)
+  return not self.is_log_behind or nil, err, code
 end
 
 -- A member's directory looks alike (raft/storage.lua), and its log is of entries that mean something else.
@@ -196,6 +207,7 @@ function M.open(options)
     sync_due = math.huge, -- when the first of them takes too long
     too_slow = false, -- so `room` has said EAGAIN
     making_room = false, -- the store flushes, so that the log can let go of entries
+    is_log_behind = false,
     flushed_to = 0,
     max_unflushed = unflushed.limit(UNFLUSHED, options.cache),
     flushed_at = 0, -- bytes that the log had written then
@@ -357,7 +369,13 @@ function methods:reserve(bytes, wait)
   if self.refusal then
     return nil, self.refusal, "ENOENT"
   end
-  local ok, err, code = self.log:room(bytes + HEAD_BYTES, wait)
+  local ok, err, code = true, nil, nil ---@type boolean?, string?, lunode.code?
+  if self.is_log_behind then
+    ok, err, code = catch_up(self)
+  end
+  if ok then
+    ok, err, code = self.log:room(bytes + HEAD_BYTES, wait)
+  end
   if FULL[code] then
     self:make_room()
   elseif code == "EIO" then -- no reply may say that it is the disk's fault and the node goes on: it cannot
@@ -369,6 +387,10 @@ end
 -- Written when it returns: what follows from the entry, a reply, leaves later. With "always" it leaves behind the sync,
 -- and the log writes when it is going to sync.
 local function append(self, payload)
+  if self.is_log_behind and not catch_up(self) then -- the caller has not asked for room
+    self:fail "the log has no room for an entry"
+    return nil
+  end
   local index, err = self.log:append(DATA, payload, TERM)
   local ok = index ~= nil
   if ok and self.sync ~= "always" then
@@ -549,7 +571,7 @@ function methods:cut()
   if kept and (loop.now() > kept.ends or self.log:stats().disk_bytes > RETAINED) then
     self.retained, kept = nil, nil
   end
-  index = kept and math.min(index, kept.index) or index
+  index = math.min(kept and math.min(index, kept.index) or index, self.log:last())
   if index > self.log:first() then
     local ok, failure, code = self.log:truncate_prefix(index - 1)
     if not ok and not FULL[code] then

@@ -266,6 +266,40 @@ describe("a custom node's store", function()
     assert.same({ false, "EIO" }, { ok, err.code })
   end)
 
+  it("goes on deleting and restarting on a full disk after its log has no room left", function()
+    local world = sim.new()
+    local cluster = world:cluster(tmp.write(tmp.dir() .. "/node.lua", [[
+      local log = require "lunode.raft.guarded_log"
+      local open = log.open
+      function log.open(dir, options, ...)
+        options.segment_size = 4096
+        return open(dir, options, ...)
+      end
+      return require("lunode.node").define { name = "test", start = function() end }]]), 1)
+    local function restart()
+      world:crash "n1"
+      world:restart "n1"
+      world:run(1)
+      return cluster:get "n1".store
+    end
+    world:run(1)
+    cluster:get "n1".store:put("kept", 1)
+    world:run(1)
+    local fault = world:fault { kind = "disk_enospc", nodes = { "n1" } }
+    for i = 1, 400 do
+      cluster:get "n1".store:delete("k" .. i)
+      world:run(0.01)
+    end
+    assert.equal(1, restart():get "kept")
+    cluster:get "n1".store:delete "kept"
+    world:run(1)
+    fault:stop()
+    world:run(1)
+    cluster:get "n1".store:put("new", 2)
+    world:run(0.1)
+    assert.same({ "new", 2 }, restart():collect())
+  end)
+
   it("reports an error of the script at a start on a full disk", function()
     local world = start [[assert(not self.store:get "k", "a bug of recovery") self.store:put("k", 1)]]
     world:run(3)
