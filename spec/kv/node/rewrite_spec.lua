@@ -4,6 +4,7 @@ local lunode = require "spec.support.lunode"
 local rewrite = require "lunode.kv.node.rewrite"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
+local wait_ready = require("spec.support.redis").wait_ready
 
 describe("CONFIG REWRITE", function()
   it("keeps what was set over a restart, and the rest of the file as it is", function()
@@ -39,6 +40,29 @@ maxmemory_policy = "allkeys-lru"
     end
     assert.equal("OK", client:call("CONFIG", "REWRITE").ok) -- nothing has changed since
     node:stop()
+  end)
+
+  it("removes the password so that the node starts again, and can set one later", function()
+    local node = lunode.kv { "--config", tmp.write(tmp.dir() .. "/node.lua", 'requirepass = "old"'), patient = false }
+    for _, change in ipairs { { from = "old" }, { to = "new" }, { from = "new" }, {} } do
+      wait_ready(node.host, node.port, node.process, change.from)
+      local client = node:client()
+      assert.equal(change.from and "OK", client:call("AUTH", change.from or "old").ok)
+      assert.equal("OK", client:call("CONFIG", "SET", "requirepass", change.to or "").ok)
+      assert.equal("OK", client:call("CONFIG", "REWRITE").ok)
+      node:stop()
+      node:start()
+    end
+    wait_ready(node.host, node.port, node.process)
+    node:stop()
+  end)
+
+  it("does not report a password as removed that the file would set again", function()
+    for _, text in ipairs {
+      'requirepass = "o" .. "ld"', 'timeout = 1; requirepass = "a"', 'return { requirepass = "a" }',
+    } do
+      assert.matches("remove it from the file yourself", (select(2, rewrite.apply(text, { requirepass = "" }))))
+    end
   end)
 
   it("leaves a file alone that would be none any more", function()

@@ -60,6 +60,23 @@ local function set(lines, key, value)
   lines[#lines + 1] = key .. " = " .. value
 end
 
+-- A start takes an empty or nil password for a mistake, so the setting has to go. A comment keeps the file from being
+-- empty, which a start refuses too.
+---@param lines string[]
+---@return boolean ok  false if the file has the password in more than a plain line
+local function remove_password(lines)
+  for i, line in ipairs(lines) do
+    local old = line:match "^%s*requirepass%s*=%s*(.*)$"
+    local rest = old and behind_plain(old)
+    if rest then
+      lines[i] = "-- CONFIG REWRITE has removed requirepass" .. rest
+    elseif line:find "%f[%w_]requirepass[\"'%]%s]*=" and not line:find "^%s*%-%-" then
+      return false
+    end
+  end
+  return true
+end
+
 -- The same in Redis's own file: a line for each, in the place of all that there are.
 local function apply_to_redis(text, names, changed, users)
   local lines, places = {}, {}
@@ -102,7 +119,11 @@ function M.apply(text, changed, users)
   for _, name in ipairs(names) do
     local key = OPTIONS[name] or name:gsub("-", "_")
     local value = ("%q"):format(name == "loglevel" and LEVELS[changed[name]] or changed[name]):gsub("\\\n", "\\n")
-    set(lines, key, value)
+    if name ~= "requirepass" or changed[name] ~= "" then
+      set(lines, key, value)
+    elseif not remove_password(lines) then
+      return nil, "requirepass is not a plain value on a line of its own: remove it from the file yourself"
+    end
   end
   text = table.concat(lines, "\n") .. "\n"
   local chunk, err = load(text, "=it", "t", {})
