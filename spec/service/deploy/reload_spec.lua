@@ -320,8 +320,15 @@ describe("a reload", function()
     cluster.install('tables = { t = { fields = { a = "integer" } } }'):deploy "n1"
     cluster:call("n1", "on", "", "update", "1", { a = 6 })
     assert.same({ a = 6, b = 1 }, cluster:call("n1", "get", "", "t/1"))
-    cluster:call("n1", "on", "", "update", "1", { b = require("lunode.msgpack").null })
-    assert.same({ a = 6 }, cluster:call("n1", "get", "", "t/1"))
+    local null = require("lunode.msgpack").null
+    for a = 7, 8 do -- the second time, the record lacks the field
+      cluster:call("n1", "on", "", "update", "1", { a = a, b = null })
+      assert.same({ a = a }, cluster:call("n1", "get", "", "t/1"))
+    end
+    for _, id in ipairs { "1", "absent" } do
+      cluster:call("n1", "on", "", "put", { id = id, a = 9, b = null })
+      assert.same({ a = 9 }, cluster:call("n1", "get", "", "t/" .. id))
+    end
   end)
 
   sim_it("with keep_undeclared lets put keep the fields that it does not name", { seeds = 1 }, function(world)

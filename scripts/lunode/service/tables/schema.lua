@@ -167,13 +167,14 @@ function M.fault_of(field, value)
     or field.pattern and not value:find(field.pattern) and "must match " .. field.pattern
 end
 
--- A field that is no longer declared may come back as it was read, or as null, and is then dropped.
+-- A field that is no longer declared may come back as it was read.
 local function is_leftover(stored, name, value)
   local old = stored and stored[name]
-  return stored and old ~= nil and (value == old or value == null or type(value) == "table" and type(old) == "table")
+  return stored and old ~= nil and (value == old or type(value) == "table" and type(old) == "table")
 end
 
----Raises EINVAL unless a record is a table, and each of its fields is declared or a leftover.
+---Raises EINVAL unless a record is a table, and each of its fields is declared or a leftover. With `base` or
+---`replaced_by`, any field may be null, which removes it from the records that have it.
 ---@param self lunode.service.table
 ---@param record table
 ---@param base? table  has the fields that `record` does not mention
@@ -183,8 +184,9 @@ function M.check_names(self, record, base, replaced_by)
     M.refuse(self, nil, "EINVAL", "a record must be a map of fields, got " .. type(record))
   end
   local names, unknown = self.names, nil
-  for name in next, record do
-    if not names[name] and not is_leftover(base or replaced_by and replaced_by(self, record), name, record[name]) then
+  for name, value in next, record do
+    local is_accepted = names[name] or value == null and (base or replaced_by)
+    if not is_accepted and not is_leftover(base or replaced_by and replaced_by(self, record), name, value) then
       if not unknown or tostring(name) < unknown then -- the least one: the order must not show
         unknown = tostring(name)
       end
