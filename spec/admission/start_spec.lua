@@ -117,6 +117,19 @@ for _, kind in ipairs(nodes.kinds) do
         wait.till(function() return serves(node, nil, "pw") end, 60)
         assert.is_false(serves(node))
       end)
+
+      it("turns the user default on when a password replaces the ACL file, unless that has turned it off", function()
+        for users, is_on in pairs { [USERS] = true, [USERS .. "\nuser default off"] = false } do
+          local data = "--data=" .. tmp.dir() .. "/data"
+          local node = assert(nodes.start(kind, { data, users = users }))
+          wait.till(function() return serves(node, "app", "its") end, 60)
+          node.process:kill "TERM"
+          node.process:wait(60)
+          node = assert(nodes.start(kind, { data, password = "pw" }))
+          wait.till(function() return serves(node, "app", "its") end, 60)
+          assert.same({ false, is_on }, { serves(node), serves(node, nil, "pw") })
+        end
+      end)
     end
   end)
 end

@@ -71,7 +71,7 @@ function M.load(file, vocabulary, password)
   if #faults > 0 then
     return nil, table.concat(faults) .. UNCHANGED
   elseif not known.default and (password or "") == "" then
-    words[#words + 1], words[#words + 2] = "default", rules.describe(rules.new "default")
+    words[#words + 1], words[#words + 2] = "default", rules.UNDEFINED_DEFAULT
   end
   return words
 end

@@ -28,6 +28,10 @@ local M = {}
 ---@field passwords string[]   SHA-256, in hexadecimal digits
 ---@field selectors lunode.acl.selector[]  the first one has the user's own rules
 
+---The rules of `default` if a file of users does not define it. The second word has no effect. It tells this user, whom
+---a later `requirepass` turns on, from one that an administrator has turned off.
+M.UNDEFINED_DEFAULT = "off skip-sanitize-payload resetchannels -@all"
+
 local FAULTS = {
   unknown = "Unknown command or category name in ACL",
   syntax = "Syntax error",

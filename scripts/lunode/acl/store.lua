@@ -192,10 +192,23 @@ function methods:words_of_set(name, given)
   return table.move(ops, 1, #ops, 3, name == DEFAULT and { "default", self:default_text() } or { "set", name })
 end
 
+---@param text string  the new rules of `default`
+---@return string[]
+local function words_of_reset(text)
+  local words = { "set", DEFAULT, "reset" }
+  for word in text:gmatch "%S+" do
+    words[#words + 1] = word
+  end
+  return words
+end
+
 ---The change that makes `requirepass` the only password of a stored `default`, if one is needed.
 ---@param allows_others? boolean  none is needed if `requirepass` is unset or is one of the passwords
 ---@return string[]?
 function methods:words_of_password(allows_others)
+  if self.rules[DEFAULT] == rules.UNDEFINED_DEFAULT then -- it was off only for lack of a password
+    return self.password and words_of_reset(self:default_text())
+  end
   local user, rule = self.users[DEFAULT], self:password_rule()
   if not user or rule == (user.nopass and "nopass" or "#" .. table.concat(user.passwords, " #"))
     or allows_others and (not self.password or not user.nopass and check.is_right(user, self.password)) then

@@ -11,6 +11,7 @@
 local core = require "lunode.raft.core"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local rules = require "lunode.acl.rules"
 
 local M = {}
 
@@ -195,7 +196,7 @@ function methods:enforce_password()
   end
   add_pending(self, function()
     local words = self:users():words_of_password(true)
-    if words and not has_warned then
+    if words and not has_warned and self:users().rules.default ~= rules.UNDEFINED_DEFAULT then
       has_warned = true
       logger.warn("the stored user default does not require the password of --requirepass, which replaces its "
         .. "passwords; its other rules stay")
