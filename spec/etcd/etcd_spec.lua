@@ -185,3 +185,25 @@ describe("a client of etcd", function()
     end
   end)
 end)
+
+describe("etcd.connect with tls", function()
+  sim_it("uses the plain endpoints of a mixed list, for calls and for watches", { seeds = 1 }, function(world)
+    local server, seen = etcd.simulate(world, "etcd"), {}
+    world:node("client", function(endpoints, told)
+      local client = require("lunode.etcd").connect {
+        endpoints = { "https://127.0.0.1:1", table.unpack(endpoints) }, tls = { verify = false },
+      }
+      client:watch("", {
+        on_reset = function() client:put("key", "value") end,
+        on_events = function(events) told.value = events[1].value end,
+      })
+    end, { server.endpoints, seen })
+    assert(world:run_until(function() return seen.value == "value" end, 60))
+  end)
+
+  it("is refused if no endpoint has https", function()
+    assert.error_matches(function()
+      etcd.connect { endpoints = { "http://127.0.0.1:1" }, tls = { verify = false } }
+    end, "etcd.connect: the option tls needs an endpoint with https")
+  end)
+end)
