@@ -238,6 +238,13 @@ describe("lunode.redis", function()
     assert.equal(0, admin:exists "n")
   end)
 
+  it("names UNWATCH when another task's WATCH holds a transaction up", function()
+    local r = connect(server, { timeout = 0.2 })
+    wait.till(function() return r:watch "n" end)
+    assert.matches("UNWATCH", (select(2, task.spawn(r.pipeline, r, { { "MULTI" }, { "EXEC" } }):join())))
+    assert.matches("UNWATCH", (select(2, task.spawn(pcall, r.multi, r):join())))
+  end)
+
   describe("with a blocking command", function()
     -- A client with a short timeout, which is connected however busy the machine is.
     local function impatient()

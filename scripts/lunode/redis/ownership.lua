@@ -11,8 +11,8 @@ local M = {}
 
 local OPENS = { MULTI = true, WATCH = true, EXEC = false, DISCARD = false, RESET = false }
 
-local NOT_SENT = "not sent, because the transaction of another task occupies the connection; end that sooner, or give "
-  .. "it a client of its own"
+local REMEDY = "a task must end its MULTI or WATCH soon, with EXEC, DISCARD or UNWATCH, or have a client of its own"
+local NOT_SENT = "not sent, because the transaction of another task occupies the connection; " .. REMEDY
 
 ---@class lunode.redis.ownership
 ---@field private server lunode.redis.link|lunode.redis.cluster
@@ -123,7 +123,7 @@ function methods:ask(commands, caller)
   }, call_metatable)
   if not await_turn(self, call) then
     if opens and call.is_task then -- a task that ignored this failure would run its commands outside a transaction
-      error("the transaction cannot begin, because other tasks occupy the connection; give it a client of its own", 0)
+      error("the transaction cannot begin, because other tasks occupy the connection; " .. REMEDY, 0)
     end
     return nil, NOT_SENT, "ETIMEDOUT"
   end

@@ -85,6 +85,14 @@ describe("a read of several groups", function()
     end
   end)
 
+  sim_it("differs from a write, whose limit of slots comes with the remedy", { seeds = 1 }, function(world)
+    local moving, words = start(world), { "DEL" }
+    for i = 1, 1500 do
+      words[i + 1] = "key:" .. i - 1
+    end
+    assert.matches("too large.* in batches, .*%-%-cross%-slot no", kv_kit.ask_at(world, moving.places[1], words)[1].err)
+  end)
+
   sim_it("works on full disks", { seeds = 1 }, function(world)
     local moving = start(world)
     local client = session.open(world, moving.places[1])

@@ -32,7 +32,8 @@ local MINUS = ("-"):byte()
 local CHANGED = resp.encode(resp.status "CHANGED")
 
 local TOO_LARGE = resp.encode(resp.error(
-  ("ERR the transaction is too large for several groups: the limits are %d slots and %d MiB"):format(
+  ("ERR the transaction is too large for several groups: the limits are %d slots and %d MiB; send the keys in batches, "
+    .. "or start the nodes with --cross-slot no if MSET and DEL need not be atomic"):format(
     MOST_SLOTS, MOST_BYTES >> 20)))
 local TOO_MANY = resp.encode(resp.error(
   ("ERR %d cross-group transactions are in progress on this node; it was not executed"):format(MOST_AT_ONCE)))
