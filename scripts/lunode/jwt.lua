@@ -132,7 +132,10 @@ local function import(jwk)
   return err
 end
 
-local function is_loopback(address)
+local function is_local(address)
+  if address:find "^unix:/" then
+    return true
+  end
   local host = address:match "^(.*):%d+$":lower()
   return host:find "^127%.%d+%.%d+%.%d+$" ~= nil or host == "[::1]" or host == "localhost"
 end
@@ -161,7 +164,7 @@ local KEY_SET_OPTIONS = {
 function M.key_set(url, options)
   local parsed = require("lunode.http.client").parse_url(url, "jwt.key_set")
   local checked = require("lunode.rpc.options").check(options, KEY_SET_OPTIONS, "jwt.key_set")
-  if not (url:find "^[hH][tT][tT][pP][sS]:" or is_loopback(parsed.address) or checked.allow_http) then
+  if not (url:find "^[hH][tT][tT][pP][sS]:" or is_local(parsed.address) or checked.allow_http) then
     retired.check("jwt.key_set over plain HTTP", 2)
   end
   checked.allow_secrets = checked.allow_secrets or not retired.refusal "a fetched secret"
@@ -326,6 +329,15 @@ local function has_audience(aud, audience)
   return aud == audience or type(aud) == "table" and collections.index_of(aud, audience) ~= nil
 end
 
+---@param options lunode.jwt.verify_options
+---@return boolean
+local function requires_exp(options)
+  if options.require_exp == nil then
+    return retired.refusal "a token without exp" ~= nil
+  end
+  return options.require_exp
+end
+
 ---@param parts lunode.jwt.parts
 ---@param options lunode.jwt.verify_options
 ---@param age? number  seconds: the token counts as expired only if it was so that long ago
@@ -337,7 +349,7 @@ local function fault_of_claims(parts, options, age)
     return "the token's claims are not a JSON object in base64url"
   elseif not has_numeric_times(claims) then
     return "the token's exp or nbf is not a number"
-  elseif not claims.exp and options.require_exp ~= false and retired.refusal "a token without exp" then
+  elseif not claims.exp and requires_exp(options) then
     return "the token has no expiry (exp); sign it with one, or verify it with require_exp = false"
   elseif claims.exp and now - leeway - (age or 0) >= claims.exp then
     return "the token has expired (exp)"

@@ -249,6 +249,7 @@ it("jwt.key_set reports mistakes at once", function()
   end
   jwt.key_set "http://localhost/keys"
   jwt.key_set "http://[::1]:8080/keys"
+  jwt.key_set "unix:/run/keys.sock"
   misuse("did you mean max_age?", function() jwt.key_set(URL, { maxage = 1 }) end)
   misuse("option 'timeout' must be", function() jwt.key_set(URL, { timeout = 0 }) end)
   assert.error_matches(function() jwt.key_set(URL, { proxy = 1 }) end, "proxy")

@@ -179,6 +179,51 @@ jwt.key_set "http://provider.invalid/keys"
   end)
 end)
 
+describe("the apply of a custom machine", function()
+  -- The key "outcome" shows what the member's own `apply` was allowed to do.
+  local OUTCOME = [[
+local jwt, secret = require "lunode.jwt", ("s"):rep(32)
+local function outcome()
+  local token = jwt.sign({}, secret)
+  local is_ignored = pcall(function() require("lunode.crypto").sha256("head", "body") end)
+  assert(not jwt.verify(token, secret, { now = 0, require_exp = true }))
+  return ("%s %s"):format(jwt.verify(token, secret, { now = 0 }) ~= nil, is_ignored)
+end
+]]
+
+  local function write(cluster, comment)
+    local script = cluster.kind.script:gsub("touch = function%(%)", '%0 rows:put("outcome", outcome())')
+    tmp.write(cluster.dir .. "/map.lua", OUTCOME .. script .. comment)
+  end
+
+  local function all_have(cluster, expected)
+    for _, member in ipairs(cluster) do
+      assert.equal(expected, cluster:till("a read", function() return cluster:call(member, "get", "outcome") end))
+    end
+  end
+
+  local function touch(cluster)
+    cluster:till("a write", function() return cluster:call(cluster[1], "touch") end)
+  end
+
+  for _, name in ipairs { "snapshot machine", "store machine" } do
+    scenario(name, "has one outcome on upgraded, new and edited members, and is strict in a release", function(cluster)
+      write(cluster, "")
+      restart_all(cluster)
+      touch(cluster)
+      operator.join(cluster)
+      all_have(cluster, "true true")
+      write(cluster, "\n-- edited\n")
+      restart(cluster, cluster[1])
+      cluster:check(cluster[1])
+      all_have(cluster, "true true")
+      deploys.deploy(cluster, 0, "map.lua")
+      touch(cluster)
+      all_have(cluster, "false false")
+    end)
+  end
+end)
+
 describe("a store that is opened without options", function()
   local SAVEPOINTS = [[
     do

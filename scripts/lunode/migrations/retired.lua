@@ -8,7 +8,8 @@
 --   a member's own files       are earlier while they are those with which it was upgraded (migrations/upgraded)
 --
 -- The first two records are replicated with the code, so all members agree, also after a restart, a restore or a
--- rollback. A plain script is never earlier code.
+-- rollback. The third is not, and a log may be replayed after an edit. So in the `apply` of a script's state machine,
+-- only a release can be new code. A plain script is never earlier code.
 
 local collections = require "lunode.collections"
 local sorted = require "lunode.sorted"
@@ -40,6 +41,9 @@ M.NAMES = {
     meaning = "a store commits in groups only with `group_commit = true`, and has `begin` and `rollback` even then",
   },
 }
+
+---Whether the `apply` of a script's state machine is running. raft/driver/applier sets it.
+M.is_applying = false
 
 local ask ---@type (fun(): boolean?)?
 

@@ -73,7 +73,11 @@ local function runs_earlier_code()
   if not set.is_loading then
     set = M.in_service or set
   end
-  return (require("lunode.node.code.ownership").find(set) or set).is_earlier
+  set = require("lunode.node.code.ownership").find(set) or set
+  if retired.is_applying and not set.is_release then
+    return true -- other members may have these files as earlier code, and all must apply an entry in the same way
+  end
+  return set.is_earlier
 end
 
 -- A library that requires "utf8" means Lua's own, even if the project has a file of that name.
@@ -619,6 +623,7 @@ function M.open(script, search_path)
     script.is_earlier = (script.release.edition or 0) < retired.EDITION
   end
   script.resources.is_earlier = script.is_earlier
+  script.resources.is_release = script.release ~= nil
   retired.follow(runs_earlier_code)
   return setmetatable(outer, { __index = _G, __newindex = _G }), function(name)
     return require_module(self, name, false)
