@@ -227,8 +227,8 @@ function methods:words_of_record()
   return self.is_removed and self.recorded and { "delete", RECORD } or nil
 end
 
----Adds the record to the users of a file, so that they can replace all rows. If `default` has the recorded password, and
----the file gives it none, it keeps that password, as it would if the node had its `requirepass`.
+---Adds the record to the users of a file, so that they can replace all rows. If `default` has the recorded password,
+---and the file gives it none, it keeps that password, as it would if the node had its `requirepass`.
 ---@param users string[]  (name, rules)…
 ---@return string[] users
 function methods:with_record(users)
