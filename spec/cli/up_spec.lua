@@ -226,6 +226,34 @@ describe("lunode up", function()
         end
       end)
     end
+
+    it("its first member founds no second cluster after it has lost its data", function()
+      local here = workspace()
+      local run = runner(here)
+      local up = here.start()
+      assert.matches("^0 ", run("repl", "-e", ("redis('%s:7001'):set('a', 1)"):format(here.host)))
+      assert.matches("^0 ", run("backup", "cluster", "copy"))
+      assert.matches("^0 ", run("restore", "copy", "again"))
+      up:kill "TERM"
+      up:wait(120)
+      up = here.start("--data", "again")
+      up:kill "TERM"
+      up:wait(120)
+      assert.equal(0, (process.run { "rm", "-rf", here.dir .. "/again/n1" }))
+      lunode.start { cwd = here.dir, "up", "--data", "again" }
+      till_seldom(function() return here.get(7032, "/readyz") == "ok\n" and here.get(7031, "/readyz") ~= "" end, 120)
+      assert.matches("knows of no leader", here.get(7031, "/readyz"))
+      assert.matches("\nlunode_raft_voters 0\n", here.get(7031, "/metrics"))
+    end)
+
+    it("the stopped members of a state machine are not backed up together, because the first may be behind", function()
+      local here = workspace()
+      local up = here.start(tmp.write(here.dir .. "/node.lua", BOTH), "--members", "2")
+      up:kill "TERM"
+      up:wait(120)
+      assert.matches("^1 .*not running", runner(here)("backup", "cluster", "copy"))
+      assert.matches("^1 .*which member has the newest state", runner(here)("backup", "--stale", "cluster", "copy"))
+    end)
   end)
 
   it("prints commands that a shell accepts, whatever the name of the directory", function()

@@ -115,6 +115,12 @@ describe("a directory that store.open has created", function()
     assert.matches("run a newer lunode", fails("backup", "data", "copy"))
   end)
 
+  it("is reported by `lunode check` if its record is damaged", function()
+    fill("data", { a = "1" })
+    tmp.write(home .. "/data/KIND", "scripu 1\n")
+    assert.matches("KIND is damaged", fails("check", "data"))
+  end)
+
   it("is not opened if its record is unknown", function()
     fill("data", { a = "1" })
     for _, text in ipairs { "script 2\n", "script 10\n", "other 1\n", "" } do

@@ -15,6 +15,6 @@ describe("the manifest of `lunode up`", function()
   end)
 
   it("has members that join in format 2", function()
-    assert.matches("--join 127.0.0.1:6390", options_of_second_member "spec/formats/up-2", 1, true)
+    assert.matches("--join 127.0.0.1:6390 ", options_of_second_member "spec/formats/up-2", 1, true)
   end)
 end)

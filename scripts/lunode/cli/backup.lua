@@ -99,8 +99,11 @@ local function run_on_cluster(nodes, layout, out, on_interrupt, given)
   elseif not layout.custom then
     local node, err = layouts.up_to_date(nodes)
     return node and run(node.dir, out, on_interrupt, given) or files.complain("no backup was made: " .. err)
+  elseif given.stale and select(2, parts.of(nodes[1].dir)) then -- a restore gives all members the first one's machine
+    return files.complain(("only the running cluster knows which member has the newest state; run `lunode up` and omit "
+      .. "--stale, or give the directory of one member, such as %s"):format(nodes[1].dir))
   end
-  return files.attempt("no backup was made", backup.make_members, nodes, out, on_interrupt, given.stale)
+  return files.attempt("no backup was made", backup.make_members, nodes, out, on_interrupt)
 end
 
 ---@param words string[]  the whole command line; words[1] is the verb

@@ -80,6 +80,19 @@ local function lacks_peer(node)
   return err or id and ("%s is not connected to %s"):format(node.id, id)
 end
 
+-- A member that has joined serves before it has a vote, and until then the cluster cannot lose its first member.
+---@param node lunode.cli.up.node
+---@param members integer
+---@return string? reason
+local function lacks_voters(node, members)
+  local text, err = get(node, "/metrics")
+  local voters = text and tonumber(text:match "\nlunode_raft_voters (%d+)")
+  if voters and voters < members then
+    return ("%s knows of %d voters, and not of %d"):format(node.id, voters, members)
+  end
+  return err
+end
+
 -- A `serve` with a fixed port can start on only one node of this host, and a member that lacks the release needs a
 -- deploy to the running cluster. The nodes log both.
 local function is_for_the_user(node, reason)
@@ -89,8 +102,9 @@ end
 
 ---Takes the next step towards a usable store. Runs in a task; call it until it returns nil.
 ---@param layout lunode.cli.up.layout
+---@param is_restoring boolean  the members are joining a restored first member
 ---@return string? reason  why the store is not ready
-function M.step(layout)
+function M.step(layout, is_restoring)
   local map, reason
   if layout.groups > 1 then
     local client = etcd.connect { endpoints = { layouts.etcd(layout) }, timeout = TIMEOUT }
@@ -103,6 +117,9 @@ function M.step(layout)
   for _, node in ipairs(layouts.nodes(layout)) do
     reason = select(2, get(node, "/readyz")) or map and lacks_routes(node, map) -- /readyz makes a linearizable read
       or layout.custom and lacks_peer(node) or nil
+    if not reason and is_restoring then
+      reason = lacks_voters(node, layout.members)
+    end
     if reason and not is_for_the_user(node, reason) then
       return reason
     end

@@ -2,6 +2,7 @@
 --
 -- The backup and the restored directory keep their usual form, so that a single node can still run from those of kv or
 -- a service. Each has one more file with the layout, and the first `lunode up` moves the data to the members' places.
+-- It deletes that file once the cluster is ready.
 
 local files = require "lunode.command.files"
 local fs = require "lunode.fs"
@@ -75,11 +76,7 @@ function M.adopt(dir, layout)
       return err
     end
   end
-  local err = layouts.create(dir, layout)
-  if not err then
-    os.remove(dir .. M.RESTORED)
-  end
-  return err
+  return layouts.create(dir, layout)
 end
 
 return M

@@ -104,13 +104,15 @@ end
 ---@param layout lunode.cli.up.layout
 ---@param node lunode.cli.up.node
 ---@param dir string  of the cluster
+---@param is_restoring boolean?  the cluster has not been ready since its restore. Later, a first member that has lost
+---  its data must not found a second cluster, so it joins like the others
 ---@return string[] options
-function M.node_options(layout, node, dir)
-  local initial, founder = {}, nil
+function M.node_options(layout, node, dir, is_restoring)
+  local initial, others = {}, {}
   for _, other in ipairs(M.nodes(layout)) do
-    if other.group == node.group and (other.is_first or not layout.has_founders) then
+    if other.group == node.group then
       initial[#initial + 1] = other.id .. "=" .. other.members
-      founder = founder or other
+      others[#others + 1] = other.id ~= node.id and other.members or nil
     end
   end
   local words = {}
@@ -123,10 +125,12 @@ function M.node_options(layout, node, dir)
   add("--listen", node.listen)
   add("--data", dir .. "/" .. node.id)
   add("--cluster-listen", node.members)
-  if layout.has_founders and not node.is_first then
-    add("--join", founder.members)
-  else
+  if not (layout.has_founders and others[1]) then
     add("--cluster-init", table.concat(initial, ","))
+  elseif is_restoring and node.is_first then
+    add("--cluster-init", initial[1])
+  else
+    add("--join", table.concat(others, ","))
   end
   add("--http", node.status)
   add("--http-listen", node.http)

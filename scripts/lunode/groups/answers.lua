@@ -49,7 +49,6 @@ function M.own(groups, driver, topology, keys)
     group = groups.name, id = driver.id, leader = driver:leader() or json.null,
     keys = keys, slots = served, moves = require("lunode.groups.placement").moves(groups),
     trouble = groups.moves.trouble, health = health:problem() and health.state,
-    diverged = health:is_diverged() or nil, full = health.causes.full and true,
     down = groups:leads() and groups.down ~= "" and groups.down or nil,
     release = groups.releases and groups.releases:running(),
     etcd = not topology and "none" or topology.reachable and "ok" or "unreachable",

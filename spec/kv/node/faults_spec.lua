@@ -73,7 +73,7 @@ describe(("a write or sync that fails (LUNODE_SEED=%d)"):format(SEED), function(
     assert.equal(1, node.process:wait(30), node.process:stderr())
     local lines = error_lines(node.process:stderr())
     assert.equal(1, #lines, node.process:stderr())
-    assert.matches("error the node stops: .*Input/output error.*Every write that it acknowledged is kept", lines[1])
+    assert.matches("error the node stops: .*Input/output error.*It has acknowledged no write since", lines[1])
     wait.till(function()
       return writers[1].closed and writers[2].closed and writers[3].closed
     end, 10, "the connections to break")

@@ -85,7 +85,7 @@ describe("a node", function()
       assert.equal("", client:bytes())
       assert.equal("cannot write: Input/output error", node.failed)
       assert.equal(1, #told)
-      assert.matches("^error the node stops: cannot write: Input/output error. Every", told[1])
+      assert.matches("^error the node stops: cannot write: Input/output error. It has", told[1])
       close()
     end)
   end

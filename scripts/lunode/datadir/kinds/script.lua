@@ -11,7 +11,7 @@ M.noun = "a plain script"
 M.FORMAT = 1
 
 ---@class lunode.datadir.script_record
----@field format integer
+---@field format integer?  nil if the file is corrupt
 ---@field saved integer?  milliseconds since the epoch: it is a backup, or comes from one, made then
 
 ---Reads the record that `store.open` or a backup has left. The file's presence decides, even if its text is corrupt.
@@ -20,7 +20,7 @@ M.FORMAT = 1
 function M.record(dir)
   local text = text_file.read_raw(dir .. marks.KIND_FILE)
   return text and {
-    format = math.tointeger(tonumber(text:match "^script (%d+)\n" or "")) or M.FORMAT,
+    format = math.tointeger(tonumber(text:match "^script (%d+)\n" or "")),
     saved = math.tointeger(tonumber(text:match "\nsaved (%d+)\n" or "")),
   }
 end
