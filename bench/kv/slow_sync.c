@@ -5,6 +5,7 @@
 #include <time.h>
 #include <unistd.h>
 
+/* NOLINTNEXTLINE(readability-inconsistent-declaration-parameter-name) */
 __attribute__((visibility("default"))) int fdatasync(int fd) {
     static pthread_mutex_t disk = PTHREAD_MUTEX_INITIALIZER;
     const char *microseconds = getenv("SYNC_MICROSECONDS");

@@ -23,8 +23,8 @@ struct ln_conn_options {
     bool queue_replies; /* messages are taken though the replies before them are not */
     struct ln_tls *tls; /* NULL: none */
     const char *server_name;
-    bool verifies;     /* the peer's certificate */
-    bool simulated;    /* of a simulated process */
+    bool verifies;  /* the peer's certificate */
+    bool simulated; /* of a simulated process */
     /* LN_CLIENT */
     int64_t connect_timeout;
     bool omits_peer;    /* from the messages of errors, because the caller names it */

@@ -294,7 +294,7 @@ static int shortest_digits(double value, char digits[MAX_DOUBLE_TEXT], int *expo
     *exponent = (int)strtol(text + count + 2, NULL, 10);
     digits[0] = text[0];
     memcpy(digits + 1, text + 2, (size_t)count - 1);
-    while (digits[count - 1] == '0')
+    while (count > 1 && digits[count - 1] == '0')
         count--;
     digits[count] = '\0';
     return count;
