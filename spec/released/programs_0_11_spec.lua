@@ -29,6 +29,7 @@ local FILES = [[
 local IGNORED = "input that would be ignored raises an error"
 
 programs.describe { commit = RELEASE, files = FILES, exceptions = {
+  ["tutorial-server.md quotes the template and the example"] = "the template no longer needs `group_commit`",
   ["ends the process without a reply on disk_enospc"] = "`self.store:put` raises an error, and the process goes on",
   ["prompt.md does what it says, in line 61"] = "`-e` exits with 1 after a read that has timed out",
   ["is accepted exactly if Python accepts it, whoever has signed it"] = NO_EXP,
@@ -55,6 +56,8 @@ programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["warns of a route with a method that no request can have"] = IGNORED,
   ["and reports the fields that it ignores"] = IGNORED,
 }, steps = {
+  -- The same files get another name as a release.
+  ["spec/docs/cluster_guide_spec.lua"] = { ':gsub%("cluster %%x%+"', ':gsub("release %%x+", "release")%0' },
   ["spec/service/tables/tables_spec.lua"] = { '{ "", "AA", "____" }', "{}" }, -- text that is no cursor is refused
   ["spec/node/custom/forwarding_spec.lua"] = { "on_rome = print, [^\n]*", "" },
   ["docs/guide/security.md"] = { "%-%-data tls %-%-tls%-clients yes", "%0 --tls-auth-clients no" },
