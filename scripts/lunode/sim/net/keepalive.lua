@@ -9,8 +9,8 @@ local INTERVAL, COUNT = 75, 9 -- Linux's
 
 local function probe(self)
   local settings, now = self.keepalive, self.world.now
-  if not settings or self.dead or self.orphan then
-    self.probing = false
+  self.probe_timer = false
+  if not settings or self.orphan then
     return
   end
   local silent = now - self.heard
@@ -31,7 +31,7 @@ local function probe(self)
   else
     self.probes = self.probes + 1
   end
-  self.world:at(now + wait, probe, self)
+  self.probe_timer = self.world:at(now + wait, probe, self)
 end
 
 ---A socket option. "keepalive" turns probing on or off, and "idle" must follow if it is on.
@@ -44,9 +44,17 @@ function M.set(self, name, value)
   elseif self.keepalive then
     self.keepalive[name] = value
   end
-  if name == "idle" and not self.probing then
-    self.probing = true
-    self.world:at(self.world.now + value, probe, self)
+  if name == "idle" and not (self.probe_timer or self.dead) then
+    self.probe_timer = self.world:at(self.world.now + value, probe, self)
+  end
+end
+
+---Cancels the next probe, whose event would otherwise keep an ended socket in memory.
+---@param self lunode.sim.socket
+function M.stop(self)
+  if self.probe_timer then
+    self.world:cancel(self.probe_timer)
+    self.probe_timer = false
   end
 end
 
