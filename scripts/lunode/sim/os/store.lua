@@ -172,7 +172,7 @@ function M.thread_module(node)
   end
   return {
     open = function(dir, engine, create, callback)
-      later(callback, store.open, dir, { engine = engine, create = create })
+      later(callback, store.open, dir, { engine = engine, create = create, for_node = true })
     end,
     close = function(handle, callback)
       handle:close()
