@@ -474,14 +474,16 @@ describe("lunode deploy on a cluster of lunode up", function()
     wait.till(function() return run("cluster", "status", "--data", "cluster"):find "which is not committed" end, 120)
   end)
 
-  it("accepts a machine whose `version` is its own data, and a worker that needs a C module's work", function()
+  it("refuses a machine with an invalid `version`, and accepts a worker that needs a C module's work", function()
     local SCRIPT = [[return require("lunode.node").define { name = "c", start = function(self)
-      self:replicate { version = 0, state = {}, apply = function() end }
+      self:replicate { state = {}, apply = function() end }
       %s
     end }]]
     local dir = project { ["c.lua"] = SCRIPT:format "", ["job.lua"] = 'assert(io.open "database") return {}' }
     local run = up(dir, "c.lua", "--members", "1")
     assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
+    tmp.write(dir .. "/c.lua", (SCRIPT:format(""):gsub("state =", "version = 0, %0")))
+    assert.matches("^1 .*'version' would be ignored", run("deploy", "c.lua", "cluster"))
     tmp.write(dir .. "/c.lua", SCRIPT:format 'require("lfs").mkdir "database" require("lunode.workers").start "job"')
     assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
   end)

@@ -187,7 +187,7 @@ local TABLE = {
   },
   reload = {
     { "reads the script again", function(self) return self:with_new_code("reload", "data") end,
-      all = works "two", script = refused "not a service or a custom node", kv = false },
+      all = works "two", script = refused "is not a node", kv = false },
   },
   repl = {
     { "calls it", function(self) return self:running():call("get", "fruit") end, all = works "red" },

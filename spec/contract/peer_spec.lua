@@ -115,10 +115,13 @@ local function options_of(run, tls)
 end
 
 local function listen(run, pem)
-  local open = run.story.api == "stream" and task.listen or tcp_server.listen
-  local server = assert(open(kit.HOST, 0, options_of(run, { cert = pem }), function(stream)
-    use_stream(run, stream)
-  end))
+  local options = options_of(run, { cert = pem })
+  local server
+  if run.story.api == "stream" then
+    server = assert(task.listen(kit.HOST, 0, options, function(stream) use_stream(run, stream) end))
+  else
+    server = assert(tcp_server.listen(kit.HOST, 0, options))
+  end
   cleanup.add(function() server:close() end)
   run.story.port = select(2, server:sock())
 end

@@ -150,7 +150,7 @@ describe("a directory that a script has prepared for a node", function()
   local NODES = {
     kv = { "kv", ready = "listens" },
     ["a service"] = { "run", "service.lua", ready = "has answered" },
-    ["a custom node"] = { "run", "node.lua", ready = "listen", store = "/store" },
+    ["a custom node"] = { "run", "node.lua", ready = "has started", store = "/store" },
   }
 
   before_each(function()

@@ -53,7 +53,10 @@ describe("a TCP health check logs no error or warning", function()
 
   it("with TLS", function()
     local path = certificate.make "node"
-    local tls = { "--tls-cluster=yes", "--tls-cert-file", path, "--tls-ca-cert-file", path }
+    local secret = tmp.write(tmp.dir() .. "/secret", ("s"):rep(32))
+    local tls = {
+      "--tls-cluster=yes", "--tls-cert-file", path, "--tls-ca-cert-file", path, "--cluster-secret-file", secret,
+    }
     check({ lunode.bin, "run", "spec/service/mailbox.lua", table.unpack(tls) }, SERVICE)
     check({ lunode.bin, "kv", table.unpack(tls) }, { "--tls-port" })
   end)

@@ -2,13 +2,13 @@
 local sim = require "lunode.sim"
 
 -- Runs a node that checks its replica as a kind does.
-local function start(full)
+local function start()
   local world, node = sim.new(), {}
   world:node("n1", function()
     local runtime = require("lunode.node.runtime").new()
     local replica = assert(runtime:open_replica({
       dir = "data", sync = "always", apply = function() end, on_failure = error,
-    }, full))
+    }))
     replica:recover()
     node.runtime = runtime
     require("lunode.loop").timer(0, function()
@@ -33,21 +33,19 @@ describe("the runtime of a standalone node", function()
     assert.is_true(node.is_at_rest)
   end)
 
-  for name, full in pairs { ["the usual reason"] = false, ["the kind's reason"] = "no space for rows" } do
-    it(("reports a full disk with %s, until it has space"):format(name), function()
-      local world, node = start(full or nil)
-      world:fault { kind = "disk_enospc", nodes = { "n1" }, duration = 3 }
-      function node.job(replica)
-        node.code = select(3, replica:room(replica.log:stats().disk_bytes + 1))
-      end
-      world:run(1)
-      assert.equal("ENOSPC", node.code)
-      assert.equal(full or require("lunode.raft.health").FULL, node.runtime.health.causes.full)
-      assert.is_false(node.is_at_rest)
-      world:run(5)
-      assert.equal("ok", node.runtime.health.state)
-    end)
-  end
+  it("reports a full disk, until it has space", function()
+    local world, node = start()
+    world:fault { kind = "disk_enospc", nodes = { "n1" }, duration = 3 }
+    function node.job(replica)
+      node.code = select(3, replica:room(replica.log:stats().disk_bytes + 1))
+    end
+    world:run(1)
+    assert.equal("ENOSPC", node.code)
+    assert.equal(require("lunode.raft.health").FULL, node.runtime.health.causes.full)
+    assert.is_false(node.is_at_rest)
+    world:run(5)
+    assert.equal("ok", node.runtime.health.state)
+  end)
 
   it("does not use a replica that has been closed", function()
     local world, node = start()

@@ -73,7 +73,7 @@ end)
 
 describe("a link that stalls for less than a timeout refuses no", function()
   local NODE = [[return require("lunode.node").define { name = "app", start = function(self)
-    local raft = self:replicate { forward = true, election_timeout = 1.5, state = {}, apply = function() return 1 end }
+    local raft = self:replicate { forward = true, state = {}, apply = function() return 1 end }
     local text = ("x"):rep(4000)
     self.peers:serve { take = function() return "done" end }
     self:serve {

@@ -35,6 +35,7 @@ adjust["lunode.service.member"] = function(self, node, module)
   function module.start(read_code, options)
     options.redis_listen, options.http_listen, options.requirepass = "0.0.0.0:6379", "0.0.0.0:80", self.requirepass
     options.cluster.secret = self.requirepass and ("s"):rep(32)
+    options.protected = self.options.protected
     local member = assert(start(read_code, options))
     self.members[node.name] = member
     self.signals[node.name] = node:require("lunode.loop").signal("USR1", function()
@@ -87,7 +88,7 @@ end
 ---@param world lunode.sim.world
 ---@param script string  path
 ---@param options? table  members, limits, idempotency_window, settings as for service.simulate; requirepass;
----  is_released: the members log only what `log_format_1` gives them, until `upgrade`;
+---  protected; is_released: the members log only what `log_format_1` gives them, until `upgrade`;
 ---  entry_bytes: of rows in one entry;
 ---  step_seconds: virtual time that each step of a handler takes; is_pipelined: a single call runs on pending rows;
 ---  is_log_short: a member that lags by a few kilobytes needs a snapshot

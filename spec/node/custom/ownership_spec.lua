@@ -74,6 +74,7 @@ local OTHERS = {
   ["repl repl.listen"] = OWN_OBJECT, ["repl repl.start"] = OWN_OBJECT, ["replica replica.open"] = OWN_OBJECT,
   ["store store.open"] = OWN_OBJECT,
   ["log log.check"] = AT_ONCE, ["raft.driver driver.decode_state"] = AT_ONCE, ["task task.run"] = AT_ONCE,
+  ["node store:transaction"] = AT_ONCE, ["store handle:transaction"] = AT_ONCE,
   ["logger logger.sink"] = OF_PROCESS, ["loop loop.on_error"] = OF_PROCESS, ["metrics metrics.collect"] = OF_PROCESS,
   ["metrics metrics.gauge"] = OF_PROCESS,
   ["tcp_client conn:start_tls"] = "its callback runs as the current version",

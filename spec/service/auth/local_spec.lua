@@ -19,7 +19,7 @@ local CASES = {
 }
 
 sim_it("a member's machine may administer it at any of its addresses, and no other", { seeds = 1 }, function(world)
-  local cluster, case = kit.start(world, "spec/service/counter.lua", { members = 1 }), nil
+  local cluster, case = kit.start(world, "spec/service/counter.lua", { members = 1, protected = false }), nil
   local conn = {
     peer = function() return case.from end,
     sock = function() return case.to end,

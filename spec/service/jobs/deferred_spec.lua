@@ -153,7 +153,7 @@ describe("a scheduled call", function()
       { "the delay must be a number", "after", "1", "note", { "k" } },
       { "the delay must be a number", "after", 0 / 0, "note", { "k" } },
       { "no operation nite in `write`.*note", "after", 1, "nite", { "k" } },
-      { "must be a list", "after", 1, "note", { key = "k" } },
+      { "the key 'key' would be ignored", "after", 1, "note", { key = "k" } },
       { "must be a list", "after", 1, "note", "k" },
       { "larger than 1048576 bytes", "after", 1, "note", { "k", ("x"):rep(1 << 20) } },
       { "has the key other, which is not this operation's", "after", 1, "note", { "other" } },
