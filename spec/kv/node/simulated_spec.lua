@@ -60,6 +60,15 @@ end
 
 describe("a key-value node that syncs always", function()
   sim_it("is linearizable, and loses nothing that it acknowledged, whatever happens", SEEDS, sync_always)
+
+  it("makes a backup with SAVE", function()
+    local world = sim.new()
+    kit.server(world, "always")
+    world:run(1)
+    local place = { host = kit.ADDRESS, port = kit.PORT, patience = 5 }
+    local replies = kit.ask_at(world, place, { "SET", "a", "1" }, { "SAVE" })
+    assert.same({ { ok = "OK" }, { ok = "OK" } }, replies)
+  end)
 end)
 
 -- ---------------------------------------------------------------- everysec, no

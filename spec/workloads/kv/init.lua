@@ -166,6 +166,9 @@ local function check(run)
   check_cost(run)
   deployment:settle()
   deployment:check()
+  if not deployment.has_disk_damage then
+    ask { "SAVE" } -- during the faults, any backup may fail
+  end
   run.health:check_lasting_fault(not deployment.etcd and deployment:ids(deployment.groups[1]) or {}, function(id)
     return kv_kit.ask_at(world, { host = id, port = server.PORT, patience = 5 }, { "DEL", "absent" })[1] == 0
   end)

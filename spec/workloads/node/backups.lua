@@ -7,6 +7,7 @@ local function back_up(run, node, member, backup)
   local copies = not member.closed and member.runtime:backups()
   if copies and not copies:is_busy() then
     copies:start(backup.name, function(err)
+      run.backup_error = err
       backup.journal, backup.entries = not err and node.disk:find(backup.name), is_stale and 0 or backup.entries
       node.disk:remove(backup.name) -- to other media, where the member's faults do not reach it
       run.backups[#run.backups + 1] = backup.journal and backup or nil
@@ -24,6 +25,14 @@ function M.make(run)
       node:require("lunode.task").spawn(back_up, run, node, member, backup)
     end)
   end
+end
+
+---During the faults any backup may fail, so one more is made after them.
+function M.make_last(run)
+  local count = #run.backups
+  M.make(run)
+  run.world:run_until(function() return #run.backups > count end, 30)
+  assert(#run.backups > count, "a backup fails without faults: " .. (run.backup_error or "it does not end"))
 end
 
 -- The main chunk of a node that runs from a backup.

@@ -308,6 +308,7 @@ function M.run(world)
       ("a write is lost: %s on %s"):format(mark.name, mark.id))
   end
   backups.check(run, run.machine ~= "none" and check_journal(run) or nil)
+  backups.make_last(run)
   assert(#run.marks > 0, "no local write was acknowledged")
 end
 
