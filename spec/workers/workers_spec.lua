@@ -2,6 +2,7 @@
 
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
+local process = require "lunode.test.process"
 local service = require "lunode.service"
 local sim = require "lunode.sim"
 local tmp = require "lunode.test.tmp"
@@ -381,5 +382,36 @@ describe("simulated workers", function()
     world:run(5)
     local rest, count = world:get("n1"):output():gsub("42\tfalse\t[^\n]*apply cannot use workers", "")
     assert.is_true(count >= 3 and not rest:find "42\t", rest)
+  end)
+end)
+
+describe("a worker with a store", function()
+  it("sends no reply before its writes are stored", function()
+    local dir = tmp.dir()
+    tmp.write(dir .. "/jobs.lua", [[
+      local db, task = assert(require("lunode.store").open "data"), require "lunode.task"
+      local function put() db:put("key", ("x"):rep(300000)) return "stored" end
+      return {
+        at_once = put,
+        after_a_wait = function() task.sleep(0.001) return put() end,
+        after_the_commit = function()
+          local is_late = task.event()
+          require("lunode.barrier").after_iteration(function() is_late:resolve(true) end)
+          is_late:wait()
+          return put()
+        end,
+      }]])
+    tmp.write(dir .. "/main.lua", [[
+      require("lunode.task").spawn(function()
+        local pool <close> = require("lunode.workers").start("jobs", { count = 1 })
+        local result, err = pool:call(arg[1])
+        print(result or err.code)
+      end)]])
+    for _, name in ipairs { "at_once", "after_a_wait", "after_the_commit" } do
+      local _, out, err = process.run { -- the limit makes the commit fail
+        "sh", "-c", 'ulimit -f 200; exec "$0" run main.lua "$1"', lunode.bin, name, cwd = dir,
+      }
+      assert.equal("ECONNRESET\n", out, name .. err)
+    end
   end)
 end)

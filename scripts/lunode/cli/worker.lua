@@ -29,7 +29,7 @@ function M.main()
   end
 
   local parent = {}
-  local is_answered
+  local reply ---@type string?
   function parent.find(name, templates)
     send(msgpack.encode { "find", name, templates })
     local found = msgpack.decode(receive())
@@ -39,8 +39,7 @@ function M.main()
     send(msgpack.encode { "log", level, text })
   end
   function parent.reply(bytes)
-    send(bytes)
-    is_answered = true
+    reply = bytes
     loop.stop()
   end
 
@@ -48,13 +47,15 @@ function M.main()
   local serve = require(runtime).open(setup, parent)
   loop.timer(MAX_SLEEP, function() end, MAX_SLEEP) -- so that a call that waits for nothing sleeps until its timeout
   while true do
+    loop.step(0) -- a whole iteration precedes each reply, so that the stores have committed the writes before it
+    send(reply)
     local request = receive()
     for _ = 1, 2 do -- a kept connection may have a last message, and then its end
       loop.step(0)
     end
-    is_answered = false
+    reply = nil
     loop.defer(function() serve(request) end)
-    while not is_answered do
+    while not reply do
       loop.run()
     end
   end
