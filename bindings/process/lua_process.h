@@ -37,7 +37,6 @@ struct ln_process {
     struct ln_job commit_job;
     /* A datagram waits for the barrier, and for the stores whose group commit is due. */
     struct ln_udp_queue datagrams;
-    struct ln_job datagram_job;
     int due_stores;
     int transactions; /* that are running: the loop must not run inside one */
 };
@@ -46,7 +45,8 @@ static inline bool ln_process_holds_datagrams(const struct ln_process *p) {
     return p->due_stores > 0 || ln_gate_is_closed(&p->barrier) || p->datagrams.first;
 }
 
-/* Sends the datagrams that need not wait any more, together with the output of connections. */
+/* Sends the datagrams that need not wait any more. It does so at once, because the loop may never
+ * run again. */
 void ln_process_release_datagrams(struct ln_process *p);
 
 /* Cancels its jobs and drops its datagrams, before its loop is closed. */

@@ -48,8 +48,7 @@ void ln_group_commit_finish(struct ln_group_commit *g) {
     if (!g->process || !g->is_due)
         return;
     end_batch(g);
-    if (g->process->due_stores == 0)
-        ln_udp_release(&g->process->datagrams, g->process->barrier.released);
+    ln_process_release_datagrams(g->process);
 }
 
 /* The handle stays on the stack, so that the collector cannot close the store meanwhile. If it is

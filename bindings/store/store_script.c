@@ -63,6 +63,7 @@ static int store_guard(lua_State *L) {
     struct store_box *box = ln_store_check_box(L);
     ln_store_guard(box->store);
     box->uncommitted.is_kept = true;
+    box->uncommitted.barred = ln_store_process(L, box);
     return 0;
 }
 

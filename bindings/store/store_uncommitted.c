@@ -4,6 +4,7 @@
 #include "store_box.h"
 #include "store_files.h"
 #include "store_guard.h"
+#include "tcp_stream.h"
 
 #include <lauxlib.h>
 #include <pthread.h>
@@ -50,6 +51,14 @@ void ln_uncommitted_note_failure(void) {
     is_failing = true;
 }
 
+static void release_output(struct ln_uncommitted *u) {
+    ln_group_commit_finish(&LN_OWNER(struct store_box, uncommitted, u)->group);
+    if (u->barred && u->barred->loop) {
+        ln_stream_release_barrier(&u->barred->barrier, u->barred->barrier.mark);
+        ln_process_release_datagrams(u->barred);
+    }
+}
+
 int ln_uncommitted_keep(struct ln_uncommitted *u, struct ln_detail *detail) {
     if (!u->store || !u->is_kept)
         return LN_OK;
@@ -62,7 +71,7 @@ int ln_uncommitted_keep(struct ln_uncommitted *u, struct ln_detail *detail) {
     if (rc == LN_OK || ln_store_pending(u->store) == 0)
         rc = ln_store_commit_guarded(u->store, true, detail);
     if (rc == LN_OK)
-        ln_group_commit_finish(&LN_OWNER(struct store_box, uncommitted, u)->group);
+        release_output(u);
     return rc;
 }
 

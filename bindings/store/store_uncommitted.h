@@ -17,6 +17,7 @@ struct ln_uncommitted {
     bool is_kept;    /* a successful exit stores the writes, except those of a transaction */
     bool is_in_transaction;
     bool is_listed;
+    struct ln_process *barred;   /* of a node's store: the barrier of this process waits for it */
     char where[LUA_IDSIZE + 16]; /* the line that opened it */
     LIST_ENTRY(ln_uncommitted) link;
 };
@@ -32,7 +33,8 @@ bool ln_uncommitted_end(struct ln_uncommitted *u);
 /* The process is about to exit with a failure, perhaps in the middle of a handler. */
 void ln_uncommitted_note_failure(void);
 
-/* Commits the writes, if they are kept. LN_OK, or why they are not stored. */
+/* Commits the writes, if they are kept, and releases the output that waited for them. LN_OK, or why
+ * they are not stored. */
 int ln_uncommitted_keep(struct ln_uncommitted *u, struct ln_detail *detail);
 
 /* For a store that was never closed: commits or warns, and calls no Lua. If the commit fails, the

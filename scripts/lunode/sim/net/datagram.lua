@@ -24,6 +24,8 @@ end
 ---@field from_port integer
 ---@field to_host string
 ---@field to_port integer
+---@field leaves_at number  after the waits of its sender for the disk
+---@field sender { killed_at: number? }  the process
 
 ---@class lunode.sim.datagram_socket
 ---@field host lunode.sim.host
@@ -127,6 +129,9 @@ end
 ---@param link lunode.sim.link
 ---@param datagram lunode.sim.datagram
 local function arrive(link, datagram)
+  if (datagram.sender.killed_at or math.huge) < datagram.leaves_at then
+    return record(link, "lost", datagram, "its sender was still waiting for the disk")
+  end
   local socket, trap = find(link.to, datagram.to_host, datagram.to_port), spring_trap(link, datagram)
   if trap and trap.caught then
     table.insert(trap.caught, { fn = arrive, a = link, b = datagram })
@@ -226,6 +231,7 @@ function methods:send(data, ip, port, now)
   net.messages = net.messages + 1
   launch(link, {
     id = net.messages, data = data, from_host = source, from_port = self.local_port, to_host = ip, to_port = port,
+    leaves_at = now, sender = host.udp_sender,
   }, now)
 end
 
@@ -244,6 +250,8 @@ end
 ---Closes the sockets of a host whose process has ended.
 ---@param host lunode.sim.host
 function M.close_all(host)
+  host.udp_sender.killed_at = not host.node.exit_code and host.net.world.now or nil -- an exit follows the waits
+  host.udp_sender = {}
   for _, sockets in pairs(host.udp_ports) do -- in any order: closing sends nothing
     for _, socket in ipairs(sockets) do
       socket:close()

@@ -25,6 +25,7 @@ local FIRST_EPHEMERAL, LAST_EPHEMERAL = 32768, 60999
 ---@field names table<string, string[]>  the answers that differ from those of the other hosts
 ---@field udp_ports table<integer, lunode.sim.datagram_socket[]>
 ---@field udp_binds integer  ephemeral UDP ports tried so far
+---@field udp_sender { killed_at: number? }  the current process, for its datagrams
 ---@field private listeners table<integer, lunode.sim.listener[]>  by port
 ---@field private paths table<string, lunode.sim.listener|false>  Unix sockets; false: a file that nobody listens on
 local methods = {}
@@ -50,6 +51,7 @@ function M.new(net, name, own_address)
     paths = {},
     udp_ports = {},
     udp_binds = 0,
+    udp_sender = {},
     next_port = FIRST_EPHEMERAL,
     read_rate = false, -- a fault: bytes a second
     read_tokens = 0,
