@@ -70,9 +70,10 @@ int ln_store_admit(struct ln_store *s, size_t bytes, struct ln_detail *detail) {
         s->borrowed += bytes + ROW_BYTES;
         return LN_OK;
     }
-    return ln_detail_set(detail, g->status,
-                         "cannot write to data directory %s: %s; free some space, or delete rows",
-                         s->disk.dir, ln_status_text(g->status));
+    return ln_detail_set(
+        detail, g->status,
+        "cannot write to data directory %s: %s (the store needs a reserve of %d MiB for deletions and restarts); free some space, or delete rows",
+        s->disk.dir, ln_status_text(g->status), (int)(g->wanted >> 20) + 1);
 }
 
 static uint64_t unflushed_bytes(const struct ln_store *s) {

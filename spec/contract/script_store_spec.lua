@@ -259,6 +259,29 @@ for _, kind in ipairs { "a plain script", "a custom node" } do
   end)
 end
 
+describe("the reserve of a real store", function()
+  it("leaves the disk alone if it does not fit, and is named when it refuses a put", function()
+    local dir, why = data.small_disk "12m"
+    if not dir then
+      return pending(why)
+    end
+    local host, random <close> = hosts.real("a plain script", dir), assert(io.open "/dev/urandom")
+    local elsewhere = tmp.dir() .. "/data"
+    local db = assert(require("lunode.store").open(elsewhere))
+    for i = 1, 80 do
+      db:put("k" .. i, random:read(100000))
+    end
+    db:close()
+    require("lunode.store").open(elsewhere):close() -- the engine turns its log into a table
+    data.sh("rm -rf %s/db.new && cp -r %s %s", elsewhere, elsewhere, dir)
+    host.run [[
+      raises("No space left on device.*reserve of 9 MiB", db.put, db, "new", "1")
+      assert(io.open("data/db.new/reserve"):seek "end" < 2 << 20)
+      db:delete "k1"]]
+    host.run [[equal(79, db:count())]]
+  end)
+end)
+
 describe("the simulator", function()
   local function failures_of(body)
     local world = sim.new { errors = "record" }

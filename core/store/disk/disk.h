@@ -16,14 +16,16 @@
 /* See disk_guard.h. */
 struct ln_guard {
     bool is_on;
-    bool is_reopened;      /* since the last look, so the engine may be compacting */
-    bool is_spending;      /* a simulated disk takes writes although it is full */
-    int status;            /* of the last look: LN_OK, -ENOENT, -ENOSPC or -EDQUOT */
-    uint64_t log_bytes;    /* the size of the engine's log, as last measured */
-    uint64_t table_bytes;  /* that of its other files */
-    uint64_t measure_at;   /* bytes written, at which it is measured again */
-    uint64_t compacted_at; /* bytes written, when it was last compacted */
-    size_t freed;          /* bytes of the reserve, since the last look */
+    bool is_reopened;           /* since the last look, so the engine may be compacting */
+    bool compaction_has_fitted; /* at any look so far */
+    bool is_spending;           /* a simulated disk takes writes although it is full */
+    int status;                 /* of the last look: LN_OK, -ENOENT, -ENOSPC or -EDQUOT */
+    uint64_t log_bytes;         /* the size of the engine's log, as last measured */
+    uint64_t table_bytes;       /* that of its other files */
+    uint64_t measure_at;        /* bytes written, at which it is measured again */
+    uint64_t compacted_at;      /* bytes written, when it was last compacted */
+    uint64_t wanted;            /* the size of a whole reserve, at the last look */
+    size_t freed;               /* bytes of the reserve, since the last look */
 };
 
 struct ln_disk {

@@ -38,22 +38,33 @@ static void measure(struct ln_disk *d, uint64_t written) {
     d->guard.measure_at = written + step_of(d);
 }
 
-/* The reserve covers the log as it will be at the next measurement. While space is short, it also
- * covers a compaction: the engine begins one whenever it likes, also right after it is opened, and
- * takes no write after one has failed. */
-static uint64_t wanted_reserve(const struct ln_disk *d, uint64_t unused) {
-    uint64_t bytes = (d->guard.log_bytes + step_of(d)) * 3 / 2 + LN_RESERVE_SLACK;
-    if (d->reserve + unused < LN_SPACE_SHORT)
-        bytes += least(d->guard.table_bytes, MAX_COMPACTION);
-    return bytes;
+/* The reserve covers the log as it will be at the next measurement. */
+static uint64_t log_share(const struct ln_disk *d) {
+    return (d->guard.log_bytes + step_of(d)) * 3 / 2 + LN_RESERVE_SLACK;
 }
 
-/* Beside the reserve, the disk must have room for the log's growth. A full disk takes nothing from
- * the reserve, or another process that keeps writing would drain it. */
-static int keep_reserve(struct ln_disk *d) {
-    uint64_t unused = free_bytes(d), wanted = wanted_reserve(d, unused);
-    uint64_t size = least(wanted, d->reserve + unused - least(unused, LEFT_FREE));
-    bool is_full = d->reserve + unused < wanted + 2 * step_of(d);
+/* While space is short, it also covers a compaction: the engine begins one whenever it likes, also
+ * right after it is opened, and takes no write after one has failed. */
+static uint64_t compaction_share(const struct ln_disk *d, uint64_t unused) {
+    return d->reserve + unused < LN_SPACE_SHORT ? least(d->guard.table_bytes, MAX_COMPACTION) : 0;
+}
+
+/* Beside the reserve, the disk must have room for the log's growth. */
+static bool has_room(const struct ln_disk *d, uint64_t unused) {
+    return d->reserve + unused >= log_share(d) + compaction_share(d, unused) + 2 * step_of(d);
+}
+
+/* A full disk takes nothing from the reserve, or another process that keeps writing would drain it.
+ * But a store that was opened without room for a compaction takes no space for a part of one. Later
+ * measurements cannot show that, because they include the output of an unfinished compaction. */
+static int keep_reserve(struct ln_disk *d, uint64_t unused) {
+    uint64_t compaction = compaction_share(d, unused);
+    uint64_t available = d->reserve + unused - least(unused, LEFT_FREE);
+    d->guard.wanted = log_share(d) + compaction;
+    d->guard.compaction_has_fitted |= available >= compaction;
+    uint64_t size =
+        least(d->guard.compaction_has_fitted ? d->guard.wanted : log_share(d), available);
+    bool is_full = !has_room(d, unused);
     /* The blocks that a file system keeps for root are not reported, but root can take them. */
     if (unused == 0 && size < MIN_RESERVE)
         size = MIN_RESERVE;
@@ -95,11 +106,14 @@ static int look_at_directory(struct ln_disk *d, uint64_t written, bool may_compa
         return -ENOENT;
     if (written >= d->guard.measure_at || d->guard.status != LN_OK || d->guard.is_reopened)
         measure(d, written);
-    int rc = keep_reserve(d);
-    if (rc == LN_OK || !may_compact || !compact(d, written))
+    /* If the reserve grew first, it could take the space of a table that the engine is writing. */
+    uint64_t unused = free_bytes(d);
+    int rc = has_room(d, unused) ? keep_reserve(d, unused) : -ENOSPC;
+    if (rc == LN_OK)
         return rc;
-    measure(d, written);
-    return keep_reserve(d);
+    if (may_compact && compact(d, written))
+        measure(d, written);
+    return keep_reserve(d, free_bytes(d));
 }
 
 static int look_at_simulator(struct ln_disk *d) {
@@ -110,6 +124,7 @@ static int look_at_simulator(struct ln_disk *d) {
     if (has_space || d->guard.measure_at == 0) /* an earlier process has left a reserve */
         d->reserve = MIN_RESERVE;
     d->guard.measure_at = UINT64_MAX;
+    d->guard.wanted = MIN_RESERVE;
     return has_space ? LN_OK : -ENOSPC;
 }
 
