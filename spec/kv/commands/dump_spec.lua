@@ -53,7 +53,9 @@ describe("DUMP and RESTORE", function()
       client "FLUSHALL"
       dataset.fill(client)
       copy_all(client, theirs)
-      assert.same(dataset.contents(client), dataset.contents(node:replay():client()))
+      local replayed = node:replay()
+      assert.same(dataset.contents(client), dataset.contents(replayed:client()))
+      replayed:close()
     end)
 
     it("exchange function libraries with " .. program, function()

@@ -1,11 +1,13 @@
 -- Commands whose outcomes changed with keys format 5, and their outcomes in older log entries.
 
+local cleanup = require "lunode.test.cleanup"
 local fake_node = require "spec.kv.fake_node"
 local old_format = require "spec.kv.old_format"
 local prng = require "spec.support.prng"
 
 local function start(is_old)
   local node = fake_node.new()
+  cleanup.add(function() node:close() end)
   if is_old then
     old_format.hold(node.db, 4)
   end
