@@ -16,6 +16,7 @@ local FIRST_EPHEMERAL, LAST_EPHEMERAL = 32768, 60999
 
 ---@class lunode.sim.host
 ---@field net lunode.sim.net
+---@field node lunode.sim.node
 ---@field name string
 ---@field address string
 ---@field down boolean   without power: nothing is answered
