@@ -224,6 +224,37 @@ end
   end
 end)
 
+describe("a stored release of a sharded service that does not set `tags`", function()
+  scenario("service", "keeps the rows of a key with braces through deploys and rollbacks", function(cluster)
+    local function write(fields)
+      local keys = "sharded = true, keys = { put = 1, delete = 1, append = 1, get = 1, touch = 1 }, "
+      tmp.write(cluster.dir .. "/map.lua", (cluster.script:gsub('name = "map",', "%0 " .. keys .. fields)))
+    end
+    write ""
+    local words = deploys.words_of(cluster, "map.lua")
+    assert.equal(0, (require("lunode.test.process").run { cwd = cluster.dir, cluster[1].bin, table.unpack(words) }))
+    assert(cluster:call(cluster[1], "put", "a{b}c", "earlier"))
+    restart(cluster, cluster[1])
+    cluster:till("the row", function() return cluster:call(cluster[1], "get", "a{b}c") == "earlier" end)
+    write "tags = false,"
+    assert.matches("has braces.*raise `version`", deploys.deploy(cluster, 1, "--dry-run", "map.lua"))
+    assert.matches("has braces.*raise `version`", deploys.deploy(cluster, 1, "map.lua"))
+    write "tags = true,"
+    deploys.deploy(cluster, 0, "map.lua")
+    deploys.deploy(cluster, 0, "--rollback")
+    assert.equal("earlier", cluster:call(cluster[1], "get", "a{b}c"))
+
+    write "tags = false, version = 2,"
+    assert.matches("stay with the key `b`", deploys.deploy(cluster, 0, "map.lua"))
+    assert(cluster:call(cluster[1], "put", "a{b}c", "new"))
+    deploys.deploy(cluster, 1, "--rollback")
+    assert.equal("new", cluster:call(cluster[1], "get", "a{b}c"))
+    write "tags = true, version = 3,"
+    deploys.deploy(cluster, 0, "map.lua")
+    assert.equal("earlier", cluster:call(cluster[1], "get", "a{b}c"))
+  end, "")
+end)
+
 describe("a store that is opened without options", function()
   local SAVEPOINTS = [[
     do

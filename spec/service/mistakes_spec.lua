@@ -21,6 +21,10 @@ local function accounts(tags)
   return kit.script((ACCOUNTS:gsub("TAGS", tostring(tags))))
 end
 
+local function source(tags, version)
+  return kit.source((ACCOUNTS:gsub("TAGS", ("%s, version = %d"):format(tags, version or 1))))
+end
+
 describe("a sharded service", function()
   for tags, expected in pairs { [true] = { 101, 101, 101 }, [false] = { 100, 1, 1 }, ["nil"] = { 100, 1, 1 } } do
     sim_it(("with tags = %s shares rows accordingly, also after a move"):format(tags), { seeds = 1 }, function(world)
@@ -39,6 +43,48 @@ describe("a sharded service", function()
       end))
     end)
   end
+
+  for before, after in pairs { [true] = false, [false] = true, ["nil"] = true } do
+    sim_it(("goes from tags = %s to %s only with a new version"):format(before, after), { seeds = 1 }, function(world)
+      local cluster = kit.start(world, accounts(before), { members = 1 })
+      local name = cluster:settle()
+      local function sum()
+        return cluster:run(function(client) return client:get "a{b}c" end)
+      end
+      cluster:run(function(client) client:add("a{b}c", 7) end)
+      cluster.files[name] = source(after)
+      assert.matches("has braces.*raise `version`", cluster:dry_run(name).refusal)
+      assert.matches("has braces.*raise `version`", cluster:deploy(name).message)
+      assert.equal(7, sum())
+
+      cluster.files[name] = source(after, 2)
+      assert.matches("has braces", cluster:dry_run(name).warnings[1])
+      assert.matches("has braces", cluster:deploy(name).warning)
+      assert.equal(0, sum())
+      cluster.files[name] = source(not after, 2)
+      assert.equal(1, cluster:deploy(name).exit)
+      cluster.files[name] = source(not after, 3)
+      assert.equal(0, cluster:deploy(name).exit)
+      assert.equal(7, sum())
+    end)
+  end
+
+  sim_it("moves no slot to a group with other `tags`", { seeds = 1 }, function(world)
+    local cluster = kit.start(world, accounts(true), { members = { g1 = 1, g2 = 1 } })
+    cluster.files["g2-1"] = source(false)
+    cluster.groups:order("add-group", "g1")
+    cluster:wait_for_moves()
+    cluster:run(function(client) client:add("a{b}c", 7) end)
+    cluster:move("b", "g2")
+    world:run(10)
+    assert.equal(7, cluster:run(function(client) return client:get "a{b}c" end))
+    assert.is_false(cluster.groups:are_settled())
+
+    cluster.files["g1-1"], cluster.files["g2-1"] = source(true, 2), source(true, 2)
+    assert.same({ 0, 0 }, { cluster:deploy("g1-1").exit, cluster:deploy("g2-1").exit })
+    cluster:wait_for_moves()
+    assert.equal(7, cluster:run(function(client) return client:get "a{b}c" end))
+  end)
 
   sim_it("returns an error's fields, and 500 for a crash, through any member", { seeds = 1 }, function(world)
     local cluster = kit.start(world, accounts(false), { members = { g1 = 2, g2 = 1 } })

@@ -122,7 +122,9 @@ for archive in data.sh("ls spec/formats/service/*/tags-*.tar.gz"):gmatch "[^\n]+
     assert.same(expected, sums())
     assert.matches("^0 ", reload(("tags = %s,"):format(is_shared)))
     assert.same(expected, sums())
-    assert.matches("^0 ", reload(("tags = %s,"):format(not is_shared)))
+    assert.matches("^1 .*raise `version`", reload(("tags = %s,"):format(not is_shared)))
+    assert.same(expected, sums())
+    assert.matches("^0 .*has braces", reload(("version = 2, tags = %s,"):format(not is_shared)))
     assert.same({ ann = expected.ann, ["fans of {ann}"] = not is_shared and expected.ann or nil }, sums())
   end)
 end

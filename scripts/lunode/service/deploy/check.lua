@@ -189,6 +189,7 @@ function M.warnings(machine, code, pause)
     list[#list + 1] = ("this code gives up the migration to version %d: rows that it has not reached stay as they are")
       :format(machine.version)
   end
+  list[#list + 1] = select(2, pcall(keyed.change_of_tags, machine, code))
   if old then
     add_repeated(list, old, code)
     add_late(list, old.definition, new)

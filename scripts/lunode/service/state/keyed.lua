@@ -182,11 +182,20 @@ end
 
 -- ---------------------------------------------------------------- the stored meaning of braces
 
--- The rows are stored according to `tags`, so a script that does not set it must never change it by accident. Earlier
--- versions write no such row, and their default was to have tags.
+-- The rows are stored according to `tags`, so it changes only if a script sets it and raises `version`. That also holds
+-- in a group without rows, so that all groups decide alike. Earlier versions write no such row, and their default was
+-- to have tags.
 local TAGS_ROW, TAGS = "\xFFtags", ">Bi8"
 local UNCHOSEN = "the stored keys with the same {tag} share their rows, but the script does not set `tags`; add "
-  .. "`tags = true` to keep that, or `tags = false` if no key has braces or if users choose the keys"
+  .. "`tags = true` to keep that. If users choose the keys, set `tags = false` and raise `version`; a key that has "
+  .. "braces then starts empty"
+local CHANGES = {
+  [true] = "`tags` becomes true, so a key that has braces loses its rows: `a{b}c` then uses those of `b`, and only "
+    .. "ctx:keys() reaches its own",
+  [false] = "`tags` becomes false, so a key that has braces starts empty: the rows of `a{b}c` stay with the key `b`",
+}
+local CONSENT = "%s. Keep `tags = %s`; or, if no key has braces or you accept that, set `tags = %s` and raise "
+  .. "`version` above %d"
 
 local function stored_meaning(store, code_id, definition)
   local has_tags, id = TAGS:unpack(store:get(TAGS_ROW) or TAGS:pack(1, 0))
@@ -205,22 +214,52 @@ function M.restore_tags(store, code)
   end
 end
 
+local function running_meaning(machine)
+  local running = machine.code or machine.unconfigured
+  return stored_meaning(machine.store, machine.code_id, running and running.definition)
+end
+
+-- The meaning that code asks for, or nil if it leaves that to the store.
+local function wanted_meaning(code)
+  if code.definition.declared_tags == nil and code.release and code.resources.is_earlier then
+    return true
+  end
+  return code.definition.declared_tags
+end
+
+---What happens to the stored rows if this code takes over, or nil if it keeps the meaning of braces.
+---@param machine lunode.service.machine
+---@param code lunode.service.code
+---@return string?
+function M.change_of_tags(machine, code)
+  local wanted = wanted_meaning(code)
+  if machine.is_spread and code.definition.spread and wanted ~= running_meaning(machine) then
+    return CHANGES[wanted]
+  end
+end
+
 ---Decides the meaning for code that is about to take over.
 ---@param machine lunode.service.machine
 ---@param code lunode.service.code
 ---@return string? refusal
 function M.choose_tags(machine, code)
-  local definition, running = code.definition, machine.code or machine.unconfigured
-  if not definition.spread or definition.declared_tags ~= nil then
+  local definition, wanted = code.definition, wanted_meaning(code)
+  local is_earlier = code.resources.is_earlier == true
+  if not definition.spread then
     return nil
   elseif code.id == machine.code_id then
     return M.restore_tags(machine.store, code)
-  end
-  local is_earlier = code.resources.is_earlier == true
-  if not machine.is_spread then
+  elseif wanted ~= nil then
+    M.set_tags(definition, wanted)
+    local change = M.change_of_tags(machine, code)
+    if change and (definition.declared_tags == nil or definition.version <= machine.version) then
+      return CONSENT:format(change, not wanted, wanted, machine.version)
+    end
+    return nil
+  elseif not machine.is_spread then
     return M.set_tags(definition, is_earlier) -- members that are not upgraded yet run such code too
   end
-  M.set_tags(definition, stored_meaning(machine.store, machine.code_id, running and running.definition))
+  M.set_tags(definition, running_meaning(machine))
   if definition.tags and not is_earlier then
     return UNCHOSEN
   end
