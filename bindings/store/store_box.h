@@ -15,6 +15,7 @@ struct store_box {
     struct ln_store_sim *sim; /* NULL: real. Owned by the user value SIMULATOR */
     bool is_scripts;          /* a script has opened it: writes are admitted, and commits raise */
     bool raises;              /* a user's code has it: failures are raised as store errors */
+    bool has_group_condition; /* each write asks a function whether to start the group commit */
     struct ln_uncommitted uncommitted;
     struct ln_group_commit group;
 };

@@ -37,6 +37,22 @@ void ln_uncommitted_watch(lua_State *L, struct ln_uncommitted *u, struct ln_stor
     lua_pop(L, 1);
 }
 
+void ln_uncommitted_name_script(lua_State *L, struct ln_uncommitted *u) {
+    if (!u->is_listed)
+        return;
+    int top = lua_gettop(L);
+    lua_getglobal(L, "require");
+    lua_pushliteral(L, "lunode.own_files");
+    if (lua_pcall(L, 1, 1, 0) == LUA_OK) {
+        lua_getfield(L, -1, "script_position");
+        lua_pushinteger(L, 1);
+        lua_call(L, 1, 1);
+        if (lua_isstring(L, -1))
+            (void)snprintf(u->where, sizeof u->where, "%s: ", lua_tostring(L, -1));
+    }
+    lua_settop(L, top);
+}
+
 bool ln_uncommitted_end(struct ln_uncommitted *u) {
     /* A store with an applied index gets its writes back from its log. */
     bool loses = u->store && !u->has_failed && ln_store_applied(u->store) == 0 &&

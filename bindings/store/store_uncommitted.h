@@ -27,6 +27,9 @@ struct ln_uncommitted {
 void ln_uncommitted_watch(lua_State *L, struct ln_uncommitted *u, struct ln_store *store,
                           bool at_exit);
 
+/* Has the warning name the script's line, instead of the function of lunode that it has called. */
+void ln_uncommitted_name_script(lua_State *L, struct ln_uncommitted *u);
+
 /* Returns whether closing the store now loses writes. Idempotent. */
 bool ln_uncommitted_end(struct ln_uncommitted *u);
 

@@ -275,4 +275,36 @@ describe("a store that is opened without options", function()
       assert.matches("use store:transaction", deploys.deploy(cluster, 1, "map.lua"))
     end, SAVEPOINTS)
   end
+
+  -- Each call of `label` writes without a commit, and returns what the call before it has written.
+  local KEPT = [[
+    label = function()
+      _G.side = _G.side or assert(require("lunode.store").open "side")
+      local before = side:get "note" or "nothing"
+      side:put("note", retired.is_earlier() and "earlier" or "new")
+      return before
+    end
+  ]]
+
+  for _, name in ipairs { "kv", "own store" } do
+    scenario(name, "is durable once new code writes to the handle of a stored release", function(cluster, write)
+      local function call()
+        return cluster:till("a call", function() return cluster:call(cluster[1], "label") end)
+      end
+      local words = deploys.words_of(cluster, "map.lua")
+      assert.equal(0, (require("lunode.test.process").run { cwd = cluster.dir, cluster[1].bin, table.unpack(words) }))
+      restart(cluster, cluster[1])
+      assert.same({ "nothing", "earlier" }, { call(), call() })
+      cluster:stop(cluster[1])
+      assert.matches("map.lua:%d+: a store was left open", cluster:log(cluster[1]))
+      cluster:start(cluster[1])
+      assert.equal("nothing", call())
+
+      write(KEPT .. "-- edited\n")
+      deploys.deploy(cluster, 0, "map.lua")
+      assert.equal("earlier", call())
+      restart(cluster, cluster[1])
+      assert.equal("new", call())
+    end, KEPT)
+  end
 end)

@@ -100,14 +100,25 @@ function M.rename(subject, given, level)
   return given
 end
 
----Opens a store for earlier code, with the meaning of "store:begin".
+-- When a store commits is no part of an entry's outcome, so the exception for `apply` does not hold here.
+local function is_new_writer()
+  local was_applying = M.is_applying
+  M.is_applying = false
+  local is_earlier = M.is_earlier()
+  M.is_applying = was_applying
+  return not is_earlier
+end
+
+---Opens a store for earlier code, with the meaning of "store:begin". New code may inherit the handle at a deploy, and
+---need not call `commit`, so its first write gives the store the new default.
 ---@param open fun(dir: string?, options: table?): lunode.store_handle?, string?, string?
 ---@param dir string?
 ---@param options any
 ---@return lunode.store_handle? store
 ---@return string? err, string? code
 function M.open_store(open, dir, options)
-  if options == nil or type(options) == "table" then
+  local has_default = options == nil or type(options) == "table" and options.group_commit == nil
+  if has_default then
     options = collections.merge({ group_commit = false }, options or {})
   end
   local store, err, code = open(dir, options)
@@ -115,6 +126,9 @@ function M.open_store(open, dir, options)
     return nil, err, code
   end
   store:allow_savepoints()
+  if has_default then
+    store:commit_in_groups_once(is_new_writer)
+  end
   return store
 end
 

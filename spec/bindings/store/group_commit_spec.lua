@@ -143,6 +143,24 @@ kit.describe("a store that commits in groups", function(world)
     assert.same({ "b", "kept" }, db:collect())
   end)
 
+  it("commits the writes of new code to a store that earlier code has opened, unless that chose otherwise", function()
+    local retired = require "lunode.migrations.retired"
+    local function open_earlier(options)
+      return assert(retired.open_store(world.store.open, world.directory(), options))
+    end
+    local default <close> = open_earlier()
+    local manual <close> = open_earlier { group_commit = false }
+    local logged <close> = open_earlier()
+    logged:advance(1)
+    for _, db in ipairs { manual, logged, default } do
+      db:put("a", "1")
+    end
+    kit.till(world, function() return default:pending() == 0 end)
+    assert.is_true(manual:pending() > 0)
+    manual:commit()
+    logged:advance(2)
+  end)
+
   it("commits what on_close writes, although nothing else happens", function()
     local db, is_written = open(), false
     local server = kit.listen(world, {})
