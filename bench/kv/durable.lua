@@ -135,11 +135,11 @@ local function start(row, binary)
     os.getenv "LUNODE_BENCH_REDIS", "--bind", "127.0.0.1", "--port", tostring(port), "--dir", dir, "--save", "",
     "--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0",
   }
-  words = with_priority(words)
+  local command = with_priority(words) ---@type table
   if row.disk == "slow" then
-    words.env = { LD_PRELOAD = run { "realpath", SLOW_SYNC }:match "[^\n]+", SYNC_MICROSECONDS = options.slow }
+    command.env = { LD_PRELOAD = run { "realpath", SLOW_SYNC }:match "[^\n]+", SYNC_MICROSECONDS = options.slow }
   end
-  local server = { address = address, process = process.start(words), rates = {} }
+  local server = { address = address, process = process.start(command), rates = {} }
   redis.wait_ready("127.0.0.1", port, server.process)
   return server
 end

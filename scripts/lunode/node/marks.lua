@@ -32,7 +32,8 @@ function M.failure_of(snapshot)
   if has_returned then
     return err, code
   end
-  return tostring(result), result.code
+  local failure = result --[[@as lunode.store_error]]
+  return tostring(failure), failure.code
 end
 
 ---@param milliseconds integer  since the epoch

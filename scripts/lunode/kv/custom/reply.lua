@@ -24,7 +24,7 @@ end
 ---The error reply for a handler that has returned `nil, message, code`. Runs no metamethod.
 ---@param message any  a string, a `resp.error`, or a table with `err`, or with `message` and `code`
 ---@param code any
----@return userdata? reply  nil if `message` describes no error
+---@return lunode.resp.raw? reply  nil if `message` describes no error
 function M.refusal(message, code)
   if M.is_raw(message) then
     return message

@@ -140,7 +140,8 @@ function methods:snapshot()
   if not snapshot then
     return nil, err, code
   end
-  return setmetatable({ [SOURCE] = { handle = snapshot } }, snapshot_metatable)
+  local view = setmetatable({ [SOURCE] = { handle = snapshot } }, snapshot_metatable)
+  return view
 end
 
 for _, name in ipairs { "get", "scan", "scan_prefix" } do
