@@ -40,6 +40,7 @@ static int call_accept(lua_State *L) {
     if (rc != LN_OK)
         return luaL_error(L, "cannot accept: %s", ln_status_text(rc));
     a->taken = true;
+    c->is_accepted = true;
     if (a->box->ignores_barrier)
         ln_stream_set_barrier(a->stream, NULL);
     ln_conn_call(L, c, LN_ON_CONNECT, 0);
@@ -49,7 +50,7 @@ static int call_accept(lua_State *L) {
 static void on_accept(struct ln_tcp_server *server, struct ln_stream *s, void *arg) {
     struct arrival a = {.box = arg, .stream = s};
     (void)server;
-    if (ln_process_call(a.box->process, call_accept, &a, 0))
+    if (ln_process_serve(a.box->process, call_accept, &a, 0, true))
         return;
     if (a.taken)
         ln_stream_abort(s, LN_ECALLBACK);

@@ -46,7 +46,7 @@ static void on_message(struct ln_udp *udp, const char *data, size_t len, const s
     (void)udp;
     if (ln_stream_tap)
         ln_tap_datagram(d.box->process, LN_TAP_READ, from, data, len);
-    (void)ln_process_call(d.box->process, call_message, &d, 0);
+    (void)ln_process_serve(d.box->process, call_message, &d, 0, true);
 }
 
 static const char *reason(int status) {

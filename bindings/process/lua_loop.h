@@ -24,10 +24,11 @@ bool ln_protect(lua_State *L, lua_CFunction fn, void *p, int nargs);
 #define LN_ERROR_LOGGER "lunode.error_logger"
 
 /* Logs the string at a positive index, in the log's format if there is a function for that. */
-void ln_log_error(lua_State *L, int index);
+void ln_log_error(lua_State *L, int index, bool is_request);
 
-/* Hands the error on top of the stack, which stays there, to loop.on_error. */
-void ln_report(lua_State *L);
+/* Hands the error on top of the stack, which stays there, to loop.on_error. With is_request it
+ * arose in serving a client, so it does not change the exit code of a script. */
+void ln_report(lua_State *L, bool is_request);
 
 /* Keeps the value at index from being collected: returns a reference for ln_unpin. */
 int ln_pin(lua_State *L, int index);

@@ -75,7 +75,11 @@ int ln_process_pin(lua_State *L, struct ln_process *p, int index);
 void ln_process_unpin(lua_State *L, struct ln_process *p, int *ref);
 void ln_process_push_pinned(lua_State *L, struct ln_process *p, int ref);
 bool ln_process_call(struct ln_process *p, lua_CFunction fn, void *arg, int nargs);
-void ln_process_report(lua_State *L, struct ln_process *p);
+void ln_process_report(lua_State *L, struct ln_process *p, bool is_request);
+
+/* As ln_process_call, for a callback that may be serving a client: see ln_report. */
+bool ln_process_serve(struct ln_process *p, lua_CFunction fn, void *arg, int nargs,
+                      bool is_request);
 
 /* As ln_process_call without arguments, but what fn raises is left on the stack: a string with its
  * traceback, or any other value as it is. */

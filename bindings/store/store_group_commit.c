@@ -21,7 +21,7 @@ void ln_group_commit_fail(lua_State *L, struct ln_group_commit *g, const char *c
         ln_simulator_exit(L, g->sim, text);
         return;
     }
-    ln_log_error(L, lua_gettop(L));
+    ln_log_error(L, lua_gettop(L), false);
     ln_uncommitted_note_failure();
     exit(EXIT_FAILURE);
 }

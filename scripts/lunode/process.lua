@@ -3,6 +3,7 @@
 
 local options = require "lunode.rpc.options"
 local program = require "lunode.program"
+local secrets = require "lunode.secrets"
 local suggest = require "lunode.options.suggest"
 local task = require "lunode.task"
 local timeouts = require "lunode.timeouts"
@@ -25,7 +26,8 @@ local GRACE = 2               -- seconds between SIGTERM and SIGKILL
 ---`env` can set.
 ---@class lunode.process.command
 ---@field dir? string  working directory (default: this process's)
----@field env? table<string, string>  environment variables to add or override
+---@field env? table<string, string>  environment variables to add or override. Those that hold a node's secrets are
+---  not inherited
 ---@field input? string  standard input (default: empty)
 ---@field timeout? number  seconds until the program is killed (default 60)
 ---@field max_output? integer  maximum bytes of output for `run` (default 16 MiB)
@@ -157,6 +159,11 @@ function M.start(command)
     end
     check_string(math.type(value) and tostring(value) or value, "the variable " .. name)
     env[i] = name .. "=" .. value
+  end
+  for _, name in ipairs(suggest.names(secrets.variables)) do
+    if not (given.env and given.env[name]) then
+      env[#env + 1] = name
+    end
   end
   local self = setmetatable({
     code = nil, signal = nil, errors = "", timed_out = false, handle = nil, pieces = {}, first = 1, last = 0,

@@ -14,6 +14,9 @@ local known = {} ---@type string[]  longest first, because one secret may contai
 ---Gets each HTTP request and the options of the prompt's clients while `lunode repl` records passwords for `save`.
 M.on_sent = nil ---@type fun(value: any)?
 
+---The environment variables that may hold a secret of this node. Its subprocesses do not inherit them.
+M.variables = {} ---@type table<string, true>
+
 ---@param text string
 ---@return string
 function M.redact(text)

@@ -72,8 +72,9 @@ describe("lunode run", function()
     assert.same({ 0, "7\n7\n", "" }, { process.run { lunode.bin, "run", path } })
   end)
 
-  it("warns of a definition that was not passed to service.define", function()
-    assert.matches("returns a plain table", (select(3, run [[return { name = "s", write = {} }]])))
+  it("refuses a definition that was not passed to service.define", function()
+    local code, _, err = run [[return { name = "s", write = {} }]]
+    assert.matches("^1 lunode: %S+ returns a plain table", code .. " " .. err)
     assert.same({ 0, "", "" }, { run [[return { name = "a module", write = print }]] })
   end)
 
@@ -82,6 +83,16 @@ describe("lunode run", function()
       service.define { name = "s", read = { one = function() return 1 end } }]])
     local code, _, err = process.run { lunode.bin, "run", path, "--data", dir .. "/data" }
     assert.matches("^0 lunode: warning: .*s.lua returns no service", code .. " " .. err)
+  end)
+
+  it("does not start a custom node whose `start` ignores a failed listen", function()
+    local taken <close> = assert(require("lunode.tcp_server").listen("127.0.0.1", 0, {}))
+    local code, _, err = run(([[return require("lunode.node").define { name = "n", start = function(self)
+      self:serve {}
+      require("lunode.http").listen("127.0.0.1:%d", {})
+    end }]]):format((select(2, taken:sock()))), "--data", dir .. "/data", "--listen", "127.0.0.1:0")
+    assert.equal(1, code)
+    assert.matches("\nlunode: [^\n]*Address already in use", err)
   end)
 
   it("runs the loop after the main chunk, until nothing is active", function()
@@ -134,7 +145,7 @@ describe("lunode run", function()
       loop.defer(function() error("in a callback") end)
       loop.timer(0.001, function() io.write("went on") end)
     ]])
-    assert.same({ 0, "went on" }, { code, out })
+    assert.same({ 1, "went on" }, { code, out })
     assert.is_truthy(err:find("script.lua:2: in a callback", 1, true), err)
     assert.is_truthy(err:find("stack traceback:", 1, true), err)
   end)

@@ -10,6 +10,12 @@ local resp = require "lunode.resp"
 local score = require "lunode.score"
 local store = require "lunode.store"
 
+-- Closes a store that may have uncommitted writes.
+local function discard(s)
+  local ok, err = pcall(s.close, s)
+  assert(ok or tostring(err):find "uncommitted writes were discarded", err)
+end
+
 local function contract(world, engine)
   -- Flushes in the background, entries and snapshots came later than the rest.
   local probe = assert(world.store.open(world.directory() .. "/probe"))
@@ -22,7 +28,7 @@ local function contract(world, engine)
       all[name] = value
     end
     local s = assert(world.store.open(dir, all))
-    cleanup.add(function() s:close() end)
+    cleanup.add(function() discard(s) end)
     return s
   end
 
@@ -181,7 +187,7 @@ local function contract(world, engine)
     assert.is_true(s:commit(false))
     s:put("b", "not committed")
     s:put("c", "not committed")
-    s:close()
+    assert.error_matches(function() s:close() end, "call commit or rollback first")
     assert.equal("b=1", rows(open(dir), ""))
   end)
 
@@ -255,7 +261,7 @@ local function contract(world, engine)
           assert.is_true(s:commit(chance:odds(0.3)))
         else
           now, marked = copy(stored), copy(stored)
-          s:close()
+          discard(s)
           s = open(dir)
         end
         local expected = {}
@@ -263,7 +269,7 @@ local function contract(world, engine)
         table.sort(expected, function(a, b) return a:match("^[^=]*") < b:match("^[^=]*") end)
         assert.equal(table.concat(expected, " "), rows(s, ""))
       end
-      s:close()
+      discard(s)
     end
   end)
 
@@ -935,7 +941,7 @@ local function contract(world, engine)
     local long = ("p"):rep(64)
     elements:put(long, 1, "x")
     assert.equal("x", elements:get(long, 1))
-    s:close()
+    discard(s)
     assert.error_matches(function() elements:get("p", 1) end, "store is closed")
   end)
 
@@ -1081,7 +1087,7 @@ local function contract(world, engine)
       assert.equal(long, members:get("p", long))
       assert.equal(long, s:get(row_of("p", long)))
     end
-    s:close()
+    discard(s)
     assert.error_matches(function() members:get("p", "a") end, "store is closed")
   end)
 
@@ -1136,7 +1142,7 @@ local function contract(world, engine)
       s:put("r" .. i, "x")
     end
     assert.equal("x", s:get("r1"))
-    s:close()
+    discard(s)
     s = open(dir)
     assert.is_nil(s:get("p1"))
     assert.equal("2", s:get("p2"))

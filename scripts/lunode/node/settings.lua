@@ -165,6 +165,7 @@ local function resolve(declared, found, known)
     if setting.type == "secret" then
       value, err = read_secret(name, found)
       secrets.add(value)
+      secrets.variables["LUNODE_" .. name:upper()] = true
     end
     if err then
       return nil, err, EXIT_FAILURE

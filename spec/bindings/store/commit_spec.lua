@@ -132,11 +132,27 @@ describe("uncommitted writes", function()
     return err
   end
 
-  for _, ending in ipairs { "db:close() db:close()", "local _ <close> = db" } do
-    it("get one warning with the script's line at " .. ending, function()
-      assert.matches("^[^\n]*put.lua:2: store:close: [^\n]*call commit first\n$", log_of(ending))
+  for _, ending in ipairs { "db:close()", "local _ <close> = db" } do
+    it("raise an error with the script's line at " .. ending, function()
+      local code, _, err = lunode.run { "run", script(ending), cwd = tmp.dir() }
+      assert.matches("^1 [^\n]*put.lua:2: store:close: [^\n]*commit or rollback", code .. " " .. err)
     end)
   end
+
+  it("leave the store closed after that error", function()
+    assert.equal("", log_of [[assert(not pcall(db.close, db)) db:close()
+      assert(not assert(require("lunode.store").open "data"):get "a")]])
+  end)
+
+  it("do not replace another error that closes the store", function()
+    assert.matches("^[^\n]*store:close: [^\n]*call commit first\n$",
+      log_of [[assert(select(2, pcall(function() local _ <close> = db error("first", 0) end)) == "first")]])
+  end)
+
+  it("get only a warning in stored code of an earlier version", function()
+    assert.matches("^[^\n]*put.lua:2: store:close: [^\n]*\n$",
+      log_of 'require("lunode.migrations.retired").follow(function() return true end) db:close()')
+  end)
 
   for _, ending in ipairs { "return", "os.exit(0)", "os.exit(0, true)", "db = nil collectgarbage()" } do
     it("get one warning at " .. ending, function()
@@ -144,8 +160,10 @@ describe("uncommitted writes", function()
     end)
   end
 
-  it("get none after a commit, under a log, or in memory", function()
+  it("get none after a commit or a rollback, under a log, or in memory", function()
     assert.equal("", log_of "db:commit()")
+    assert.equal("", log_of "db:rollback() db:close()")
+    assert.equal("", log_of 'db:commit() db:begin() db:put("a", "2") db:delete "b" db:rollback() db:close()')
     assert.equal("", log_of "db:advance(1) db:close()")
     assert.equal("", log_of("db:close()", '{ engine = "memory", group_commit = false }'))
   end)
@@ -155,10 +173,10 @@ describe("uncommitted writes", function()
       db:commit() db:delete_range("k", "l") db:commit() db:close()]])
   end)
 
-  it("get the warning of close in the simulator too", function()
+  it("raise the error of close in the simulator too", function()
     local world = sim.new()
-    local node = world:node("n", script 'require("lunode.logger").sink = print db:close()')
+    local node = world:node("n", script 'print(pcall(function() db:close() end))')
     world:run(1)
-    assert.matches("put.lua:2: store:close: ", node:output())
+    assert.matches("false.*put.lua:2: store:close: ", node:output())
   end)
 end)

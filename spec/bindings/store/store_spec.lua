@@ -65,7 +65,8 @@ describe("a store", function()
   end)
 
   after_each(function()
-    s:close()
+    local ok, err = pcall(s.close, s)
+    assert(ok or tostring(err):find "uncommitted writes were discarded", err)
     remove_dir(dir)
   end)
 
@@ -326,10 +327,10 @@ describe("a store", function()
 
   it("closes at the end of its scope, and when it is collected", function()
     s:close()
-    do
+    assert.error_matches(function()
       local scoped <close> = assert(store.open(dir, { group_commit = false }))
       scoped:put("k", "v")
-    end
+    end, "call commit or rollback first")
     do
       local lost = assert(store.open(dir, { group_commit = false }))
       assert.is_nil(lost:get("k"))

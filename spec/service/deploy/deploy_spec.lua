@@ -154,6 +154,30 @@ describe("lunode reload", function()
     assert.equal(0, node:wait(30))
   end)
 
+  for name, call in pairs {
+    ["http.listen"] = 'http.listen("127.0.0.1:PORT", {})',
+    ["task.listen"] = 'task.listen("127.0.0.1", PORT, nil, print)',
+    ["rpc.serve"] = 'require("lunode.rpc").serve("127.0.0.1:PORT", {})',
+  } do
+    it("is not ready while " .. name .. " fails in a serve that ignores its result", function()
+      local taken <close> = assert(require("lunode.tcp_server").listen("127.0.0.1", 0, {}))
+      save(("serve = function() %s end"):format((call:gsub("PORT", (select(2, taken:sock()))))))
+      start()
+      wait.till(function() return (get(page, "/readyz") or ""):find "^503 .*serve has failed: .*already in use" end)
+    end)
+  end
+
+  it("is ready if serve catches a failed listen, or one of its tasks gets that result", function()
+    local taken <close> = assert(require("lunode.tcp_server").listen("127.0.0.1", 0, {}))
+    save(([[serve = function()
+      local function listen() return task.listen("127.0.0.1", %d, nil, print) end
+      assert(not pcall(listen))
+      assert(select(3, task.spawn(listen):join()) == "EADDRINUSE")
+    end]]):format((select(2, taken:sock()))))
+    start()
+    wait.till(function() return (get(page, "/readyz") or ""):find "^200" end)
+  end)
+
   it("gives requests the time of --reload-grace, and logs those that it cuts off", function()
     local site = "127.0.0.1:" .. ports.free()
     local SLOW = [[serve = function() assert(http.listen(%q, {

@@ -252,7 +252,7 @@ function methods:conclude(handler, is_quiet, ok, result, message, code)
     return nil, nil, errors.definite("ELIMIT", EXCEEDED[code]:format(self.scaled[code]))
   elseif not ok and type(result) == "string" then
     if not is_quiet then
-      loop.report(secrets.shorten(result, MAX_TEXT) .. "\n" .. (message or ""):gsub(OWN_FRAMES, ""))
+      loop.report(secrets.shorten(result, MAX_TEXT) .. "\n" .. (message or ""):gsub(OWN_FRAMES, ""), nil, true)
     end
     return nil, nil, crash(blame.line(result, message, blame.definition(handler)))
   elseif not ok then

@@ -149,7 +149,7 @@ local function in_task(member, call, fn, ...)
   task.spawn(function(...)
     local ok, outcome, err = xpcall(fn, tracebacks.add, ...)
     if not ok then
-      loop.report(tostring(outcome), outcome)
+      loop.report(tostring(outcome), outcome, true)
       outcome, err = nil, errors.indefinite("EHANDLER", "the call failed with an internal error; see the member's log")
     end
     call.refusal, call.is_routed = err, true
