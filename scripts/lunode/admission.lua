@@ -17,6 +17,10 @@ local REMEDY = ". Create one with `head -c 32 /dev/urandom | base64`, and give i
 M.PROTECTED = "this node has no password, so it accepts only clients on its own machine; set one with "
   .. "--requirepass-file FILE, or on a trusted network give --protected no"
 
+---The same for an HTTP request that names a domain.
+M.BY_DOMAIN = "this node has no password, so it accepts only requests for its IP address or localhost, not for a "
+  .. "domain; set one with --requirepass-file FILE, or behind a proxy give --protected no"
+
 ---@param address string  "HOST", "HOST:PORT" or "[HOST]:PORT"
 ---@return string
 local function host_of(address)
@@ -30,6 +34,15 @@ function M.is_local(address)
   local host = host_of(address or "")
   return host:find "^127%.[%d.]+$" ~= nil or host == "::1" or host:find "^::ffff:127%." ~= nil
     or host:find "^unix:" ~= nil
+end
+
+---Whether an HTTP request names its server by a domain. In DNS rebinding, a foreign web page reaches this machine
+---through its own domain, which resolves to a local address for a moment.
+---@param request lunode.http.request
+---@return boolean
+function M.names_domain(request)
+  local host = (request.headers.host or ""):gsub(":%d*$", "")
+  return host:find(".", 1, true) ~= nil and not (host:find "^%d+%.%d+%.%d+%.%d+$" or host:find "^%[")
 end
 
 ---Whether the peer of a Unix socket runs as this process's user or as root. The mode of the socket's file is no

@@ -38,6 +38,7 @@ local POLICY = "default-src 'none'; script-src 'self'; style-src 'self'; connect
 ---@field admits? fun(user: string, password: string): boolean  checks a user and a password
 ---@field is_private? fun(): boolean  without a password, serve the page only to the node's own machine (default:
 ---  true)
+---@field needs_tls? fun(peer: string): boolean  returns whether the page is refused to this client for lack of TLS
 
 ---A table on the status page.
 ---@class lunode.page.table
@@ -48,14 +49,12 @@ local POLICY = "default-src 'none'; script-src 'self'; style-src 'self'; connect
 
 -- ---------------------------------------------------------------- who may ask
 
--- Another site's page, whose name leads to this machine for a moment, is asked for under that name.
-local function is_address(host)
-  return host:find "^%d+%.%d+%.%d+%.%d+$" ~= nil or host:find "^%[" ~= nil or not host:find(".", 1, true)
-end
-
 -- Why somebody may not ask, with a status; or nothing.
 local function refusal(view, request)
-  if view.knows_users and not view.knows_users() then
+  if view.needs_tls and view.needs_tls(request.peer) then -- first, so that no browser asks for the password
+    return { error = "this node's clients need TLS, but its status page has none; give --tls-http yes, or --tls-http "
+      .. "no to allow plaintext" }, 403
+  elseif view.knows_users and not view.knows_users() then
     return { error = "the node is starting, or waits for a leader to confirm its users" }, 503
   elseif view.has_password and view.has_password() then
     local password, user = authorization.of(request)
@@ -65,7 +64,7 @@ local function refusal(view, request)
   elseif (not view.is_private or view.is_private()) and not admission.is_local(request.peer) then
     return { error = "without a password, the status page accepts local clients only; on a trusted network, give "
       .. "--protected no" }, 403
-  elseif not is_address((request.headers.host or ""):gsub(":%d*$", "")) then
+  elseif admission.names_domain(request) then
     return { error = "without a password, open the status page by its IP address, not by a host name" }, 403
   end
 end
@@ -153,7 +152,8 @@ end
 ---@return lunode.page.history history
 function M.routes(view, ready)
   ignored.keys("page.routes", view,
-    { "about", "admits", "cluster", "code", "has_password", "is_private", "keys", "knows_users", "shards", "tables" })
+    { "about", "admits", "cluster", "code", "has_password", "is_private", "keys", "knows_users", "needs_tls", "shards",
+      "tables" })
   local history = histories.new()
   local function api(answer)
     return function(request)

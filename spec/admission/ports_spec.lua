@@ -5,6 +5,7 @@
 -- again in there.
 
 local auth = require "lunode.raft.links.auth"
+local certificate = require "spec.support.certificate"
 local http = require "lunode.http"
 local lunode = require "spec.support.lunode"
 local msgpack = require "lunode.msgpack"
@@ -124,6 +125,31 @@ for _, kind in ipairs(nodes.kinds) do
     end
   end
 end
+
+it("a service without a password answers no HTTP request for a host name, unless it is unprotected", function()
+  for _, case in ipairs { { 401, {} }, { 200, { protected = false } }, { 200, { password = "pw" } } } do
+    local node = assert(nodes.start(nodes.kinds[3], case[2]))
+    local function get(path, host)
+      local response <close> = assert(http.get(("http://%s:%d%s"):format(HERE, node.ports.http, path), {
+        timeout = 20, stream = not path:find "watch_token", headers = { Host = host, Authorization = "Bearer pw" },
+      }))
+      return response.status, response.body
+    end
+    local token = require("lunode.json").decode((select(2, get("/service.watch_token?prefix=k", "localhost")))).token
+    for _, path in ipairs { "/", "/service.acl/LIST", "/service.watch?prefix=k&token=" .. token } do
+      assert.same({ case[1], 200 }, { get(path, "rebound.test:80"), (get(path, "localhost:80")) })
+    end
+  end
+end)
+
+it("with TLS for clients, the status page takes no password in plaintext from another machine", function()
+  local node = assert(nodes.start(nodes.kinds[1], {
+    "--tls-clients=yes", "--tls-cert-file=" .. certificate.make "node", host = "0.0.0.0", password = "pw",
+  }))
+  assert.is_true(REQUESTS.page.status(HERE .. ":" .. node.ports.page, "pw"))
+  assert.is_false(REQUESTS.page.status(THERE .. ":" .. node.ports.page, "pw"))
+  assert.equal(403, assert(http.get(("http://%s:%d/api/status"):format(THERE, node.ports.page))).status)
+end)
 
 it("the status page of a plain script serves only its own machine", function()
   local port = ports.free()

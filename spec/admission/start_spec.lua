@@ -1,6 +1,7 @@
 -- The reference of what stops a start: each configuration that would leave a node open, on every kind of node.
 
 local certificate = require "spec.support.certificate"
+local http = require "lunode.http"
 local lunode = require "spec.support.lunode"
 local nodes = require "spec.admission.nodes"
 local posix = require "lunode.posix"
@@ -80,6 +81,22 @@ for _, kind in ipairs(nodes.kinds) do
         starts(kind, { "--tls-clients=yes", cert, "--tls-auth-clients=no" })
       end)
 
+      it("says that --tls-auth-clients is not for members", function()
+        local pem = certificate.make "node"
+        refuses(kind, "--tls-auth-clients needs --tls-clients yes",
+          { "--tls-auth-clients=yes", cluster = { tls = pem } })
+      end)
+
+      it("shows no status page in plaintext to a client that needs a certificate, unless that is meant", function()
+        for expected, option in pairs { [403] = "--log-level=info", [200] = "--tls-http=no" } do
+          local node = assert(nodes.start(kind, { option, ca = certificate.make "node" }))
+          local url = "http://127.0.0.1:" .. node.ports.page
+          wait.till(function() return assert(http.get(url .. "/api/status")).status ~= 503 end, 60)
+          assert.equal(expected, assert(http.get(url .. "/api/status")).status)
+          assert.equal(200, assert(http.get(url .. "/metrics")).status)
+        end
+      end)
+
       it("has a console only for its own user and root, also on an abstract socket", function()
         if posix.geteuid() ~= 0 then
           return pending "only root can become another user"
@@ -108,6 +125,27 @@ for _, kind in ipairs(nodes.kinds) do
           hang_up(node, files)
           assert.same({ false, true, true }, { serves(node), serves(node, nil, "pw"), serves(node, "app", "its") })
         end
+      end)
+
+      it("reads a changed ACL file at `lunode reload`, and only a changed one", function()
+        local node = assert(nodes.start(kind, {
+          kind.name == "lunode kv" and "--load=code.lua" or nil, files = { ["code.lua"] = "-- code" },
+          users = USERS .. "\nuser old on >its +@all ~*",
+        }))
+        local function reload()
+          return (lunode.run { "reload", node.dir .. "/data" })
+        end
+        local client <close> = redis.connect("127.0.0.1:" .. (node.ports.kv or node.ports.redis),
+          { user = "app", password = "its", timeout = 20 })
+        assert(client:call("ACL", "SETUSER", "new", "on", ">its", "+@all", "~*"))
+        assert.equal(0, reload())
+        assert.is_true(serves(node, "new", "its"))
+        tmp.write(node.dir .. "/users", "user app +@nothing")
+        assert.are_not.equal(0, reload())
+        tmp.write(node.dir .. "/users", USERS)
+        assert.equal(0, reload())
+        wait.till(function() return not serves(node, "old", "its") end, 20)
+        assert.is_true(serves(node, "app", "its"))
       end)
 
       it("turns the user default on when SIGHUP brings a password", function()
@@ -157,7 +195,7 @@ it("lunode up creates the secret that a password needs, and keeps it", function(
 end)
 
 it("a request with tls follows no redirect to plain HTTP", function()
-  local http, pem = require "lunode.http", certificate.make "node"
+  local pem = certificate.make "node"
   local plain = assert(http.listen("127.0.0.1:0", { ["GET /"] = function() return "in plaintext" end }))
   local secure = assert(http.listen("127.0.0.1:0", {
     ["GET /"] = function() return nil, 302, { Location = "http://" .. plain:address() .. "/" } end,

@@ -173,7 +173,7 @@ describe("lunode run, with settings,", function()
   end)
 
   it("reloads although a file that it has read at the start is gone", function()
-    local users = tmp.write(dir .. "/users", "user default on nopass +@all")
+    local users = tmp.write(dir .. "/users", "user default on nopass +@all ~*")
     start(release(dir, 100), "--config", tmp.write(dir .. "/conf", "api_key = 'abcd'"), "--aclfile", users)
     os.remove(users)
     assert.matches("^0 ", run("reload", dir .. "/data"))

@@ -37,6 +37,11 @@ describe("users of a service", function()
     return type(reply) == "table" and (reply.err or reply.ok) or reply
   end
 
+  local function admin_at_console(...)
+    local code = ('acl("%s")'):format(table.concat({ ... }, '", "'))
+    return (select(2, lunode.run { "attach", data, "-e", code }):match "%w+")
+  end
+
   it("may call what their rules say, with the keys that these name, over each protocol", function()
     assert.equal("OK", admin("SETUSER", "ann", "on", ">pw", "+jobs.enqueue", "+@read", "~mail*"))
 
@@ -55,7 +60,11 @@ describe("users of a service", function()
     assert.equal("1", jobs:stats "mail")
     local _, err = jobs:stats "sms"
     assert.same({ "EPERM", true }, { err.code, err.definite })
-    assert.equal("jobs", jobs:about())
+    assert.matches("ann may not call about: .* add the rule %+about", select(2, jobs:about()).message)
+    for _, rules in ipairs { { "+about", "+@read" }, { "-@all", "+jobs.enqueue", "+@read", "%R~*" } } do
+      assert.equal("OK", admin_at_console("SETUSER", "ann", table.unpack(rules)))
+      assert.equal("jobs", jobs:about())
+    end
 
     local function ask(...)
       local env = { LUNODE_NODE = cluster.addresses[1], LUNODE_USER = "ann", LUNODE_REQUIREPASS = "pw" }

@@ -265,7 +265,7 @@ describe("a reload", function()
 
   sim_it("warns of rules and records that the new code does not fit", { seeds = 1 }, function(world)
     local cluster = start(world, "", 1)
-    cluster:call("n1", "service.acl", "SETUSER", "clerk", "+@all", "~a", "-vat")
+    cluster:call("n1", "service.acl", "SETUSER", "clerk", "+@all", "+get", "~a", "-vat")
     cluster:call("n1", "put", "", "t/1", { a = 5, b = 1 })
     for _, case in ipairs {
       { "keys = {}", "the rules of the user clerk no longer restrict get" },

@@ -37,6 +37,12 @@ function M.open(kind, node, settings)
   view.is_private = view.is_private or function()
     return settings.protected ~= false
   end
+  if settings.tls_clients == "yes" and not settings.tls_http then
+    -- On loopback a password stays on the machine, but a client without a certificate would still be admitted.
+    function view.needs_tls(peer)
+      return settings.tls.verify == true or not require("lunode.admission").is_local(peer)
+    end
+  end
   view.shards = shard and function()
     return shard:overview()
   end

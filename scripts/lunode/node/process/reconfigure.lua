@@ -116,15 +116,18 @@ end
 ---@param node table
 ---@param words string[]
 ---@param settings table
----@param watched lunode.node.process.certificates?
 ---@return lunode.node.process.reconfigure
-function M.new(kind, node, words, settings, watched)
+function M.new(kind, node, words, settings)
   local path = settings.aclfile
   return setmetatable({
-    kind = kind, node = node, words = words, settings = settings, skipped = {},
-    certificates = certificates.is_configured(settings) and watched or nil,
+    kind = kind, node = node, words = words, settings = settings, skipped = {}, certificates = nil,
     aclfile_text = path and not blocking_file { path } and text_file.read(path) or nil,
   }, metatable)
+end
+
+---@param watched lunode.node.process.certificates?
+function methods:set_certificates(watched)
+  self.certificates = certificates.is_configured(self.settings) and watched or nil
 end
 
 -- Runs a step that returns or raises the reason why it has changed nothing. Returns whether it has succeeded.
@@ -181,6 +184,21 @@ local function apply_aclfile(self, read)
   then
     self.aclfile_text = text
   end
+end
+
+---Applies the --aclfile if it has changed, as SIGHUP does.
+---@return boolean? has_changed  nil if it cannot be applied; the log has the reason
+function methods:reload_users()
+  local path, before = self.settings.aclfile, self.aclfile_text
+  if not path or blocking_file { path } or not text_file.read(path) then -- it may be provided only for each start
+    return false
+  end
+  self.skipped = {}
+  apply_aclfile(self, self.settings)
+  if self.skipped[1] then
+    return nil
+  end
+  return self.aclfile_text ~= before
 end
 
 ---Gives a member the secrets of its settings.

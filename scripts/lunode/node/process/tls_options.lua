@@ -10,7 +10,8 @@ local USE = kinds.choice("yes|no|optional", { "yes", "no", "optional" })
 ---@type lunode.options.option[]
 M.options = {
   kinds.option("tls-clients", USE, "use TLS for clients; optional also accepts plaintext connections (default no)"),
-  kinds.option("tls-http", USE, "use TLS for --http (default no)"),
+  kinds.option("tls-http", USE,
+    "use TLS for --http (default no; if clients need TLS, the status page needs this option for other machines)"),
   kinds.option("tls-cluster", USE,
     "use TLS between cluster members; optional is for enabling it without downtime (default no)"),
   kinds.option("tls-cert-file", kinds.FILE, "the node's certificate, in PEM format; SIGHUP reloads it"),
@@ -75,9 +76,12 @@ end
 local function fault_of(settings)
   local cert, ca, check = settings.tls_cert_file, settings.tls_ca_cert_file, settings.tls_auth_clients
   local wanted, has_password = wish(settings), M.has_password(settings)
-  if not wanted then
+  if not wanted and check then
+    return "--tls-auth-clients needs --tls-clients yes or --tls-http yes; it does not apply to members, which always "
+      .. "verify each other under --tls-cluster"
+  elseif not wanted then
     local is_used = settings.tls_cluster or M.for_etcd(settings)
-    local idle = check or not is_used and (cert or ca or settings.tls_key_file)
+    local idle = not is_used and (cert or ca or settings.tls_key_file)
     return idle and "the TLS options need --tls-clients yes, --tls-http yes or --tls-cluster yes" or nil
   elseif not cert then
     return ("--%s needs a certificate: --tls-cert-file FILE"):format(wanted)

@@ -178,6 +178,7 @@ function M.serve_events(member, request, caller, refuse)
     if not bearer then
       return refuse_watch(request, refuse, refusal)
     end
+    bearer.names_domain = caller.names_domain
     caller = bearer
   end
   local watcher = {

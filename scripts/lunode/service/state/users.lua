@@ -10,6 +10,7 @@ local M = {}
 M.CATEGORIES = { "read", "write", "admin" }
 M.CHANGE = "service.acl" -- what changes users, in the log: as no operation can be called
 M.WATCH = "service.watch"
+M.UNKNOWN_KEYS = 1 -- `at` of the fault "command" if only the lack of a declaration of keys causes it
 local WATCH_KEYS = { 1 }
 
 -- What members are asked beside operations, and only some may.
@@ -73,22 +74,40 @@ local function open_ended(selector)
   return { keys = keys }
 end
 
+-- Whether the rules permit an operation: false, "by name" or "by category".
+local function permission_of(selector, asked)
+  local allowed = false ---@type string|false
+  for _, rule in ipairs(selector.rules) do
+    if is_about(rule, asked) then
+      allowed = rule.allow and (rule.name:find "^@" and (allowed or "by category") or "by name")
+    end
+  end
+  return allowed
+end
+
+local function may_use_any_key(selector, writes)
+  for _, one in ipairs(selector.keys) do
+    if one.text == "*" and one.read and (one.write or not writes) then
+      return true
+    end
+  end
+  return false
+end
+
 -- What an operation writes, it may have read.
 local function fault_of(selector, asked, args)
   local allowed = asked.allowed[selector]
   if allowed == nil then
-    allowed = false
-    for _, rule in ipairs(selector.rules) do
-      if is_about(rule, asked) then
-        allowed = rule.allow
-      end
-    end
+    allowed = permission_of(selector, asked)
     asked.allowed[selector] = allowed -- a changed user has new selectors
   end
   if not allowed then
     return "command", 0
   elseif selector.all_keys then
     return nil
+  elseif asked.has_unknown_keys and allowed ~= "by name" and not may_use_any_key(selector, asked.category == "write")
+  then
+    return "command", M.UNKNOWN_KEYS
   end
   selector = args.is_prefix and asked.name == M.WATCH and open_ended(selector) or selector
   for i = 1, asked.keys and #asked.keys or 0 do
@@ -119,13 +138,14 @@ function M.fault(user, definition, name, args)
   local known = asked_of[definition] or {}
   local asked = known[name]
   if not asked then
-    local short = name:lower()
+    local short, is_defined = name:lower(), definition.deferrable[name] or definition.readable[name]
     asked = {
       name = short, long_name = definition.name:lower() .. "." .. short, allowed = setmetatable({}, WEAK_KEYS),
       keys = name == M.WATCH and WATCH_KEYS or definition.keys[name],
+      has_unknown_keys = is_defined and not definition.keys[name],
       category = ADMIN[name] and "admin" or definition.deferrable[name] and "write" or "read",
     }
-    asked_of[definition], known[name] = known, (definition.deferrable[name] or definition.readable[name]) and asked
+    asked_of[definition], known[name] = known, is_defined and asked
   end
   return check.fault(user, fault_of, asked, args)
 end
