@@ -37,6 +37,8 @@ local NESTED = {
   ["service.start tls"] = '{ zzz = 1 }, dir = "tls"', ["service.start cluster"] = "{ zzz = 1 }",
   ["kv.start cluster"] = '{ zzz = 1 }, id = "a"', ["decoder_object:set decoder"] = false,
   ["etcd.client:txn compare"] = '{ { key = "k", absent = true, zzz = 1 } }',
+  ["etcd.client:txn success"] = '{ { get = "k", zzz = 1 } }',
+  ["etcd.client:txn failure"] = '{ { put = "k", value = "v", zzz = 1 } }',
 }
 
 local function nested(fn, field)

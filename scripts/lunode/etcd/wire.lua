@@ -132,15 +132,17 @@ end
 
 local function operation(wanted, level)
   local what = "client:txn"
-  ignored.keys(what, wanted,
-    wanted.put and { "lease", "put", "value" } or { wanted.delete and "delete" or wanted.get and "get" or "list" })
   if wanted.put then
+    ignored.keys(what, wanted, { "lease", "put", "value" })
     return { request_put = M.put(wanted.put, wanted.value, wanted.lease, what, level + 1) }
   elseif wanted.delete then
+    ignored.keys(what, wanted, { "delete" })
     return { request_delete_range = M.key(M.check_key(wanted.delete, what, level + 1)) }
   elseif wanted.get then
+    ignored.keys(what, wanted, { "get" })
     return { request_range = M.key(M.check_key(wanted.get, what, level + 1)) }
   elseif type(wanted.list) == "string" then
+    ignored.keys(what, wanted, { "list" })
     return { request_range = M.prefix(wanted.list) }
   end
   error("client:txn: an operation is { put = KEY, value = V }, { delete = KEY }, { get = KEY } or { list = PREFIX }",
