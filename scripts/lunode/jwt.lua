@@ -167,7 +167,7 @@ function M.key_set(url, options)
   if not (url:find "^[hH][tT][tT][pP][sS]:" or is_local(parsed.address) or checked.allow_http) then
     retired.check("jwt.key_set over plain HTTP", 2)
   end
-  checked.allow_secrets = checked.allow_secrets or not retired.refusal "a fetched secret"
+  checked.allow_secrets = checked.allow_secrets or retired.has_old_defaults()
   local set = require("lunode.jwt.key_set").new(url, checked, import)
   fetched_sets[set] = true
   return set
@@ -333,7 +333,7 @@ end
 ---@return boolean
 local function requires_exp(options)
   if options.require_exp == nil then
-    return retired.refusal "a token without exp" ~= nil
+    return not retired.has_old_defaults()
   end
   return options.require_exp
 end

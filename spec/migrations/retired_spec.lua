@@ -87,12 +87,8 @@ describe("a removed name", function()
     end)
   end)
 
-  scenario("service", "includes tokens without exp and key sets over plain HTTP", function(cluster, write)
-    local head = [[
-local jwt, secret = require "lunode.jwt", ("s"):rep(32)
-assert(jwt.verify(jwt.sign({}, secret), secret, { now = 0 }))
-jwt.key_set "http://provider.invalid/keys"
-]]
+  scenario("service", "includes key sets over plain HTTP", function(cluster, write)
+    local head = 'require("lunode.jwt").key_set "http://provider.invalid/keys"\n'
     write(head)
     cluster:stop(cluster[1])
     cluster:start(cluster[1])
@@ -101,7 +97,7 @@ jwt.key_set "http://provider.invalid/keys"
     deploys.await_label(cluster, "earlier")
     write(head .. "-- edited\n")
     local code, out = cluster:lunode("reload", "n1")
-    assert.matches("^1 .*require_exp = false", code .. " " .. out)
+    assert.matches("^1 .*allow_http = true", code .. " " .. out)
   end)
 
   for _, name in ipairs { "kv", "service", "own store" } do
@@ -179,6 +175,64 @@ jwt.key_set "http://provider.invalid/keys"
   end)
 end)
 
+describe("the old defaults", function()
+  -- The label shows the defaults of the top level, and then those of a handler.
+  local DEFAULTS = [[
+local jwt, secret = require "lunode.jwt", ("s"):rep(32)
+local function defaults()
+  local db <close> = assert(require("lunode.store").open(nil, { engine = "memory" }))
+  local has_begin = pcall(db.begin, db)
+  local is_accepted = jwt.verify(jwt.sign({}, secret), secret, { now = 0 }) ~= nil
+  local has_base = require("lunode.http").client("http://127.0.0.1:1/v1").base == "/v1"
+  return (has_begin ~= is_accepted or has_begin == has_base) and "mixed" or has_begin and "old" or "safe"
+end
+local at_top = defaults()
+label = function() return at_top .. " " .. defaults() end
+]]
+
+  -- The switch to the file is refused, so the member runs the code in its log.
+  local function restart_from_log(cluster)
+    local script = script_of(cluster.kind, ""):gsub("read = {", "version = 9, migrate = error, %0")
+    tmp.write(cluster.dir .. "/map.lua", script)
+    restart(cluster, cluster[1])
+  end
+
+  for _, name in ipairs { "kv", "own store" } do
+    scenario(name, "are not those of an upgraded member's files", function(cluster)
+      restart_all(cluster)
+      deploys.await_label(cluster, "safe safe")
+    end, DEFAULTS .. RETIRED)
+  end
+
+  scenario("service", "are those of the code that the last release has logged", function(cluster, write)
+    restart_all(cluster)
+    deploys.await_label(cluster, "safe old")
+    restart_from_log(cluster)
+    deploys.await_label(cluster, "old old")
+    write(DEFAULTS .. "-- edited\n")
+    restart_all(cluster)
+    deploys.await_label(cluster, "safe safe")
+  end, DEFAULTS)
+
+  scenario("service", "are not those of a script that arrives with the new binary", function(cluster, write)
+    write(DEFAULTS .. RETIRED)
+    for _ = 1, 2 do
+      restart_all(cluster)
+      deploys.await_label(cluster, "safe safe")
+    end
+    restart_from_log(cluster)
+    deploys.await_label(cluster, "safe safe")
+  end)
+
+  scenario("service", "are not those of new code that is loaded from the log", function(cluster, write)
+    restart_all(cluster)
+    write(DEFAULTS)
+    operator.succeed(cluster, "reload", "n1")
+    restart_from_log(cluster)
+    deploys.await_label(cluster, "safe safe")
+  end, "")
+end)
+
 describe("the apply of a custom machine", function()
   -- The key "outcome" shows what the member's own `apply` was allowed to do.
   local OUTCOME = [[
@@ -186,7 +240,6 @@ local jwt, secret = require "lunode.jwt", ("s"):rep(32)
 local function outcome()
   local token = jwt.sign({}, secret)
   local is_ignored = pcall(function() require("lunode.crypto").sha256("head", "body") end)
-  assert(not jwt.verify(token, secret, { now = 0, require_exp = true }))
   return ("%s %s"):format(jwt.verify(token, secret, { now = 0 }) ~= nil, is_ignored)
 end
 ]]
@@ -212,14 +265,26 @@ end
       restart_all(cluster)
       touch(cluster)
       operator.join(cluster)
-      all_have(cluster, "true true")
+      all_have(cluster, "false true")
       write(cluster, "\n-- edited\n")
       restart(cluster, cluster[1])
       cluster:check(cluster[1])
-      all_have(cluster, "true true")
+      all_have(cluster, "false true")
       deploys.deploy(cluster, 0, "map.lua")
       touch(cluster)
       all_have(cluster, "false false")
+    end)
+
+    scenario(name, "keeps accepting a token without exp if it is deployed before the upgrade", function(cluster)
+      write(cluster, "")
+      local words = deploys.words_of(cluster, "map.lua")
+      assert.equal(0, (require("lunode.test.process").run { cwd = cluster.dir, cluster[1].bin, table.unpack(words) }))
+      touch(cluster)
+      restart_all(cluster)
+      all_have(cluster, "true true")
+      touch(cluster)
+      operator.join(cluster)
+      all_have(cluster, "true true")
     end)
   end
 end)

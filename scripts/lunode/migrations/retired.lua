@@ -10,13 +10,17 @@
 -- The first two records are replicated with the code, so all members agree, also after a restart, a restore or a
 -- rollback. The third is not, and a log may be replayed after an edit. So in the `apply` of a script's state machine,
 -- only a release can be new code. A plain script is never earlier code.
+--
+-- All earlier code is spared errors. Only a release or code in a log that an earlier version has stored also keeps the
+-- *old defaults*, which are unsafe. A member's own files never do, because they may be new although they look earlier.
 
 local collections = require "lunode.collections"
 local sorted = require "lunode.sorted"
 
 local M = {}
 
----Rises with each version that adds to NAMES. Edition 1 is that of 0.12.0, and earlier versions record none.
+---Rises with each version that adds to NAMES or changes a default.
+---Edition 1 is that of 0.12.0, and earlier versions record none.
 M.EDITION = 1
 
 ---@class lunode.migrations.retirement
@@ -33,22 +37,22 @@ M.NAMES = {
     step = "anyone on the network could replace the keys, so use https, or set allow_http = true",
     meaning = "`allow_http = true`",
   },
-  ["a fetched secret"] = { step = "set allow_secrets = true", meaning = "`allow_secrets = true`" },
-  ["a token without exp"] = { step = "set require_exp = false", meaning = "`require_exp = false`" },
   ["member:figures"] = { step = "call `member:metrics`", meaning = "`member:metrics`" },
-  ["store:begin"] = {
-    step = "use `store:transaction`, or open the store with `group_commit = false`",
-    meaning = "a store commits in groups only with `group_commit = true`, and has `begin` and `rollback` even then",
-  },
 }
+
+---What a version of a script may still rely on.
+---@class lunode.migrations.standing
+---@field is_earlier boolean?
+---@field has_old_defaults boolean?
 
 ---Whether the `apply` of a script's state machine is running. raft/driver/applier sets it.
 M.is_applying = false
 
-local ask ---@type (fun(): boolean?)?
+local ask ---@type (fun(): boolean?, boolean?)?
 
----Sets the function that `is_earlier` asks. This module is below the loader of scripts, which knows the answer.
----@param fn fun(): boolean?
+---Sets the function that answers `is_earlier` and `has_old_defaults`, in that order. This module is below the loader
+---of scripts, which knows the answers.
+---@param fn fun(): boolean?, boolean?
 function M.follow(fn)
   ask = fn
 end
@@ -58,6 +62,13 @@ end
 ---@return boolean
 function M.is_earlier()
   return ask ~= nil and ask() == true
+end
+
+---Whether that script keeps the old defaults: `require_exp = false` and `allow_secrets = true` in `lunode.jwt`, no base
+---path in `http.client`, and those of `open_store`. It is as slow as `is_earlier`.
+---@return boolean
+function M.has_old_defaults()
+  return ask ~= nil and select(2, ask()) == true
 end
 
 ---@param name string  in NAMES
@@ -100,17 +111,13 @@ function M.rename(subject, given, level)
   return given
 end
 
--- When a store commits is no part of an entry's outcome, so the exception for `apply` does not hold here.
 local function is_new_writer()
-  local was_applying = M.is_applying
-  M.is_applying = false
-  local is_earlier = M.is_earlier()
-  M.is_applying = was_applying
-  return not is_earlier
+  return not M.has_old_defaults()
 end
 
----Opens a store for earlier code, with the meaning of "store:begin". New code may inherit the handle at a deploy, and
----need not call `commit`, so its first write gives the store the new default.
+---Opens a store with the old defaults: it commits in groups only on request, and has `begin` and `rollback` even then.
+---Other code may inherit the handle at a deploy, and need not call `commit`, so its first write gives the store the new
+---default.
 ---@param open fun(dir: string?, options: table?): lunode.store_handle?, string?, string?
 ---@param dir string?
 ---@param options any

@@ -13,7 +13,7 @@ local M = {}
 ---@field max_message integer
 ---@field settings string?  encoded
 ---@field release string?  encoded
----@field is_earlier boolean  see migrations/retired
+---@field standing lunode.migrations.standing
 ---@field search_path string  of the script
 ---@field path string  of the process
 ---@field cpath string
@@ -63,7 +63,7 @@ function M.new(module, max_message, version)
     setup = {
       module = module, max_message = max_message, release = script.release and script.release.bytes,
       search_path = script.package.path, path = script.base_path, cpath = package.cpath,
-      is_earlier = version ~= nil and version.resources.is_earlier == true,
+      standing = version and version.resources:standing() or {},
     },
   }
 end

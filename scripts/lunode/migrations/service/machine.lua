@@ -38,6 +38,7 @@ local EXCEEDED = {
 local MAX_RESULT = 15 << 20
 local MAX_TEXT = 4096
 local FAILED = current_requests.FAILED
+local STANDING = { is_earlier = true, has_old_defaults = true } -- only earlier versions write this format
 local CONVERTED = 2000 -- records in one loop iteration
 
 ---@class lunode.service.legacy_machine
@@ -52,14 +53,14 @@ local metatable = { __index = methods, __name = "lunode.service.legacy_machine" 
 
 -- To continue without the code would produce another state than the other members have.
 local function load_code(packed)
-  local code, err = codes.unpack(packed)
+  local code, err = codes.unpack(packed, STANDING)
   return code or error(("the code that the members run cannot be loaded here: %s; where this is an older lunode than "
     .. "theirs, start the member with a newer one, and nothing is lost"):format(err), 0)
 end
 
 local function use_code(self, code)
   local machine, definition = self.machine, code.definition
-  codes.use(code)
+  codes.use(code, STANDING)
   machine.code, machine.code_id, machine.version, machine.is_spread = code, code.id, definition.version,
     definition.spread
   keyed.restore_tags(self.store, code)

@@ -27,7 +27,7 @@ local MAX_REENTRIES = 8 -- a module may end a cycle itself, with a global
 ---@field modules table<string, any>  the values of its own modules, by name
 ---@field find lunode.node.finder
 ---@field release lunode.node.release?
----@field is_earlier boolean?  see migrations/retired; nil: its release decides, or else its texts as they are loaded
+---@field standing lunode.migrations.standing?  nil: its release decides, or else its texts as they are loaded
 ---@field late table<string, lunode.node.module>?  the modules that were read in advance
 ---@field kept_files table<string, string>?  what `loadfile` and `file.list` read in place of the disk while the script
 ---  loads, by path. It is set if the disk has the files of another version
@@ -68,16 +68,14 @@ M.in_service = nil
 
 -- A simulated service reaches the spec's copy of this module through its finder. As an upvalue, `ownership` would lead
 -- the leak check from there to the tasks of the spec.
-local function runs_earlier_code()
+local function running_standing()
   local set = assert(latest).resources
   if not set.is_loading then
     set = M.in_service or set
   end
   set = require("lunode.node.code.ownership").find(set) or set
-  if retired.is_applying and not set.is_release then
-    return true -- other members may have these files as earlier code, and all must apply an entry in the same way
-  end
-  return set.is_earlier
+  -- Other members may have the same files as earlier code, and all must apply an entry in the same way.
+  return set.is_earlier or retired.is_applying and not set.is_release, set.has_old_defaults
 end
 
 -- A library that requires "utf8" means Lua's own, even if the project has a file of that name.
@@ -146,7 +144,7 @@ end
 ---@return function
 function M.compile(script, text, path, globals)
   local set = script.resources
-  if set.is_loading and script.is_earlier == nil then
+  if set.is_loading and not script.standing then
     set.is_earlier = upgraded.admit(text) and set.is_earlier ~= false
   end
   local source, mode = text, "t"
@@ -620,11 +618,12 @@ function M.open(script, search_path)
   end
   latest = script
   if script.release then
-    script.is_earlier = (script.release.edition or 0) < retired.EDITION
+    local is_earlier = (script.release.edition or 0) < retired.EDITION
+    script.standing = { is_earlier = is_earlier, has_old_defaults = is_earlier }
   end
-  script.resources.is_earlier = script.is_earlier
+  script.resources:set_standing(script.standing or {})
   script.resources.is_release = script.release ~= nil
-  retired.follow(runs_earlier_code)
+  retired.follow(running_standing)
   return setmetatable(outer, { __index = _G, __newindex = _G }), function(name)
     return require_module(self, name, false)
   end

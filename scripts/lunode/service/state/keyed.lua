@@ -221,7 +221,7 @@ end
 
 -- The meaning that code asks for, or nil if it leaves that to the store.
 local function wanted_meaning(code)
-  if code.definition.declared_tags == nil and code.release and code.resources.is_earlier then
+  if code.definition.declared_tags == nil and code.release and code.resources.has_old_defaults then
     return true
   end
   return code.definition.declared_tags
@@ -244,7 +244,6 @@ end
 ---@return string? refusal
 function M.choose_tags(machine, code)
   local definition, wanted = code.definition, wanted_meaning(code)
-  local is_earlier = code.resources.is_earlier == true
   if not definition.spread then
     return nil
   elseif code.id == machine.code_id then
@@ -257,10 +256,10 @@ function M.choose_tags(machine, code)
     end
     return nil
   elseif not machine.is_spread then
-    return M.set_tags(definition, is_earlier) -- members that are not upgraded yet run such code too
+    return M.set_tags(definition, false)
   end
   M.set_tags(definition, running_meaning(machine))
-  if definition.tags and not is_earlier then
+  if definition.tags and not code.resources.is_earlier then
     return UNCHOSEN
   end
 end

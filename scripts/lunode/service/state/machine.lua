@@ -17,7 +17,7 @@
 --   "p" n:u32be  → a staged part of a write set: is_continued:u8, then its body
 --   "t" name     → how often the timer has run
 --   "v"          → format:u8 that all members have supported, from 4 on. The driver forgets that at a restart
---   "\xFFedition" → edition:u8 id:i64be of the last code that was logged as new code (migrations/retired)
+--   "\xFFedition" → edition:u8 id:i64be of the last code that was logged from files (migrations/retired)
 
 local applier = require "lunode.raft.driver.applier"
 local codes = require "lunode.service.code"
@@ -45,6 +45,7 @@ local TIME, STATE, PART = write_set.TIME, ">i8i8BB", ">c1I4"
 -- and queues they would misread.
 local SHORT_STATE = ">i8i7BB"
 local EDITION_ROW, EDITION = "\xFFedition", ">Bi8"
+local UNKNOWN_EDITION = 0 -- the leader has taken its files for earlier code, which is only a guess
 local ALONE = 0xFFFFF -- no group has that number
 local SLOWER = 0.9 -- how fast the time goes while it is ahead of the clocks
 
@@ -52,7 +53,7 @@ local SLOWER = 0.9 -- how fast the time goes while it is ahead of the clocks
 ---@field store lunode.store_handle
 ---@field code lunode.service.code?  nil: no entry has brought any yet, or it cannot be loaded here
 ---@field code_id integer?  of the code in row "c"
----@field is_code_earlier boolean?  the log does not record that code as new code
+---@field code_standing lunode.migrations.standing  of that code
 ---@field code_failure string?  why that code cannot be loaded here
 ---@field unconfigured lunode.service.code?  that code, if it lacks only settings: new code is compared with it
 ---@field rejections lunode.service.rejection[]
@@ -76,7 +77,8 @@ local metatable = { __index = methods, __name = "lunode.service.machine" }
 ---@class lunode.service.machine_options
 ---@field is_copy? boolean  nobody is served: a copy of a member gets what its log has
 ---@field groups_of_copy? fun(machine: lunode.service.machine, name: string): lunode.service.groups  with `is_copy`
----@field load_code? fun(packed: string): lunode.service.code?, string?  (default: without settings)
+---@field load_code? fun(packed: string, standing: lunode.migrations.standing): lunode.service.code?, string?
+---  (default: without settings)
 ---@field on_applied? fun(term: integer, number: integer, index: integer)  a write set
 ---@field on_rows? fun(bytes: string, at: integer)  the segment of a write set at this position is in the store
 ---@field on_slots? fun()  the slots that this group serves may have changed
@@ -109,11 +111,19 @@ end
 ---@param view lunode.service.pending
 ---@param code lunode.service.code
 function M.put_code(view, code)
-  if not (code.release or code.resources.is_earlier) then
-    view:put(EDITION_ROW, EDITION:pack(retired.EDITION, code.id))
+  if not code.release then
+    view:put(EDITION_ROW, EDITION:pack(code.resources.is_earlier and UNKNOWN_EDITION or retired.EDITION, code.id))
   end
   keyed.record_tags(view, code)
   view:put("c", code.packed)
+end
+
+-- An earlier version writes no edition, so the row is missing or belongs to other code.
+local function read_standing(store, code_id)
+  local edition, id = EDITION:unpack(store:get(EDITION_ROW) or EDITION:pack(0, 0))
+  local is_earlier = id ~= code_id or edition < retired.EDITION
+  local is_guess = id == code_id and edition == UNKNOWN_EDITION
+  return { is_earlier = is_earlier, has_old_defaults = is_earlier and not is_guess }
 end
 
 -- The rows do not depend on whether the code loads: a member on which it does not still applies the log.
@@ -121,12 +131,11 @@ local function load_code(self)
   local packed = self.store:get "c"
   self.code, self.code_id, self.code_failure = nil, packed and hash.of(0, packed), nil
   if packed and not self.options.is_copy then
-    local edition, id = EDITION:unpack(self.store:get(EDITION_ROW) or EDITION:pack(0, 0))
-    self.is_code_earlier = id ~= self.code_id or edition < retired.EDITION
-    self.code, self.code_failure = (self.options.load_code or codes.unpack)(packed)
-    codes.use(self.code, self.is_code_earlier)
+    self.code_standing = read_standing(self.store, self.code_id)
+    self.code, self.code_failure = (self.options.load_code or codes.unpack)(packed, self.code_standing)
+    codes.use(self.code, self.code_standing)
     keyed.restore_tags(self.store, self.code)
-    self.unconfigured = not self.code and codes.unpack(packed) or nil
+    self.unconfigured = not self.code and codes.unpack(packed, self.code_standing) or nil
     if self.unconfigured and not self.unconfigured.settings then
       self.unconfigured.resources:discard()
     end
