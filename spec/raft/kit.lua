@@ -165,6 +165,7 @@ local function member(state, options)
     format = state.format,
     join = options.join, log_keep = options.log_keep, tls = state.tls or options.tls,
     store = options.store and { overlay = options.overlay, limit = options.limit } or nil,
+    compare = options.compare,
     machine = machine, self_repair = options.self_repair, on_told = options.on_told, on_answer = options.on_answer,
     on_failure = function(failure)
       state.failure = failure
