@@ -218,7 +218,8 @@ it("a machine whose members differ fires an alert", function()
   cluster:launch()
   line:hold(5, "", cluster, tolerating(1))
   cluster:insist("the write", function(call) return call "touch" end)
-  line:hold(5, "Diverged", cluster, "lunode_raft_diverged 1", tolerating(1))
+  line:hold(6, "Unhealthy MemberUnavailable NoFailureTolerance", cluster, "lunode_raft_diverged 1",
+    "!lunode_raft_diverged 0", "lunode_raft_peer_healthy%b{} 0", tolerating(0, "lunode_unsound%b{} 1"))
   line:check()
 end)
 
