@@ -251,7 +251,7 @@ describe("lunode up", function()
       local up = here.start(tmp.write(here.dir .. "/node.lua", BOTH), "--members", "2")
       up:kill "TERM"
       up:wait(120)
-      assert.matches("^1 .*not running", runner(here)("backup", "cluster", "copy"))
+      assert.matches("^1 .*which member has the newest state", runner(here)("backup", "cluster", "copy"))
       assert.matches("^1 .*which member has the newest state", runner(here)("backup", "--stale", "cluster", "copy"))
     end)
   end)

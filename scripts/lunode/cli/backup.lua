@@ -99,9 +99,11 @@ local function run_on_cluster(nodes, layout, out, on_interrupt, given)
   elseif not layout.custom then
     local node, err = layouts.up_to_date(nodes)
     return node and run(node.dir, out, on_interrupt, given) or files.complain("no backup was made: " .. err)
-  elseif given.stale and select(2, parts.of(nodes[1].dir)) then -- a restore gives all members the first one's machine
-    return files.complain(("only the running cluster knows which member has the newest state; run `lunode up` and omit "
-      .. "--stale, or give the directory of one member, such as %s"):format(nodes[1].dir))
+  elseif select(2, parts.of(nodes[1].dir)) and (given.stale or not layouts.up_to_date(nodes)) then
+    -- A restore gives all members the first one's state machine, so that must be current.
+    return files.complain(("no backup was made: only the running cluster knows which member has the newest state; back "
+      .. "it up while it runs and without --stale, or give --stale and each member's directory, such as %s")
+      :format(nodes[1].dir))
   end
   return files.attempt("no backup was made", backup.make_members, nodes, out, on_interrupt)
 end

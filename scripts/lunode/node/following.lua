@@ -120,7 +120,7 @@ end
 -- An attempt fails at once during an election, which must not fail a backup.
 local function catch_up(driver)
   local deadline = loop.now() + CONFIRM
-  while not readiness.confirm(driver, deadline - loop.now()) do
+  while not readiness.confirm(driver, math.max(deadline - loop.now(), CONFIRM_RETRY)) do
     if driver.closed or loop.now() + CONFIRM_RETRY >= deadline then
       return false
     end

@@ -3,6 +3,7 @@
 
 local collections = require "lunode.collections"
 local modules = require "lunode.node.code.modules"
+local secrets = require "lunode.secrets"
 local worker_io = require "lunode.worker_io"
 
 local M = {}
@@ -14,6 +15,7 @@ local M = {}
 ---@field settings string?  encoded
 ---@field release string?  encoded
 ---@field standing lunode.migrations.standing
+---@field secret_variables table<string, true>  which its subprocesses must not inherit
 ---@field search_path string  of the script
 ---@field path string  of the process
 ---@field cpath string
@@ -63,7 +65,7 @@ function M.new(module, max_message, version)
     setup = {
       module = module, max_message = max_message, release = script.release and script.release.bytes,
       search_path = script.package.path, path = script.base_path, cpath = package.cpath,
-      standing = version and version.resources:standing() or {},
+      standing = version and version.resources:standing() or {}, secret_variables = secrets.variables,
     },
   }
 end

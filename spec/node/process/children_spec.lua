@@ -18,14 +18,17 @@ local SHOW = [[
 describe("a subprocess", function()
   it("of a node gets its secrets only through `env`", function()
     local dir, address = tmp.dir(), "127.0.0.1:" .. ports.free()
+    tmp.write(dir .. "/shower.lua", SHOW .. 'return { show = function() show { LUNODE_VAT = "w" } return 1 end }')
     local script = tmp.write(dir .. "/s.lua", SHOW .. [[local service = require "lunode.service"
       return service.define { name = "s", settings = { api_key = service.secret, vat = 19 }, serve = function()
         show()
         show { LUNODE_API_KEY = "given" }
+        assert(require("lunode.workers").start("shower", { count = 1 }):call("show", {}, { timeout = 30 }))
       end }]])
     local node = lunode.start { "run", script, "--data", dir .. "/data", "--listen", "127.0.0.1:0", "--id", "n1",
       "--cluster-listen", address, "--cluster-init", "n1=" .. address, env = ENV }
-    wait.till(function() return node:stderr():find ":GIVEN:" end, 30)
+    wait.till(function() return node:stderr():find ":W:" end, 30)
+    assert.matches("::::W:", node:stderr(), 1, true)
     assert.matches("\n::::7:\n", node:stderr(), 1, true)
     assert.matches("\n:::GIVEN:7:\n", node:stderr(), 1, true)
   end)
