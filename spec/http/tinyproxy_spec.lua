@@ -1,7 +1,6 @@
 -- The HTTP and WebSocket clients through tinyproxy.
 
 local certificate = require "spec.support.certificate"
-local cleanup = require "lunode.test.cleanup"
 local http = require "lunode.http"
 local ports = require "lunode.test.ports"
 local posix = require "lunode.posix"
@@ -44,12 +43,6 @@ local function with_servers(fn)
   assert(outcome[1], outcome[2])
 end
 
-local function trust(ca)
-  local before = os.getenv "SSL_CERT_FILE"
-  posix.setenv("SSL_CERT_FILE", ca)
-  cleanup.add(function() posix.setenv("SSL_CERT_FILE", before) end)
-end
-
 describe("through tinyproxy", function()
   for _, settings in ipairs { "BasicAuth user s3cret", "" } do
     it(("with the settings '%s', requests and WebSockets work, and no server gets the password"):format(settings),
@@ -70,7 +63,8 @@ describe("through tinyproxy", function()
             end
           end
           local to = "https://" .. secure .. "/headers"
-          trust(tls.ca) -- a request to a plain URL cannot have the option tls
+          -- A request to a plain URL cannot have the option tls. The other tests have their own certificates.
+          assert(posix.setenv("SSL_CERT_FILE", tls.ca))
           local moved = http.get("http://" .. plain .. "/away", { query = { to = to }, redirects = 1, proxy = proxy })
           assert.not_matches("authorization", moved.body)
         end)
