@@ -12,7 +12,8 @@ local MARK = "\1"
 -- Ignores numbers, the unit of a time, the width of columns, and the position of the leader among the members.
 local function normal(text)
   text = text:gsub("( %d+%.%d+%.%d+ +)[%x-]+ ", "%1COMMIT "):gsub("(%d) ms ", "%1 s ")
-  text = text:gsub("cluster %x+", "cluster #"):gsub("%d+", "#"):gsub("#[#.:-]*#", "#"):gsub("[ \t]+", " ")
+  text = text:gsub("cluster %x+", "cluster #"):gsub("release " .. ("%x"):rep(12), "release #")
+  text = text:gsub("%d+", "#"):gsub("#[#.:-]*#", "#"):gsub("[ \t]+", " ")
   return (text:gsub("(n# follower .*\n)(n# leader [^\n]*\n)", "%2%1"))
 end
 
