@@ -72,7 +72,55 @@ for _, kind in ipairs { table.unpack(nodes.kinds, 1, 4) } do
       assert.equal("pw", accepted(restart(kind, node, {})))
     end)
 
+    it("does not undo changes of users when it restarts with the same password and ACL file", function()
+      local users = "user old on >its +@all ~*"
+      local node = settled(assert(nodes.start(kind, { password = "pw", users = users })), "pw")
+      assert(call(node, "pw", "ACL", "DELUSER", "old"))
+      assert(call(node, "pw", "ACL", "SETUSER", "default", "resetpass", ">new"))
+      node = restart(kind, node, { password = "pw", users = users })
+      assert.equal("new", accepted(node))
+      assert.same({ "default" }, call(node, "new", "ACL", "USERS"))
+      assert(call(node, "new", "ACL", "SETUSER", "default", "nopass"))
+      node = restart(kind, node, { password = "pw", users = users })
+      assert.equal("pw", accepted(node))
+    end)
+
     if kind.is_command then
+      it("does not take its own ACL SAVE for an edit, and reloads a changed password file", function()
+        local given = {
+          "--requirepass-file=password", "--aclfile=acl", kind.name == "lunode kv" and "--load=code.lua" or nil,
+          files = { password = "pw", acl = "# no users", ["code.lua"] = "-- code" },
+        }
+        local node = assert(nodes.start(kind, given))
+        assert(call(node, "pw", "ACL", "SETUSER", "old"))
+        assert(call(node, "pw", "ACL", "SAVE"))
+        assert(call(node, "pw", "ACL", "DELUSER", "old"))
+        assert.equal(0, (lunode.run { "reload", node.dir .. "/data" }))
+        assert.same({ "default" }, call(settled(node, "pw"), "pw", "ACL", "USERS"))
+        given.files = nil
+        node = restart(kind, node, given)
+        assert.same({ "default" }, call(node, "pw", "ACL", "USERS"))
+        tmp.write(node.dir .. "/acl", "# no users") -- the saved one has the old password
+        assert(call(node, "pw", "ACL", "LOAD"))
+        tmp.write(node.dir .. "/password", "new")
+        assert.equal(0, (lunode.run { "reload", node.dir .. "/data" }))
+        wait.till(function() return accepted(node) == "new" end, 60)
+      end)
+
+      it("takes the password of the cluster that it joins with another", function()
+        local first = settled(assert(nodes.start(kind, { password = "pw", cluster = { secret = SECRET } })), "pw")
+        local second = assert(nodes.start(kind, {
+          "--id=n2", "--cluster-listen=127.0.0.1:" .. ports.free(), "--join", first.members, "--cluster-secret", SECRET,
+          password = "new",
+        }))
+        wait.till(function() return accepted(second) == "pw" end, 60)
+        assert.equal("pw", accepted(first))
+        if kind.name == "lunode kv" then
+          assert(call(second, "pw", "CONFIG", "SET", "requirepass", "new"))
+          wait.till(function() return accepted(first) == "new" end, 60)
+        end
+      end)
+
       it("has the password when it joins, and when it is restored", function()
         local first = settled(assert(nodes.start(kind, { password = "pw", cluster = { secret = SECRET } })), "pw")
         local second = assert(nodes.start(kind, {
@@ -84,6 +132,10 @@ for _, kind in ipairs { table.unpack(nodes.kinds, 1, 4) } do
         assert.equal(0, (lunode.run { "backup", first.dir .. "/data", dir .. "/backup" }))
         assert.equal(0, (lunode.run { "restore", dir .. "/backup", dir .. "/data" }))
         assert.equal("pw", accepted(assert(nodes.start(kind, { dir = dir, cluster = {} }))))
+        local other = tmp.dir()
+        assert.equal(0, (lunode.run { "restore", dir .. "/backup", other .. "/data" }))
+        local given = { dir = other, password = "new", cluster = { secret = SECRET } }
+        assert.equal("new", accepted(assert(nodes.start(kind, given))))
       end)
     end
   end)

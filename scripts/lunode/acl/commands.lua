@@ -11,6 +11,7 @@ local LOG_ENTRIES = 10 -- that ACL LOG shows by default
 ---A node, as the subcommands see it.
 ---@class lunode.acl.host
 ---@field users lunode.acl.store
+---@field gate lunode.node.gate
 ---@field file lunode.acl.file?  its --aclfile
 ---@field no_file string  the error without one
 ---@field map fun(list: any[]): any  makes a reply of field, value, …
@@ -32,9 +33,14 @@ function M.changes.LOAD(host)
   if not host.file then
     return nil, host.no_file
   end
-  local words, err = files.load(host.file, host.users.vocabulary, host.users.password)
-  words = words and host.users:with_record(words)
-  return words and table.move(words, 1, #words, 2, { "replace" }), err
+  local users, err, text = files.load(host.file, host.users.vocabulary, host.users.password)
+  if not users then
+    return nil, err
+  end
+  users = host.users:with_record(users)
+  local words = table.move(users, 1, #users, 2, { "replace" })
+  host.gate:expect_load(words, assert(text))
+  return words
 end
 
 ---@param host lunode.acl.host
@@ -43,7 +49,11 @@ function M.save(host)
   if not host.file then
     return nil, host.no_file
   end
-  return files.save(host.file, host.users:list())
+  local text, err = files.save(host.file, host.users:list())
+  if text then
+    host.gate:note_file(text)
+  end
+  return text and true, err
 end
 
 local function fields_of(selector)

@@ -45,6 +45,7 @@ end
 ---  `default` is off unless the file defines it
 ---@return string[]? words  (name, rules)…
 ---@return string? err  all that is wrong, in one line
+---@return string? text  that it has read
 function M.load(file, vocabulary, password)
   local text, why = file.read()
   if not text then
@@ -73,7 +74,7 @@ function M.load(file, vocabulary, password)
   elseif not known.default and (password or "") == "" then
     words[#words + 1], words[#words + 2] = "default", rules.UNDEFINED_DEFAULT
   end
-  return words
+  return words, nil, text
 end
 
 ---As `load`, for the start of a node and for a reload: a file that would make `requirepass` ineffective is refused.
@@ -82,15 +83,16 @@ end
 ---@param password? string
 ---@return string[]? words
 ---@return string? err
+---@return string? text
 function M.configured(file, vocabulary, password)
-  local words, err = M.load(file, vocabulary, password)
+  local words, err, text = M.load(file, vocabulary, password)
   for i = 1, words and (password or "") ~= "" and #words or 0, 2 do
     if words[i] == "default" and not accounts.is_right(rules.parse("default", words[i + 1], vocabulary), password) then
       return nil,
         ("%s gives the default user a password that differs from requirepass; remove one of them"):format(file.path)
     end
   end
-  return words, err
+  return words, err, text
 end
 
 ---@param user lunode.acl.user
@@ -101,7 +103,8 @@ end
 
 ---@param file lunode.acl.file
 ---@param users lunode.acl.user[]
----@return boolean? ok, string? err
+---@return string? text  that it has written
+---@return string? err
 function M.save(file, users)
   local lines = {}
   for comment in (file.read() or ""):gmatch "%f[^\n\0][ \t]*(#[^\n]*)" do
@@ -110,7 +113,9 @@ function M.save(file, users)
   for _, user in ipairs(users) do
     lines[#lines + 1] = M.line(user) .. "\n"
   end
-  return file.write(table.concat(lines))
+  local text = table.concat(lines)
+  local ok, err = file.write(text)
+  return ok and text or nil, err
 end
 
 return M

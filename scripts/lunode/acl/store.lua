@@ -8,6 +8,9 @@
 -- One more row, the *record*, has the hash of the last `requirepass` that a member was given. A node without a
 -- `requirepass` uses it instead, so that a forgotten option does not open the data. The record has the form of a user
 -- that is off, so it is logged and copied between shards as users are, but `find` and `list` omit it.
+--
+-- A *mark* is a row of the same form for each member. It has the digests of the password and the file of users that
+-- the member last applied, so that a restart with the same ones does not undo later changes of users.
 local check = require "lunode.acl.check"
 local logger = require "lunode.logger"
 local rules = require "lunode.acl.rules"
@@ -16,6 +19,7 @@ local sorted = require "lunode.sorted"
 local M = {}
 
 local DEFAULT, RECORD = "default", "lunode:requirepass"
+local MARK = "lunode:applied:" -- followed by the ID of the member
 local USES_RECORD = "this node has no --requirepass, so it requires the password that its data were last given. To "
   .. "replace that, start with --requirepass NEW. To remove it, authenticate, run `ACL SETUSER default nopass`, and "
   .. "omit the option from then on"
@@ -25,6 +29,8 @@ local USES_RECORD = "this node has no --requirepass, so it requires the password
 ---@field password string?  the node's `requirepass`
 ---@field is_removed boolean  the password was removed at run time, and the record is about to be deleted
 ---@field on_change fun()?  called after each `load`
+---@field on_mark_lost fun()?  called when a mark is deleted
+---@field recorded string?  the hash in the record
 ---@field prefix string
 ---@field limit string  the first row after those with the prefix
 ---@field vocabulary lunode.acl.vocabulary
@@ -32,7 +38,6 @@ local USES_RECORD = "this node has no --requirepass, so it requires the password
 ---@field private everything string
 ---@field private users table<string, lunode.acl.user>  the users that have rows
 ---@field private plain lunode.acl.user?  `default` without a row, created on first use
----@field private recorded string?  the hash in the record
 ---@field private has_warned boolean  of the use of the record
 local methods = {}
 local metatable = { __name = "lunode.acl.store", __index = methods }
@@ -45,8 +50,12 @@ function M.new(prefix, vocabulary, everything)
   return setmetatable({
     prefix = prefix, limit = prefix:sub(1, -2) .. string.char(prefix:byte(-1) + 1), vocabulary = vocabulary,
     everything = everything, rules = {}, users = {}, password = nil, plain = nil,
-    on_change = nil, handle = nil, recorded = nil, is_removed = false, has_warned = false,
+    on_change = nil, on_mark_lost = nil, handle = nil, recorded = nil, is_removed = false, has_warned = false,
   }, metatable)
+end
+
+local function is_mark(name)
+  return name:sub(1, #MARK) == MARK
 end
 
 ---The recorded hash, if it stands in for a `requirepass` that this node lacks.
@@ -79,6 +88,14 @@ end
 ---@param is_change? boolean  it is set at run time, so nil removes the recorded password too
 function methods:set_password(password, is_change)
   self.password, self.plain, self.is_removed = password, nil, is_change == true and not password
+end
+
+---Drops the node's `requirepass` in favor of the recorded one.
+function methods:defer_to_record()
+  self:set_password(nil)
+  self.has_warned = true
+  logger.warn("this member ignores its --requirepass, because the cluster was given another password, which it "
+    .. "requires instead. Give it the cluster's password. To change that, give a new one to a member that has joined")
 end
 
 ---Whether `default` has neither a row nor a password, and so admits everybody to everything.
@@ -119,8 +136,10 @@ function methods:set(name, text, user)
   self.rules[name], user = text, user or text and rules.parse(name, text, self.vocabulary)
   if name == RECORD then
     self.recorded, self.plain = user and user.passwords[1], self.password and self.plain
-  else
+  elseif not is_mark(name) then
     self.users[name] = user
+  elseif not text and self.on_mark_lost then
+    self.on_mark_lost()
   end
 end
 
@@ -227,8 +246,39 @@ function methods:words_of_record()
   return self.is_removed and self.recorded and { "delete", RECORD } or nil
 end
 
----Adds the record to the users of a file, so that they can replace all rows. If `default` has the recorded password,
----and the file gives it none, it keeps that password, as it would if the node had its `requirepass`.
+---The change that makes `requirepass` the only password of `default` on all members, whatever their own is.
+---@return string[]
+function methods:words_of_shared_password()
+  return self:words_of_set(DEFAULT, { "resetpass", self:password_rule() })
+end
+
+---@param digest string
+---@param member? string  nil: any member
+---@return boolean
+function methods:has_mark(digest, member)
+  for name, text in pairs(self.rules) do -- in any order
+    if (name == MARK .. (member or "") or not member and is_mark(name)) and text:find(digest, 1, true) then
+      return true
+    end
+  end
+  return false
+end
+
+---The change that leaves these digests in a member's mark, if one is needed.
+---@param member string
+---@param digests string[]
+---@return string[]?
+function methods:words_of_mark(member, digests)
+  local words, is_needed = { "set", MARK .. member, "resetpass" }, false
+  for _, digest in ipairs(digests) do
+    words[#words + 1] = "#" .. digest
+    is_needed = is_needed or not self:has_mark(digest, member)
+  end
+  return is_needed and words or nil
+end
+
+---Adds the record and the marks to the users of a file, so that they can replace all rows. If `default` has the
+---recorded password, and the file gives it none, it keeps that password, as it would with the node's `requirepass`.
 ---@param users string[]  (name, rules)…
 ---@return string[] users
 function methods:with_record(users)
@@ -240,12 +290,14 @@ function methods:with_record(users)
       text = rules.describe(assert(self:changed(name, text, { "#" .. hash })))
       self:warn_of_record()
     end
-    if name ~= RECORD then
+    if name ~= RECORD and not is_mark(name) then
       all[#all + 1], all[#all + 2] = name, text
     end
   end
-  if self.rules[RECORD] then
-    all[#all + 1], all[#all + 2] = RECORD, self.rules[RECORD]
+  for _, name in ipairs(sorted.keys(self.rules)) do
+    if name == RECORD or is_mark(name) then
+      all[#all + 1], all[#all + 2] = name, self.rules[name]
+    end
   end
   return all
 end

@@ -25,6 +25,7 @@ local NO_CHANNEL = resp.error("NOPERM this user has no permissions to access one
 local DENIED = resp.error("DENIED the node is in protected mode because it has no password, so it accepts only local "
   .. "connections. Set a password (--requirepass, LUNODE_REQUIREPASS, or CONFIG SET requirepass from its machine), or, "
   .. "on a trusted network, disable protected mode (--protected no, or CONFIG SET protected-mode no)")
+local JOINING = resp.error("LOADING this node has not joined its cluster yet, so it does not know its users; retry")
 local IN_SCRIPT = {
   command = resp.error("ERR The user executing the script can't run this command or subcommand"),
   key = resp.error("ERR The user executing the script can't access at least one of the keys mentioned in the command "
@@ -79,7 +80,9 @@ end
 ---@return lunode.resp.raw?
 function methods:protection(conn)
   local is_protected = self.node.settings.protected and self:find(DEFAULT).nopass
-  return is_protected and not admission.is_local((conn:peer())) and DENIED or nil
+  if is_protected and not admission.is_local((conn:peer())) then
+    return self.node.gate:is_joining() and JOINING or DENIED
+  end
 end
 
 ---A new connection is the default user, and has to say a password where that has one.
@@ -371,10 +374,11 @@ function methods:load()
 end
 
 ---The node has another `requirepass`.
-function methods:password_changed()
+---@param is_shared? boolean
+function methods:password_changed(is_shared)
   self.users:set_password(self.node.requirepass, true)
   update_sessions(self, DEFAULT)
-  self.node.gate:password_changed()
+  self.node.gate:password_changed(is_shared)
   self.node.gate:record_password()
 end
 

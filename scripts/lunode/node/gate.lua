@@ -5,8 +5,8 @@
 -- fall back on the users in its store, provided that its log has no later change of them, so that operators can inspect
 -- a cluster that has lost its quorum.
 --
--- The gate also brings the users in line with the node's --aclfile and --requirepass. Each kind of node derives a class
--- from it, which decides what happens to clients in the meantime.
+-- The gate also brings the users in line with the node's --aclfile and --requirepass, at a start only if they have
+-- changed. Each kind of node derives a class from it, which decides what happens to clients in the meantime.
 
 local core = require "lunode.raft.core"
 local logger = require "lunode.logger"
@@ -28,6 +28,8 @@ local STANDALONE_INTERVAL = 0.1 -- seconds
 ---@field review fun(self): boolean  looks at the clients that wait; true if it has to be called again
 ---@field started number
 ---@field has_caught_up boolean  a read index has been reached since the start
+---@field file_text string?  of the file of users, as it was last applied or saved
+---@field password string?  the node's `requirepass`, as it was last applied
 ---@field private closed boolean
 ---@field private timer lunode.timer?
 ---@field private is_reading boolean
@@ -37,6 +39,8 @@ local STANDALONE_INTERVAL = 0.1 -- seconds
 ---@field private submitted string?  the words of the first of them, once they were submitted
 ---@field private must_record boolean  the node's `requirepass` has not been compared with the record (acl.store) yet
 ---@field private recording string[]?  the change of the record that has been submitted
+---@field private must_mark boolean  `file_text` and `password` have not been compared with the mark (acl.store) yet
+---@field private loading { words: string, text: string }?  of an ACL LOAD that has not been applied yet
 local methods = {}
 M.methods = methods
 
@@ -46,6 +50,7 @@ M.methods = methods
 function M.init(self)
   self.started, self.has_caught_up, self.closed, self.is_reading = loop.now(), false, false, false
   self.scanned, self.last_change, self.pending, self.must_record = 0, 0, {}, false
+  self.must_mark = false
   return self
 end
 
@@ -123,6 +128,9 @@ end
 ---A change of users was applied. If it is the gate's own, it is not submitted again, whatever changes follow it.
 ---@param words string[]
 function methods:was_applied(words)
+  if self.loading and self.loading.words == table.concat(words, "\n") then
+    self:note_file(self.loading.text)
+  end
   if self.submitted and self.submitted == table.concat(words, "\n") then
     self.submitted = nil
     table.remove(self.pending, 1)
@@ -173,6 +181,53 @@ function methods:record_password()
   end
 end
 
+local function member_id(self)
+  local driver = self:driver()
+  return driver and driver.id or ""
+end
+
+local function password_digest(password)
+  return rules.sha256("password " .. password)
+end
+
+-- Without a password, the same file may give other rules to `default`.
+local function file_digest(text, password)
+  return rules.sha256((password and "file with password " or "file ") .. text)
+end
+
+-- Submits the change of this member's mark, and returns whether none is left. REQUIRES: no change is pending.
+local function mark(self)
+  if self.must_mark then
+    local digests = { self.password and password_digest(self.password) }
+    digests[#digests + 1] = self.file_text and file_digest(self.file_text, self.password)
+    local words = self:users():words_of_mark(member_id(self), digests)
+    self.must_mark = words ~= nil
+    if words then
+      self:submit(words)
+    end
+  end
+  return not self.must_mark
+end
+
+local function mark_soon(self)
+  self.must_mark = true
+  self:wake()
+end
+
+---The file of users has this text, which is not to be applied again.
+---@param text string
+function methods:note_file(text)
+  self.file_text, self.loading = text, nil
+  mark_soon(self)
+end
+
+---ACL LOAD is about to submit this change for this text.
+---@param words string[]
+---@param text string
+function methods:expect_load(words, text)
+  self.loading = { words = table.concat(words, "\n"), text = text }
+end
+
 local function add_pending(self, words_of)
   self.pending[#self.pending + 1] = words_of
   if self:driver() or not configure(self) then
@@ -182,21 +237,23 @@ end
 
 ---These users, and no others, from now on.
 ---@param users string[]  (name, rules)…
-function methods:replace_users(users)
+---@param text string  of their file
+function methods:replace_users(users, text)
   add_pending(self, function()
     return self:users():words_of_replace(users)
   end)
+  self:note_file(text)
 end
 
----At the start: `requirepass` replaces the stored passwords of `default`, unless it is one of them.
-function methods:enforce_password()
-  local has_warned = false
-  if not self:users().password then
-    return
-  end
+-- A new `requirepass` replaces the stored passwords of `default`, unless it is one of them. An old one only closes a
+-- `default` that needs no password.
+local function enforce_password(self, is_new)
+  local users, has_warned = self:users(), false
   add_pending(self, function()
-    local words = self:users():words_of_password(true)
-    if words and not has_warned and self:users().rules.default ~= rules.UNDEFINED_DEFAULT then
+    local is_undefined = users.rules.default == rules.UNDEFINED_DEFAULT
+    local is_open = users.rules.default and users:find("default").nopass
+    local words = (is_undefined or is_open or is_new()) and users:words_of_password(true) or nil
+    if words and not has_warned and not is_undefined then
       has_warned = true
       logger.warn("the stored user default does not require the password of --requirepass, which replaces its "
         .. "passwords; its other rules stay")
@@ -205,11 +262,56 @@ function methods:enforce_password()
   end)
 end
 
+---At the start: applies the node's `requirepass` and its file of users, unless it has applied the same ones before.
+---A member with an empty directory does not replace the password of its cluster, nor apply a file that another has.
+---@param file_users? string[]  (name, rules)…
+---@param text? string  of their file
+function methods:apply_options(file_users, text)
+  local users, driver = self:users(), self:driver()
+  local password = users.password
+  local is_empty = driver ~= nil and driver:log():last() == 0 and not next(users.rules)
+  local function is_password_new()
+    return not (users.recorded and (is_empty or users:has_mark(password_digest(assert(password)), member_id(self))))
+  end
+  self.password, self.file_text = password, text
+  if password then
+    add_pending(self, function()
+      if self.has_caught_up and users.password == password and users.recorded ~= rules.sha256(password)
+        and not is_password_new() then
+        users:defer_to_record()
+      end
+    end)
+  end
+  if file_users then
+    function users.on_mark_lost() -- a member that replaces the users deletes the marks that it has not seen yet
+      mark_soon(self)
+    end
+    local digest = file_digest(assert(text), password)
+    add_pending(self, function()
+      return not users:has_mark(digest, not is_empty and member_id(self) or nil) and users:words_of_replace(file_users)
+        or nil
+    end)
+  end
+  if password then
+    enforce_password(self, is_password_new)
+    self:record_password()
+  end
+  if password or text then
+    mark_soon(self)
+  end
+end
+
 ---The users' store has another `requirepass`, which becomes the only password of `default`.
-function methods:password_changed()
+---@param is_shared? boolean  also on members that have their own; the node's options have not changed
+function methods:password_changed(is_shared)
+  local users = self:users()
   add_pending(self, function()
-    return self:users():words_of_password()
+    return is_shared and not users.rules.default and users:words_of_shared_password() or users:words_of_password()
   end)
+  if not is_shared then
+    self.password = users.password
+    mark_soon(self)
+  end
 end
 
 -- ---------------------------------------------------------------- the timer
@@ -223,7 +325,7 @@ end
 
 local function tick(self)
   local is_current = self.has_caught_up or not self:driver()
-  local is_done = is_current and self:may_configure() and configure(self) and record(self)
+  local is_done = is_current and self:may_configure() and configure(self) and record(self) and mark(self)
   if not self:review() and is_done and self:is_configured() then
     stop_timer(self)
   elseif not is_current then

@@ -36,7 +36,9 @@ local function add(name, options)
 end
 
 local function host_of(node)
-  return { users = node.acl.users, file = node.aclfile, no_file = NO_FILE, map = resp.map, set = resp.set }
+  return {
+    users = node.acl.users, gate = node.gate, file = node.aclfile, no_file = NO_FILE, map = resp.map, set = resp.set,
+  }
 end
 
 -- ---------------------------------------------------------------- changes

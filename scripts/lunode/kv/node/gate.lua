@@ -82,6 +82,14 @@ local function is_outsider(node)
     or awaits_other_shards(node)
 end
 
+---Whether the node is waiting to be added to a cluster, whose password it may inherit.
+---@return boolean
+function methods:is_joining()
+  local driver = self.node.cluster
+  return driver ~= nil and not self.has_caught_up and not driver:is_bootstrapping()
+    and not driver:config().members[driver.id]
+end
+
 ---Whether the node knows its users well enough to judge a client by them.
 ---@return boolean
 function methods:knows_users()

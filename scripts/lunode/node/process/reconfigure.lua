@@ -44,7 +44,6 @@ local CHANGES = {
 ---@field private words string[]  the command line
 ---@field private settings table  in effect
 ---@field private certificates lunode.node.process.certificates?
----@field private aclfile_text string?  as it was last applied
 ---@field private skipped string[]  the settings that the current reload did not apply
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.node.process.reconfigure" }
@@ -118,10 +117,8 @@ end
 ---@param settings table
 ---@return lunode.node.process.reconfigure
 function M.new(kind, node, words, settings)
-  local path = settings.aclfile
   return setmetatable({
     kind = kind, node = node, words = words, settings = settings, skipped = {}, certificates = nil,
-    aclfile_text = path and not blocking_file { path } and text_file.read(path) or nil,
   }, metatable)
 end
 
@@ -180,25 +177,40 @@ local function apply_aclfile(self, read)
   local text, err = text_file.read(path)
   if not text then
     attempt(self, "aclfile", "the users stay unchanged", error, err, 0)
-  elseif text ~= self.aclfile_text and change(self, "aclfile", self.kind.changes.aclfile_text, self.node, text, read)
-  then
-    self.aclfile_text = text
+  elseif text ~= self.kind.aclfile_text(self.node) then
+    return change(self, "aclfile", self.kind.changes.aclfile_text, self.node, text, read)
   end
 end
 
----Applies the --aclfile if it has changed, as SIGHUP does.
----@return boolean? has_changed  nil if it cannot be applied; the log has the reason
+local function apply_password_file(self)
+  local settings = self.settings
+  local password, err = node_options.read_password(settings.requirepass_file)
+  if not password then
+    attempt(self, "requirepass", "the password stays unchanged", error, err, 0)
+  elseif password ~= settings.requirepass
+    and change(self, "requirepass", self.kind.changes.requirepass, self.node, password, settings) then
+    node_options.redact(password)
+    settings.requirepass = password
+    return true
+  end
+end
+
+---Applies the --requirepass-file and the --aclfile if they have changed, as SIGHUP does.
+---@return string[]? changed  their paths
+---@return string? failed  the path of one that cannot be applied; the log has the reason
 function methods:reload_users()
-  local path, before = self.settings.aclfile, self.aclfile_text
-  if not path or blocking_file { path } or not text_file.read(path) then -- it may be provided only for each start
-    return false
-  end
+  local changed = {}
   self.skipped = {}
-  apply_aclfile(self, self.settings)
-  if self.skipped[1] then
-    return nil
+  for _, step in ipairs { { "requirepass_file", apply_password_file }, { "aclfile", apply_aclfile } } do
+    local path, apply = self.settings[step[1]], step[2]
+    if path and not blocking_file { path } and text_file.read(path) then -- it may be provided only for each start
+      changed[#changed + 1] = apply(self, self.settings) and path or nil
+      if self.skipped[1] then
+        return nil, path
+      end
+    end
   end
-  return self.aclfile_text ~= before
+  return changed
 end
 
 ---Gives a member the secrets of its settings.

@@ -21,7 +21,7 @@ end
 
 local function host_of(member)
   return {
-    users = member.machine.users, file = member.aclfile, no_file = "this member has no --aclfile",
+    users = member.machine.users, gate = member.gate, file = member.aclfile, no_file = "this member has no --aclfile",
     map = collections.map_of, set = as_set,
   }
 end
@@ -35,6 +35,7 @@ local function change(verb, member, request, ...)
   if err then
     error(err, 0)
   end
+  member.gate:was_applied(words)
   return outcome.value or "OK"
 end
 

@@ -91,18 +91,24 @@ end
 ---@return string? fault  of the --aclfile
 function methods:start(is_reload)
   local member = self.member
+  local words, fault, text
   if member.aclfile then
-    local words, fault = files.configured(member.aclfile, users.VOCABULARY, member.requirepass)
+    words, fault, text = files.configured(member.aclfile, users.VOCABULARY, member.requirepass)
     if not words then
       return fault
     end
-    self:replace_users(words)
-  elseif is_reload then
-    self:password_changed()
-  else
-    self:enforce_password()
   end
-  self:record_password()
+  local password = member.requirepass
+  if not is_reload then
+    self:apply_options(words, text)
+  elseif words and text and (text ~= self.file_text or not password or not self.password) then
+    self.password = password -- the users of the file already have it
+    self:replace_users(words, text)
+    self:record_password()
+  else
+    self:password_changed()
+    self:record_password()
+  end
   self:wake()
 end
 
