@@ -117,6 +117,7 @@ describe("a token", function()
     local token = jwt.sign({ expires = 20 }, SECRET)
     assert.matches("^EAUTH the token has no expiry.*require_exp = false", refusal(token, SECRET))
     assert.same({ expires = 20 }, jwt.verify(token, SECRET, { require_exp = false }))
+    assert.error_matches(function() jwt.verify(token, SECRET, { require_exp = "no" }) end, "require_exp")
   end)
 
   it("is refused with the cause", function()

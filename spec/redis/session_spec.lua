@@ -238,6 +238,13 @@ describe("lunode.redis", function()
     assert.equal(0, admin:exists "n")
   end)
 
+  it("lets another task's transaction begin after UNWATCH", function()
+    local r = connect(server, { timeout = 30 })
+    r:watch "n"
+    r:unwatch()
+    assert.same({ 1 }, task.spawn(r.pipeline, r, { { "MULTI" }, { "INCR", "n" }, { "EXEC" } }):join()[3])
+  end)
+
   it("names UNWATCH when another task's WATCH holds a transaction up", function()
     local r = connect(server, { timeout = 0.2 })
     wait.till(function() return r:watch "n" end)
