@@ -182,6 +182,7 @@ function methods:check()
     self.world:run(TICKS)
     numbers = self:running()
   until is_uniform(self, numbers) and self.model:narrow(numbers)
+  self.has_absent_member = false
   local began, values = self.world.now, self:ask "get"
   for _, member in ipairs(self.cluster.members) do
     self.model:check_value(place_of(self, member, clusters.KEYS[member.shard]), values[member], began)
@@ -383,8 +384,11 @@ function methods:deploy_stopped(app)
     assert(code ~= 1 or not app or app.flaw or has_no_release, "a command is refused without a reason: " .. output)
     refusals = refusals + (code == 1 and 1 or 0)
   end
-  if refusals < #self.cluster.members then -- a service's file may be behind its log after an interrupted deploy
-    self.model:commit(states, refusals == 0 and not (is_service and self.is_unfinished))
+  -- A service keeps its code unless all members offer the same release in place of the logged one. A member that has
+  -- missed a deploy, or a part of one, does not; the command and the members' logs say so.
+  local may_differ = is_service and (self.is_unfinished or self.has_absent_member)
+  if refusals < #self.cluster.members then
+    self.model:commit(states, refusals == 0 and not may_differ)
   end
   self.is_unfinished = self.is_unfinished or refusals > 0
   return refusals
