@@ -88,7 +88,7 @@ M.kinds = {
 }
 
 ---Returns a node that runs, or nil and what it has written to standard error.
----@param given table  as above; also `dir`, `env`, `files`, and further words in its list part
+---@param given table  as above; also `dir`, `env`, `files`, `is_never_ready`, and further words in its list part
 function M.start(kind, given)
   local dir, node = given.dir or tmp.dir(), { host = "127.0.0.1", ports = { own = ports.free() } }
   for name, value in pairs(given) do
@@ -109,6 +109,9 @@ function M.start(kind, given)
   table.move(given, 1, #given, #words + 1, words)
   words.cwd, words.env = dir, given.env
   node.dir, node.process = dir, lunode.start(words)
+  if given.is_never_ready then
+    return node
+  end
   wait.till(function() return node.process:stdout() ~= "" or not node.process:is_alive() end, 60, "the start")
   if not node.process:is_alive() then
     assert(node.process:wait() ~= 0)

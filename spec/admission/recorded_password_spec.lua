@@ -141,6 +141,82 @@ for _, kind in ipairs { table.unpack(nodes.kinds, 1, 4) } do
   end)
 end
 
+for _, kind in ipairs { nodes.kinds[1], nodes.kinds[3] } do
+  describe("a member of " .. kind.name .. " whose --requirepass is outdated", function()
+    local first, second, own_address
+
+    local function start_second(dir, is_never_ready)
+      return assert(nodes.start(kind, {
+        "--id=n2", "--cluster-listen", own_address, "--join", first.members, "--cluster-secret", SECRET,
+        dir = dir, password = "pw", users = "# no users", is_never_ready = is_never_ready,
+      }))
+    end
+
+    local function stop(node)
+      node.process:kill "TERM"
+      node.process:wait(60)
+    end
+
+    local function has_user(node, name)
+      return table.concat(call(node, "new", "ACL", "USERS") or {}, " "):find(name, 1, true)
+    end
+
+    before_each(function()
+      own_address = "127.0.0.1:" .. ports.free()
+      first = settled(assert(nodes.start(kind, {
+        "--requirepass-file=password", files = { password = "pw" }, cluster = { secret = SECRET },
+      })), "pw")
+      second = start_second()
+      wait.till(function() return accepted(second) == "pw" end, 60)
+      settled(second, "pw")
+      tmp.write(first.dir .. "/password", "new")
+      first.process:kill "HUP"
+      wait.till(function() return accepted(second) == "new" end, 60)
+    end)
+
+    it("gives the last password to the users of its file, at SIGHUP and ACL LOAD", function()
+      stop(second)
+      second = start_second(second.dir)
+      wait.till(function() return accepted(second) == "new" end, 60)
+      assert(call(second, "new", "ACL", "LOAD"))
+      assert.same({ "new", "new" }, { accepted(settled(first, "new")), accepted(second) })
+      for _, text in ipairs { "user default on +@all ~* &*\nuser edited", "user again" } do
+        tmp.write(second.dir .. "/users", text)
+        second.process:kill "HUP"
+        wait.till(function() return has_user(first, text:match "%S+$") and has_user(second, text:match "%S+$") end, 60)
+        assert.same({ "new", "new" }, { accepted(first), accepted(second) })
+      end
+    end)
+
+    it("keeps the last password if the record is deleted, as earlier versions do", function()
+      stop(second)
+      second = start_second(second.dir)
+      wait.till(function() return accepted(second) == "new" end, 60)
+      assert.equal(1, call(settled(second, "new"), "new", "ACL", "DELUSER", "lunode:requirepass"))
+      assert.equal("new", accepted(second))
+    end)
+
+    it("refuses the revoked password without a leader", function()
+      settled(second, "new")
+      stop(second)
+      stop(first)
+      second = start_second(second.dir, true)
+      local function logs_in(password)
+        return call(second, nil, "AUTH", password) ~= nil
+      end
+      wait.till(function() return logs_in "pw" or logs_in "new" end, 60)
+      assert.same({ false, true }, { logs_in "pw", logs_in "new" })
+    end)
+  end)
+end
+
+it("CONFIG SET requirepass outlasts a restart with the unchanged option", function()
+  local kind = nodes.kinds[1]
+  local node = settled(assert(nodes.start(kind, { password = "pw" })), "pw")
+  assert(call(node, "pw", "CONFIG", "SET", "requirepass", "new"))
+  assert.equal("new", accepted(restart(kind, settled(node, "new"), { password = "pw" })))
+end)
+
 it("CONFIG SET requirepass outlasts a restart, and so does its removal", function()
   local kind = nodes.kinds[1]
   local node = assert(nodes.start(kind, {}))

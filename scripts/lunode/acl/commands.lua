@@ -33,7 +33,7 @@ function M.changes.LOAD(host)
   if not host.file then
     return nil, host.no_file
   end
-  local users, err, text = files.load(host.file, host.users.vocabulary, host.users.password)
+  local users, err, text = files.load(host.file, host.users.vocabulary)
   if not users then
     return nil, err
   end

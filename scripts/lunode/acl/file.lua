@@ -41,12 +41,10 @@ end
 ---Reads the file.
 ---@param file lunode.acl.file
 ---@param vocabulary lunode.acl.vocabulary
----@param password? string  the node's `requirepass`; the user `default` gets it if the file gives it none. Without it,
----  `default` is off unless the file defines it
 ---@return string[]? words  (name, rules)…
 ---@return string? err  all that is wrong, in one line
 ---@return string? text  that it has read
-function M.load(file, vocabulary, password)
+function M.load(file, vocabulary)
   local text, why = file.read()
   if not text then
     return nil, ("Error loading ACLs, opening file '%s': %s"):format(file.path, why)
@@ -60,9 +58,6 @@ function M.load(file, vocabulary, password)
       local user, fault = parse_line(line, known, vocabulary)
       if user then
         known[user.name] = true
-        if user.name == "default" and (password or "") ~= "" and not user.passwords[1] then
-          rules.apply(user, "#" .. rules.sha256(password), vocabulary)
-        end
         words[#words + 1], words[#words + 2] = user.name, rules.describe(user)
       else
         faults[#faults + 1] = ("%s:%d%s"):format(file.path, number, fault)
@@ -71,8 +66,6 @@ function M.load(file, vocabulary, password)
   end
   if #faults > 0 then
     return nil, table.concat(faults) .. UNCHANGED
-  elseif not known.default and (password or "") == "" then
-    words[#words + 1], words[#words + 2] = "default", rules.UNDEFINED_DEFAULT
   end
   return words, nil, text
 end
@@ -85,9 +78,10 @@ end
 ---@return string? err
 ---@return string? text
 function M.configured(file, vocabulary, password)
-  local words, err, text = M.load(file, vocabulary, password)
+  local words, err, text = M.load(file, vocabulary)
   for i = 1, words and (password or "") ~= "" and #words or 0, 2 do
-    if words[i] == "default" and not accounts.is_right(rules.parse("default", words[i + 1], vocabulary), password) then
+    local user = words[i] == "default" and rules.parse("default", words[i + 1], vocabulary)
+    if user and user.passwords[1] and not accounts.is_right(user, password) then
       return nil,
         ("%s gives the default user a password that differs from requirepass; remove one of them"):format(file.path)
     end

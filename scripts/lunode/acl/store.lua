@@ -3,15 +3,16 @@
 --
 --   prefix name → the user's rules, as acl.rules.describe returns them
 --
--- Without a row, the user `default` may do everything, with the node's `requirepass`. The caller logs the changes.
+-- Without a row, the user `default` may do everything, with the node's password. The caller logs the changes.
 --
--- One more row, the *record*, has the hash of the last `requirepass` that a member was given. A node without a
--- `requirepass` uses it instead, so that a forgotten option does not open the data. The record has the form of a user
+-- One more row, the *record*, has the hash of the last `requirepass` that a member was given. It has the form of a user
 -- that is off, so it is logged and copied between shards as users are, but `find` and `list` omit it.
+--
+-- A node has one password: its own `requirepass` while that is new, and otherwise the last recorded one. So a forgotten
+-- option does not open the data, and an outdated one does not bring a revoked password back.
 --
 -- A *mark* is a row of the same form for each member. It has the digests of the password and the file of users that
 -- the member last applied, so that a restart with the same ones does not undo later changes of users.
-local check = require "lunode.acl.check"
 local logger = require "lunode.logger"
 local rules = require "lunode.acl.rules"
 local sorted = require "lunode.sorted"
@@ -23,11 +24,12 @@ local MARK = "lunode:applied:" -- followed by the ID of the member
 local USES_RECORD = "this node has no --requirepass, so it requires the password that its data were last given. To "
   .. "replace that, start with --requirepass NEW. To remove it, authenticate, run `ACL SETUSER default nopass`, and "
   .. "omit the option from then on"
+local IGNORES_OWN = "this node ignores its --requirepass, because its data were given another password, which it "
+  .. "requires instead. Give it that password. To change that, give a new one to a member that has joined"
 
 ---@class lunode.acl.store
 ---@field rules table<string, string>  the rows, by user name
----@field password string?  the node's `requirepass`
----@field is_removed boolean  the password was removed at run time, and the record is about to be deleted
+---@field is_own_new (fun(): boolean)?  whether the node's own password overrides the record; nil: it no longer does
 ---@field on_change fun()?  called after each `load`
 ---@field on_mark_lost fun()?  called when a mark is deleted
 ---@field recorded string?  the hash in the record
@@ -37,7 +39,9 @@ local USES_RECORD = "this node has no --requirepass, so it requires the password
 ---@field private handle lunode.store_handle  of the last `load`
 ---@field private everything string
 ---@field private users table<string, lunode.acl.user>  the users that have rows
----@field private plain lunode.acl.user?  `default` without a row, created on first use
+---@field private plain lunode.acl.user?  `default` without a row, as it was last used
+---@field private own string?  the hash of the node's `requirepass`
+---@field private last_recorded string?  as `recorded`, but with a `requirepass` it outlasts the record
 ---@field private has_warned boolean  of the use of the record
 local methods = {}
 local metatable = { __name = "lunode.acl.store", __index = methods }
@@ -49,8 +53,8 @@ local metatable = { __name = "lunode.acl.store", __index = methods }
 function M.new(prefix, vocabulary, everything)
   return setmetatable({
     prefix = prefix, limit = prefix:sub(1, -2) .. string.char(prefix:byte(-1) + 1), vocabulary = vocabulary,
-    everything = everything, rules = {}, users = {}, password = nil, plain = nil,
-    on_change = nil, on_mark_lost = nil, handle = nil, recorded = nil, is_removed = false, has_warned = false,
+    everything = everything, rules = {}, users = {}, own = nil, is_own_new = nil, plain = nil,
+    on_change = nil, on_mark_lost = nil, handle = nil, recorded = nil, last_recorded = nil, has_warned = false,
   }, metatable)
 end
 
@@ -58,16 +62,19 @@ local function is_mark(name)
   return name:sub(1, #MARK) == MARK
 end
 
----The recorded hash, if it stands in for a `requirepass` that this node lacks.
+---The hash of the node's password.
 ---@private
 ---@return string?
-function methods:inherited()
-  return not (self.password or self.is_removed) and self.recorded or nil
+function methods:hash()
+  if self.is_own_new and self.is_own_new() then
+    return self.own
+  end
+  return self.last_recorded or self.own
 end
 
 ---@private
 function methods:warn_of_record()
-  if not self.has_warned then
+  if not (self.own or self.has_warned) then
     self.has_warned = true
     logger.warn(USES_RECORD)
   end
@@ -75,7 +82,7 @@ end
 
 ---@private
 function methods:password_rule()
-  local hash = self.password and rules.sha256(self.password) or self:inherited()
+  local hash = self:hash()
   return hash and "#" .. hash or "nopass"
 end
 
@@ -84,24 +91,30 @@ function methods:default_text()
   return ("on %s %s"):format(self:password_rule(), self.everything)
 end
 
+local function always()
+  return true
+end
+
+---Gives the node its own `requirepass`, which counts as new.
 ---@param password string?
 ---@param is_change? boolean  it is set at run time, so nil removes the recorded password too
 function methods:set_password(password, is_change)
-  self.password, self.plain, self.is_removed = password, nil, is_change == true and not password
+  self.own, self.last_recorded = password and rules.sha256(password), self.recorded
+  self.is_own_new = (password or is_change) and always or nil
 end
 
----Drops the node's `requirepass` in favor of the recorded one.
-function methods:defer_to_record()
-  self:set_password(nil)
-  self.has_warned = true
-  logger.warn("this member ignores its --requirepass, because the cluster was given another password, which it "
-    .. "requires instead. Give it the cluster's password. To change that, give a new one to a member that has joined")
+---The node's own password is no longer new. REQUIRES: if it was, it has been recorded.
+function methods:follow_record()
+  if self.is_own_new and self:hash() ~= self.own then
+    logger.warn(IGNORES_OWN)
+  end
+  self.is_own_new = nil
 end
 
 ---Whether `default` has neither a row nor a password, and so admits everybody to everything.
 ---@return boolean
 function methods:is_open()
-  return not (self.rules[DEFAULT] or self.password or self:inherited())
+  return not (self.rules[DEFAULT] or self:hash())
 end
 
 ---The name of the user whose credentials or permissions a row decides.
@@ -116,10 +129,14 @@ end
 function methods:find(name)
   if self.users[name] or name ~= DEFAULT then
     return self.users[name]
-  elseif self:inherited() then
+  end
+  local hash = self:hash()
+  if hash then
     self:warn_of_record()
   end
-  self.plain = self.plain or rules.parse(DEFAULT, self:default_text(), self.vocabulary)
+  if not self.plain or self.plain.passwords[1] ~= hash then
+    self.plain = rules.parse(DEFAULT, self:default_text(), self.vocabulary)
+  end
   return self.plain
 end
 
@@ -135,7 +152,8 @@ end
 function methods:set(name, text, user)
   self.rules[name], user = text, user or text and rules.parse(name, text, self.vocabulary)
   if name == RECORD then
-    self.recorded, self.plain = user and user.passwords[1], self.password and self.plain
+    self.recorded = user and user.passwords[1]
+    self.last_recorded = self.recorded or self.own and self.last_recorded
   elseif not is_mark(name) then
     self.users[name] = user
   elseif not text and self.on_mark_lost then
@@ -221,29 +239,29 @@ local function words_of_reset(text)
   return words
 end
 
----The change that makes `requirepass` the only password of a stored `default`, if one is needed.
+---The change that makes the node's password the only one of a stored `default`, if one is needed.
 ---@param allows_others? boolean  none is needed if `requirepass` is unset or is one of the passwords
 ---@return string[]?
 function methods:words_of_password(allows_others)
   if self.rules[DEFAULT] == rules.UNDEFINED_DEFAULT then -- it was off only for lack of a password
-    return self.password and words_of_reset(self:default_text())
+    return self.own and words_of_reset(self:default_text())
   end
   local user, rule = self.users[DEFAULT], self:password_rule()
   if not user or rule == (user.nopass and "nopass" or "#" .. table.concat(user.passwords, " #"))
-    or allows_others and (not self.password or not user.nopass and check.is_right(user, self.password)) then
+    or allows_others and (not self.own or table.concat(user.passwords, " "):find(rule:sub(2), 1, true)) then
     return nil
   end
   return { "set", DEFAULT, "resetpass", rule }
 end
 
----The change that brings the record in line with this node's `requirepass`, if one is needed.
+---The change that brings the record in line with the node's password, if one is needed.
 ---@return string[]?
 function methods:words_of_record()
-  if self.password then
-    local hash = rules.sha256(self.password)
-    return hash ~= self.recorded and { "set", RECORD, "resetpass", "#" .. hash } or nil
+  local hash = self:hash()
+  if hash == self.recorded then
+    return nil
   end
-  return self.is_removed and self.recorded and { "delete", RECORD } or nil
+  return hash and { "set", RECORD, "resetpass", "#" .. hash } or { "delete", RECORD }
 end
 
 ---The change that makes `requirepass` the only password of `default` on all members, whatever their own is.
@@ -277,22 +295,40 @@ function methods:words_of_mark(member, digests)
   return is_needed and words or nil
 end
 
----Adds the record and the marks to the users of a file, so that they can replace all rows. If `default` has the
----recorded password, and the file gives it none, it keeps that password, as it would with the node's `requirepass`.
+---The rules of `default` after a file has replaced the users. It gets the node's password if the file gives it none.
+---A node without a `requirepass` only keeps the password that `default` has, and turns an undefined `default` off.
+---@private
+---@param text string?  its rules in the file
+---@return string?  nil: it needs no row
+function methods:default_of_file(text)
+  if not text then
+    return not self.own and rules.UNDEFINED_DEFAULT or nil
+  end
+  local hash, stored, user = self:hash(), self.users[DEFAULT], rules.parse(DEFAULT, text, self.vocabulary)
+  if hash and not user.passwords[1] and (self.own or user.nopass and (not stored or stored.passwords[1] == hash)) then
+    self:warn_of_record()
+    return rules.describe(assert(self:changed(DEFAULT, text, { "#" .. hash })))
+  end
+  return text
+end
+
+---Adds the node's password, the record and the marks to the users of a file, so that they can replace all rows.
 ---@param users string[]  (name, rules)…
 ---@return string[] users
 function methods:with_record(users)
-  local hash, stored, all = self:inherited(), self.users[DEFAULT], {}
-  local keeps_hash = hash and (not stored or stored.passwords[1] == hash)
+  local all = {}
+  local default ---@type string?
   for i = 1, #users, 2 do
     local name, text = users[i], users[i + 1]
-    if name == DEFAULT and keeps_hash and rules.parse(name, text, self.vocabulary).nopass then
-      text = rules.describe(assert(self:changed(name, text, { "#" .. hash })))
-      self:warn_of_record()
-    end
-    if name ~= RECORD and not is_mark(name) then
+    if name == DEFAULT then
+      default = text
+    elseif name ~= RECORD and not is_mark(name) then
       all[#all + 1], all[#all + 2] = name, text
     end
+  end
+  default = self:default_of_file(default)
+  if default then
+    all[#all + 1], all[#all + 2] = DEFAULT, default
   end
   for _, name in ipairs(sorted.keys(self.rules)) do
     if name == RECORD or is_mark(name) then

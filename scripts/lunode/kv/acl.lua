@@ -374,12 +374,15 @@ function methods:load()
 end
 
 ---The node has another `requirepass`.
----@param is_shared? boolean
-function methods:password_changed(is_shared)
-  self.users:set_password(self.node.requirepass, true)
+---@param is_command? boolean  from CONFIG SET, so the node's options have not changed
+function methods:password_changed(is_command)
+  local node = self.node
+  self.users:set_password(node.requirepass, true)
   update_sessions(self, DEFAULT)
-  self.node.gate:password_changed(is_shared)
-  self.node.gate:record_password()
+  node.gate:password_changed(is_command and node.cluster ~= nil)
+  if not is_command then
+    node.gate:note_password(node.requirepass)
+  end
 end
 
 ---Writes a user's row. REQUIRES: an entry of the log says so.

@@ -37,7 +37,7 @@ local STANDALONE_INTERVAL = 0.1 -- seconds
 ---@field private last_change integer  the index of the last such change
 ---@field private pending (fun(): string[]?)[]  each returns the words of a change, or nil if none is needed
 ---@field private submitted string?  the words of the first of them, once they were submitted
----@field private must_record boolean  the node's `requirepass` has not been compared with the record (acl.store) yet
+---@field private must_record boolean  the node's password has not been compared with the record (acl.store) yet
 ---@field private recording string[]?  the change of the record that has been submitted
 ---@field private must_mark boolean  `file_text` and `password` have not been compared with the mark (acl.store) yet
 ---@field private loading { words: string, text: string }?  of an ACL LOAD that has not been applied yet
@@ -164,7 +164,9 @@ local function record(self)
   if not self.recording then
     local users = self:users()
     self.recording, self.must_record = self.must_record and users:words_of_record() or nil, false
-    users.is_removed = users.is_removed and self.recording ~= nil
+    if not self.recording then
+      users:follow_record()
+    end
   end
   if self.recording then
     self:submit(self.recording)
@@ -172,11 +174,10 @@ local function record(self)
   return not (self.recording or self.must_record)
 end
 
----Has the data record the node's `requirepass`, or that it was removed.
+---Has the data record the node's password, or that it was removed.
 function methods:record_password()
-  local users = self:users()
-  self.must_record = users.password ~= nil or users.is_removed
-  if self.must_record and (self:driver() or not record(self)) then
+  self.must_record = true
+  if self:driver() or not record(self) then
     self:wake()
   end
 end
@@ -264,26 +265,21 @@ end
 
 ---At the start: applies the node's `requirepass` and its file of users, unless it has applied the same ones before.
 ---A member with an empty directory does not replace the password of its cluster, nor apply a file that another has.
+---@param password? string
 ---@param file_users? string[]  (name, rules)…
 ---@param text? string  of their file
-function methods:apply_options(file_users, text)
+function methods:apply_options(password, file_users, text)
   local users, driver = self:users(), self:driver()
-  local password = users.password
   local is_empty = driver ~= nil and driver:log():last() == 0 and not next(users.rules)
   local function is_password_new()
     return not (users.recorded and (is_empty or users:has_mark(password_digest(assert(password)), member_id(self))))
   end
   self.password, self.file_text = password, text
-  if password then
-    add_pending(self, function()
-      if self.has_caught_up and users.password == password and users.recorded ~= rules.sha256(password)
-        and not is_password_new() then
-        users:defer_to_record()
-      end
-    end)
-  end
+  users.is_own_new = password and is_password_new or nil
   if file_users then
-    function users.on_mark_lost() -- a member that replaces the users deletes the marks that it has not seen yet
+    -- A member that replaces the users deletes the marks that it has not seen yet, and an earlier version the record.
+    function users.on_mark_lost()
+      self.must_record = true
       mark_soon(self)
     end
     local digest = file_digest(assert(text), password)
@@ -301,17 +297,21 @@ function methods:apply_options(file_users, text)
   end
 end
 
+---The node's options have another `requirepass`.
+---@param password? string
+function methods:note_password(password)
+  self.password = password
+  mark_soon(self)
+end
+
 ---The users' store has another `requirepass`, which becomes the only password of `default`.
----@param is_shared? boolean  also on members that have their own; the node's options have not changed
+---@param is_shared? boolean  it is written to the row of `default`, which also members of earlier versions obey
 function methods:password_changed(is_shared)
   local users = self:users()
   add_pending(self, function()
     return is_shared and not users.rules.default and users:words_of_shared_password() or users:words_of_password()
   end)
-  if not is_shared then
-    self.password = users.password
-    mark_soon(self)
-  end
+  self:record_password()
 end
 
 -- ---------------------------------------------------------------- the timer

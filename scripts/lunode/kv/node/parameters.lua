@@ -115,7 +115,7 @@ local password = {
   end,
   fault = function() end,
   set = function(node, text)
-    node:set_password(text, node.cluster ~= nil)
+    node:set_password(text, true)
   end,
 }
 

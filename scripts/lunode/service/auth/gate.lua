@@ -86,36 +86,47 @@ function methods:review()
   return not self.is_open
 end
 
----Has the users follow the member's --aclfile or --requirepass, in the background.
----@param is_reload? boolean
----@return string? fault  of the --aclfile
-function methods:start(is_reload)
-  local member = self.member
-  local words, fault, text
+---@param member lunode.service.member
+---@param password? string
+---@return string[]? words
+---@return string? fault
+---@return string? text
+local function read_aclfile(member, password)
   if member.aclfile then
-    words, fault, text = files.configured(member.aclfile, users.VOCABULARY, member.requirepass)
-    if not words then
-      return fault
-    end
+    return files.configured(member.aclfile, users.VOCABULARY, password)
   end
-  local password = member.requirepass
-  if not is_reload then
-    self:apply_options(words, text)
-  elseif words and text and (text ~= self.file_text or not password or not self.password) then
-    self.password = password -- the users of the file already have it
-    self:replace_users(words, text)
-    self:record_password()
-  else
-    self:password_changed()
-    self:record_password()
+end
+
+---Has the users follow the member's --aclfile or --requirepass, in the background.
+---@return string? fault  of the --aclfile
+function methods:start()
+  local password = self.member.requirepass
+  local words, fault, text = read_aclfile(self.member, password)
+  if fault then
+    return fault
   end
+  self:apply_options(password, words, text)
   self:wake()
 end
 
 ---The password or the file of users has changed.
----@return string? fault  of the --aclfile
-function methods:reconfigure()
-  return self:start(true)
+---@param password? string
+---@param is_new? boolean  the password has changed
+---@return string? fault  of the --aclfile; nothing has changed then
+function methods:reconfigure(password, is_new)
+  local words, fault, text = read_aclfile(self.member, password)
+  if fault then
+    return fault
+  elseif is_new then
+    self:users():set_password(password, true)
+  end
+  if words and text and (text ~= self.file_text or not password or not self.password) then
+    self:replace_users(words, text) -- the users of the file get the password
+    self:record_password()
+  else
+    self:password_changed()
+  end
+  self:note_password(password)
 end
 
 ---Waits until it is open, in a task.
