@@ -96,6 +96,7 @@ local IN_FLIGHT = buggify.value("replica bytes in flight", 64 << 20, 500)
 ---@field waiting integer    entries proposed and not yet applied
 ---@field closed boolean
 ---@field refusal string?  why nothing may be written, although that would succeed
+---@field is_in_transaction boolean?  its owner is inside `transaction` of the store
 ---@field on_flush_error fun(err: string)?  called instead of failing
 ---@field private is_log_behind boolean  the store has a later index than the log, which had no room to record that
 ---@field private flushed_to integer  the store has made entries up to there durable
@@ -522,6 +523,14 @@ function methods:make_room()
 end
 
 function methods:flush_store()
+  if self.is_in_transaction then -- a flush would store the transaction's first writes without the others
+    loop.defer(function()
+      if not self.closed then
+        self:flush_store()
+      end
+    end)
+    return
+  end
   self.making_room = self.making_room or self.store:flush(function()
     self.making_room = false
   end) ~= nil

@@ -45,7 +45,6 @@ local REMEDY = "self.store has no second copy: to continue with an empty one, mo
 ---@field package bytes integer  its size
 ---@field package is_open boolean  there is an open batch
 ---@field package has_range boolean  it deletes a range, which no log entry can express
----@field package is_in_transaction boolean
 ---@field package mark integer  of the barrier, for the latest batch
 ---@field package synced integer  the mark of the latest durable batch
 ---@field package offset integer  a batch's mark minus the index of its entry
@@ -152,13 +151,13 @@ end
 ---Raises an error inside a transaction.
 ---@param method string  of self.store, which is the caller
 function methods:check_idle(method)
-  if self.is_in_transaction then
+  if self.replica.is_in_transaction then
     error(("store:%s cannot be called inside a transaction"):format(method), 3)
   end
 end
 
 local function end_transaction(self, count, bytes, has_range, ok, ...)
-  self.is_in_transaction = false
+  self.replica.is_in_transaction = false
   if ok then
     return ...
   end
@@ -174,7 +173,7 @@ end
 ---@return any ...
 function methods:transaction(fn, ...)
   local handle = self.handle
-  self.is_in_transaction = true
+  self.replica.is_in_transaction = true
   return end_transaction(self, #self.writes, self.bytes, self.has_range, pcall(handle.transaction, handle, fn, ...))
 end
 
@@ -379,7 +378,7 @@ function M.open(options, name)
   end
   local self = setmetatable({
     options = options, name = name, path = path, writes = {}, bytes = 0, is_open = false, mark = 0, synced = 0,
-    has_range = false, is_in_transaction = false, runtime = runtimes.new(),
+    has_range = false, runtime = runtimes.new(),
   }, metatable)
   self.usage = file_io.read_now(dir .. "/USAGE", 4096) == usage_text(self, "empty") and "empty" or "used"
   function self.end_iteration() end_iteration(self) end
