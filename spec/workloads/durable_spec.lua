@@ -73,8 +73,3 @@ for _, protocol in ipairs(PROTOCOLS) do
     end)
   end)
 end
-
--- In this seed, the log is full at the first write of a transaction, and making room needs a flush of the store.
-sim_it("a node makes room in its log only after a transaction", { seeds = { 223544243317 } }, function(world)
-  workload(world, "node", { PROTOCOL = "udp" })
-end)

@@ -300,6 +300,30 @@ describe("a custom node's store", function()
     assert.same({ "new", 2 }, restart():collect())
   end)
 
+  it("deletes in transactions while its log is full", function()
+    local world = sim.new { seed = 1 }
+    local cluster = world:cluster(tmp.write(tmp.dir() .. "/test.lua", [[
+      local log = require "lunode.raft.guarded_log"
+      local open = log.open
+      function log.open(dir, options, ...)
+        options.segment_size = 4096
+        return open(dir, options, ...)
+      end
+      return require("lunode.node").define { name = "test", start = function() end }]]), 1)
+    world:run(1)
+    local store = cluster:get "n1".store
+    for i = 1, 400 do
+      store:put("k" .. i, i)
+      world:run(0.001)
+    end
+    world:fault { kind = "disk_enospc", nodes = { "n1" } }
+    for i = 1, 400 do
+      store:transaction(store.delete, store, "k" .. i)
+      world:run(0.001)
+    end
+    assert.same({}, store:collect())
+  end)
+
   it("reports an error of the script at a start on a full disk", function()
     local world = start [[assert(not self.store:get "k", "a bug of recovery") self.store:put("k", 1)]]
     world:run(3)
