@@ -312,10 +312,8 @@ describe("a full disk", function()
     wait.till(function()
       return w.refused > 0
     end, 60, "the disk to be full")
+    w:finish() -- without their replies, the model cannot know which commands the full disk has refused
     node:kill9()
-    wait.till(function()
-      return w.closed
-    end)
     sh("cat /dev/zero > %s", disk .. "/more")
     local before = contents(node.dir)
     refused(node.dir, "No space left on device.*free some space")
