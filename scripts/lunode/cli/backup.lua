@@ -8,6 +8,7 @@ local layouts = require "lunode.command.up_layout"
 local online = require "lunode.datadir.online"
 local parts = require "lunode.datadir.parts"
 local script_kind = require "lunode.datadir.kinds.script"
+local store = require "lunode.store"
 local task = require "lunode.task"
 
 local M = {}
@@ -99,7 +100,9 @@ local function run_on_cluster(nodes, layout, out, on_interrupt, given)
   elseif not layout.custom then
     local node, err = layouts.up_to_date(nodes)
     return node and run(node.dir, out, on_interrupt, given) or files.complain("no backup was made: " .. err)
-  elseif select(2, parts.of(nodes[1].dir)) and (given.stale or not layouts.up_to_date(nodes)) then
+  end
+  local own_store, raft = parts.of(nodes[1].dir)
+  if own_store and raft and (given.stale or not (store.inspect(own_store) or {}).locked) then
     -- A restore gives all members the first one's state machine, so that must be current.
     return files.complain(("no backup was made: only the running cluster knows which member has the newest state; back "
       .. "it up while it runs and without --stale, or give --stale and each member's directory, such as %s")

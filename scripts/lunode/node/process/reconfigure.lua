@@ -182,8 +182,7 @@ local function apply_aclfile(self, read)
   end
 end
 
-local function apply_password_file(self)
-  local settings = self.settings
+local function apply_password_file(self, settings)
   local password, err = node_options.read_password(settings.requirepass_file)
   if not password then
     attempt(self, "requirepass", "the password stays unchanged", error, err, 0)
