@@ -75,6 +75,13 @@ for _, kind in ipairs(nodes.kinds) do
         end
       end)
 
+      if kind.has_users then
+        it("refuses a password under the name that operators guess, unless the node has another", function()
+          refuses(kind, "did you mean LUNODE_REQUIREPASS?", { env = { LUNODE_PASSWORD = "pw" } })
+          starts(kind, { env = { LUNODE_PASSWORD = "of the script", LUNODE_REQUIREPASS = "pw" } })
+        end)
+      end
+
       it("refuses --tls-clients that checks nobody, unless that is meant", function()
         local cert = "--tls-cert-file=" .. certificate.make "node"
         refuses(kind, "--tls-clients yes would admit every client", { "--tls-clients=yes", cert })

@@ -35,6 +35,10 @@ local function restriction_fault(list, settings)
     has_option[option.name] = true
   end
   local has_password = settings.requirepass ~= nil
+  local is_open = has_option.requirepass and not has_password and not settings.aclfile
+  if is_open and os.getenv "LUNODE_PASSWORD" and not has_option.password then -- a script may have such a setting
+    return "unknown environment variable LUNODE_PASSWORD; did you mean LUNODE_REQUIREPASS?"
+  end
   for _, name in ipairs(RESTRICTIONS) do
     local variable = options.variable(name)
     local value = os.getenv(variable)
