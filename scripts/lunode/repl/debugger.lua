@@ -332,7 +332,10 @@ for _, name in ipairs { "tasks", "connections" } do
 end
 
 function commands.require(self, name)
-  return (self.entered and node_of(self, self.entered).env.require or require)(name)
+  if self.entered then
+    return node_of(self, self.entered).env.require(name)
+  end
+  return sim_clients.require(self.timeline, name)
 end
 
 function commands.nodes(self)

@@ -116,7 +116,7 @@ end
 ---@field intensity? number  faults per ten seconds (default 2)
 ---@field kinds? string[]  the kinds of fault to use (default: all; "udp" faults are added once a node binds a UDP
 ---  socket)
----@field nodes? (lunode.sim.node|string)[]  the nodes to target (default: all current nodes)
+---@field nodes? (lunode.sim.node|string)[]  the nodes to target (default: all current nodes except "caller")
 
 ---An entry of `world.schedule`.
 ---@class lunode.sim.planned
@@ -135,8 +135,11 @@ end
 function M.plan(world, options)
   check(options)
   local nodes = {}
-  for i, which in ipairs(fields.list("world:swarm: nodes", options.nodes, 3) or world.nodes) do
-    nodes[i] = world:get(which)
+  for _, which in ipairs(fields.list("world:swarm: nodes", options.nodes, 3) or world.nodes) do
+    local node = world:get(which)
+    if options.nodes or not node.client_function then
+      nodes[#nodes + 1] = node
+    end
   end
   local list = choose(world, fields.list("world:swarm: kinds", options.kinds, 3), #nodes)
   local duration = options.duration or 30

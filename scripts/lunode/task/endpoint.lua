@@ -49,16 +49,37 @@ local function leave_connect(task)
   stream.conn:abort()
 end
 
----Connects, and waits for the outcome.
+---@param address string  "HOST:PORT", "[IPV6]:PORT" or "unix:/path"
+---@return string host, any port
+local function split_address(address)
+  if address:find "^unix:" then
+    return address
+  end
+  local host, digits = address:match "^%[(.+)%]:(%d+)$"
+  if not host then
+    host, digits = address:match "^([^:]+):(%d+)$"
+  end
+  if not host then
+    error(('task.connect: expected a host and a port, or "HOST:PORT"; got only %q'):format(address), 3)
+  end
+  return host, tonumber(digits)
+end
+
+---Connects, and waits for the outcome. The address can also be one string: `task.connect("n1:7000", options)`.
 ---@param host string
 ---@param port integer
 ---@param options? table  the options of lunode.tcp_client, without callbacks, and `read_limit` in bytes (default 64
 ---  KiB)
 ---@return lunode.task.stream? stream
 ---@return string? err, lunode.code? code
+---@overload fun(address: string, options?: table): lunode.task.stream?, string?, lunode.code?
 function M.connect(host, port, options)
   local task = scheduler.waiter "task.connect"
   scheduler.check_wait()
+  if type(host) == "string" and options == nil and (port == nil or type(port) == "table") then
+    options = port --[[@as table?]]
+    host, port = split_address(host)
+  end
   local all, read_limit, decoding = connection_options(options, "task.connect")
   all.on_connect = on_connected
   local stream = streams.new(read_limit)

@@ -1,6 +1,8 @@
--- `peer`, `redis`, `tcp` and `udp` at a simulated prompt. The clients of lunode.repl.peers run in a node of their own.
+-- `peer`, `redis`, `tcp`, `udp` and `require` at a simulated prompt. Clients and modules run in a node of their own.
 -- Each call is an action of the timeline, so a replay repeats it, and the objects at the prompt outlive their worlds.
 
+local code = require "lunode.sim.code"
+local fields = require "lunode.sim.fields"
 local msgpack = require "lunode.msgpack"
 local resp = require "lunode.resp"
 local sim_nodes = require "lunode.repl.debugger.nodes"
@@ -8,6 +10,7 @@ local sim_nodes = require "lunode.repl.debugger.nodes"
 local M = {}
 
 local NODE, PORT = "prompt", 7000
+local STANDARD = fields.set "_G coroutine debug io math os package string table utf8"
 
 local clients_of = setmetatable({}, { __mode = "k" }) -- by world: the constructors by name, and the clients by handle
 
@@ -113,6 +116,101 @@ function M.member_call(timeline, node_name, name)
   })
 end
 
+-- ---------------------------------------------------------------- the user's modules
+
+-- By stand-in: a function that finds its value among the clients of a world.
+local finders = setmetatable({}, { __mode = "k" })
+
+-- Copies arguments, with the current world's values in place of stand-ins.
+local function resolve(value, clients)
+  local copies = {}
+  for handle, find in pairs(finders) do -- into another table: the order does not show
+    copies[handle] = find(clients)
+  end
+  return M.copy(value, copies)
+end
+
+-- Whether a value can run code of its world, so that a copy of it would be useless after a replay.
+local function has_code(value)
+  if type(value) ~= "table" then
+    return type(value) == "function" or type(value) == "userdata" and value ~= msgpack.null and value ~= resp.null
+  end
+  for _, field in next, value do
+    if type(field) == "function" then
+      return true
+    end
+  end
+  local meta = debug.getmetatable(value) or {}
+  return meta.__index ~= nil and not tostring(meta.__name):find "error"
+end
+
+local new_stand_in
+
+local function for_prompt(timeline, name, value, find)
+  if has_code(value) then
+    return new_stand_in(timeline, name, find)
+  end
+  return M.copy(value)
+end
+
+-- Calls fn(clients) as an action. Its results stay in the world, and the prompt gets copies or stand-ins.
+local function call_and_keep(timeline, name, fn)
+  local key = {}
+  local results = call(timeline, function(clients)
+    clients[key] = table.pack(fn(clients))
+    return clients[key]
+  end)
+  local shown = {}
+  for i = 1, results.n do
+    shown[i] = for_prompt(timeline, name, results[i], function(clients)
+      return clients[key] and clients[key][i]
+    end)
+  end
+  return table.unpack(shown, 1, results.n)
+end
+
+function new_stand_in(timeline, name, find)
+  local function current(clients)
+    return find(clients or {}) or error(("%s does not exist at this event; create it again"):format(name), 0)
+  end
+  local handle = setmetatable({}, {
+    __index = function(_, key)
+      local value = current(clients_of[timeline.world])[key]
+      return for_prompt(timeline, ("%s.%s"):format(name, key), value, function(clients)
+        return (find(clients) or {})[key]
+      end)
+    end,
+    __call = function(_, ...)
+      local args = M.copy(table.pack(...))
+      return call_and_keep(timeline, name .. "(…)", function(clients)
+        return current(clients)(table.unpack(resolve(args, clients), 1, args.n))
+      end)
+    end,
+    __tostring = function()
+      return ("%s in the node %s"):format(name, NODE)
+    end,
+  })
+  finders[handle] = find
+  return handle
+end
+
+---Returns a stand-in for a module in the node of the prompt's clients. Each call runs there, in a task.
+---@param timeline lunode.repl.timeline
+---@param name string
+---@return any
+function M.require(timeline, name)
+  if type(name) ~= "string" or code.PURE[name] or code.is_for_tests(name) or STANDARD[name] then
+    return require(name)
+  elseif timeline.ended or timeline.locked then -- this world takes no calls, but a helper may still compute
+    return (require("lunode.sim").new():node(NODE):require(name))
+  end
+  return (call_and_keep(timeline, name, function()
+    return (timeline.world:get(NODE):require(name))
+  end))
+end
+
+-- ---------------------------------------------------------------- the prompt's clients
+
 local function new_handle(timeline, name)
   return setmetatable({}, {
     __index = function(handle, method)
@@ -124,7 +222,7 @@ local function new_handle(timeline, name)
         return call(timeline, function(clients)
           local client = clients[handle] or error("this client does not exist at this event; create it again", 0)
           local fn = client[method] or error(("%s has no method '%s'"):format(name, method), 0)
-          return fn(client, table.unpack(M.copy(args), 1, args.n))
+          return fn(client, table.unpack(resolve(args, clients), 1, args.n))
         end)
       end
     end,
@@ -146,7 +244,7 @@ function M.objects(timeline, ports)
       options = M.copy(options)
       local handle = new_handle(timeline, ("%s %s"):format(kind, address))
       call(timeline, function(clients)
-        clients[handle] = clients[kind](address, M.copy(options))
+        clients[handle] = clients[kind](address, resolve(options, clients))
       end)
       return handle
     end

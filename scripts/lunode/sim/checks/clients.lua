@@ -58,11 +58,14 @@ function M.is_of_spec(source)
 end
 
 local function place_of(node)
-  local info = debug.getinfo(node.source, "S")
+  local info = debug.getinfo(node.client_function or node.source, "S")
   return ("%s:%d"):format(info.short_src, info.linedefined)
 end
 
 local function runs_spec(node)
+  if node.client_function then
+    return true
+  end
   return type(node.source) == "function" and M.is_of_spec(debug.getinfo(node.source, "S").source)
 end
 
@@ -168,7 +171,9 @@ function M.has_waiting_task(tasks, source)
 end
 
 local function is_waiting(self, node)
-  if self.world.is_real then
+  if node.client_function then -- its functions have returned
+    return false
+  elseif self.world.is_real then
     return node:is_waiting()
   elseif is_server(node) then
     return false

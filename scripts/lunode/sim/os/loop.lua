@@ -112,6 +112,11 @@ function methods:call(fn, ...)
   return told(self, enter(self, handle, fn, ...))
 end
 
+-- In `describe_both`, errors are handled as on a real loop.
+local function is_driven_by_test(node)
+  return node.waiting == "driven" and not node.client_function
+end
+
 ---Gives an error to the node's loop.on_error; without one it is the world's.
 ---@param err any
 ---@param cause? any  the value that was raised, if `err` only describes it
@@ -121,7 +126,7 @@ function methods:report(err, cause)
     local ok, second = self:try(handler, text)
     if not ok and not self.dead then
       text = ("%s\nand on_error failed: %s"):format(text, tostring(second))
-    elseif self.node.waiting == "driven" or not errors.is_assertion(text) then -- describe_both: as on a real loop
+    elseif is_driven_by_test(self.node) or not errors.is_assertion(text) then
       return
     end
   elseif self.node.disk.failed and errors.is_store_error(cause or err) then

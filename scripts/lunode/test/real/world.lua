@@ -31,8 +31,8 @@ local workloads = require "lunode.sim.workload"
 
 local M = {}
 
-local SHARED = fields.set("always at call_spec cancel emit eventually get heal kill leader on partition pause "
-  .. "raise_pending restart resume run sometimes stream take_failure")
+local SHARED = fields.set("always at call call_spec cancel emit eventually get heal kill leader on partition pause "
+  .. "raise_pending restart resume run sometimes spawn stream take_failure")
 local SHARED_BY_NET = fields.set "add heal host join_faults link when_used"
 local WORLD_OPTIONS = fields.set "budget compare errors seed trace"
 local NODE_OPTIONS = fields.set "env errors files port pure"
