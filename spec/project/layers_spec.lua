@@ -392,8 +392,9 @@ local SIMULATOR_LAYERS = {
     "history history/ code lua/ os/files",
   },
   test = {
-    "both busted cluster_prompt luacov real simulated", "mutate/ real/", "runner seeds", "debug", "harness saved/",
-    "runner/ seeds/", "explain", "explain/ mutate/plant real/sandbox",
+    "both busted cluster_prompt luacov real simulated", "mutate/ real/", "runner seeds", "debug",
+    "seeds/attempt seeds/failure seeds/runs", "harness saved/", "runner/ seeds/",
+    "explain", "explain/ mutate/plant real/sandbox",
   },
 }
 

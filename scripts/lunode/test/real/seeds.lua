@@ -1,13 +1,15 @@
 -- real_it, and sim_it under --real: runs a body in a world of real processes. Such a run cannot be repeated, so a
 -- failure is reported as it is.
 
+local attempts = require "lunode.test.seeds.attempt"
 local channel = require "lunode.test.channel"
 local cleanup = require "lunode.test.cleanup"
 local clients = require "lunode.sim.checks.clients"
 local excuses = require "lunode.test.seeds.excuses"
+local failures = require "lunode.test.seeds.failure"
 local harness = require "lunode.test.harness"
 local options_of_run = require "lunode.test.options"
-local seeds = require "lunode.test.seeds"
+local sim_options = require "lunode.test.seeds.options"
 local sorted = require "lunode.sorted"
 local tallies = require "lunode.test.seeds.tally"
 local warnings = require "lunode.sim.warnings"
@@ -29,12 +31,12 @@ end
 -- the simulator passes with it.
 local function without_skipped(self, failure)
   local simulated = { options = self.options, fn = self.fn, is_used = true }
-  local without = seeds.attempt(simulated, failure.seed, nil, nil, function(world)
+  local without = attempts.run(simulated, failure.seed, nil, nil, function(world)
     for _, skipped in pairs(failure.world.skipped) do -- in any order
       world.plans:omit(skipped.place)
     end
   end)
-  if without.failed and seeds.attempt(simulated, failure.seed).failed then
+  if without.failed and attempts.run(simulated, failure.seed).failed then
     return { failed = false }
   end
   return without
@@ -48,7 +50,7 @@ local function run_seed(self, name, seed)
     cleanup.begin_test()
     harness.run_hooks "before_each"
   end
-  local result = seeds.attempt(self, seed)
+  local result = attempts.run(self, seed)
   local world = result.world
   world:close()
   if not self.is_real and world.refusal and result.causes.refusal then
@@ -63,7 +65,7 @@ local function run_seed(self, name, seed)
       world.checks.goals:forget(skipped.goal)
     end
   end
-  local event = seeds.summary(result, "seed", name, os.clock() - cpu)
+  local event = attempts.summary(result, "seed", name, os.clock() - cpu)
   local report, brief
   if result.failed then
     report, brief = require("lunode.test.real.report").failure(result, name)
@@ -76,9 +78,9 @@ local function run_seed(self, name, seed)
   end
   channel.emit(event)
   self.tally:add("", event)
-  seeds.show(result, name)
+  failures.show(result, name)
   if result.failed then
-    seeds.fail(report, brief)
+    failures.fail(report, brief)
   end
 end
 
@@ -88,7 +90,7 @@ local function circumstances_of(self)
   if self.is_real then
     return {}
   end
-  local declared = self.options.seeds or seeds.DEFAULT_SEEDS
+  local declared = self.options.seeds or sim_options.DEFAULT_SEEDS
   if type(declared) == "table" then
     declared = #declared
   end
@@ -98,9 +100,9 @@ end
 local function run_all(self, name)
   assert(options_of_run.sandbox, "real_it needs `lunode test`, which gives it a network of its own")
   local options = self.options
-  local seed_at, count = seeds.seeds_of { options = {
+  local seed_at, count = sim_options.seeds {
     world = options.world, seeds = self.is_real and options.seeds or 1, full = self.is_real and options.full or 1,
-  } }
+  }
   self.seed_count = count
   for index = 0, count - 1 do
     run_seed(self, name, seed_at(index))
@@ -118,7 +120,7 @@ function M.it(what, name, options, fn)
   if fn == nil then
     options, fn = {}, options --[[@as function]]
   end
-  seeds.check(name, options or {}, fn, what)
+  sim_options.check(name, options or {}, fn, what)
   local self = {
     options = options or {}, fn = fn, is_used = false, tally = tallies.new(), new_world = new_world,
     is_real = what == "real_it",

@@ -1,0 +1,140 @@
+-- Fails a `sim_it` for a run: checks that the failure repeats, shrinks it, and has it explained.
+
+local attempts = require "lunode.test.seeds.attempt"
+local channel = require "lunode.test.channel"
+local directed = require "lunode.test.seeds.directed"
+local explain = require "lunode.test.explain"
+local options_of_run = require "lunode.test.options"
+local plain = require "lunode.sim.explore.plain"
+local sim_options = require "lunode.test.seeds.options"
+local simplify = require "lunode.test.seeds.simplify"
+local spec_globals = require "lunode.sim.lua.spec_globals"
+local tmp = require "lunode.test.tmp"
+
+local M = {}
+
+-- Where a node has used up its budget of real time, it was somewhere else each time.
+local function is_same(failure, again)
+  return again.failed
+    and (
+      again.world:trace_hash() == failure.world:trace_hash()
+      or failure.causes.budget and again.causes.budget
+    )
+end
+
+-- The records of an early violation may have been overwritten.
+local function with_all_records(self, failure)
+  local log = failure.world.log
+  local looks_back = explain.violated_at(failure) or explain.has_reason(failure) or failure.causes.progress
+  if not looks_back or log.count <= log.limit then
+    return failure
+  end
+  local again = attempts.run(self, failure.seed, failure.keep, math.min(log.count, attempts.MAX_RECORDS))
+  return is_same(failure, again) and again or failure
+end
+
+local function directed_test(self, failure)
+  return directed.spec(failure, self.options, function(keep, attach)
+    channel.emit { kind = "note", text = ("seed %d failed; looking for a directed test"):format(failure.seed) }
+    return simplify.fails_alike(attempts.run(self, failure.seed, keep, nil, attach), failure)
+  end)
+end
+
+-- The test's seeds from the current one on, one for each batch of plain runs.
+local function next_seeds(self)
+  local seeds, seed_at, count = {}, sim_options.seeds(self.options)
+  for i = 1, plain.FIRST_BATCHES do
+    seeds[i] = seed_at((self.index + i - 1) % count)
+  end
+  return seeds
+end
+
+-- The runner prints the latest of these if the process is interrupted.
+local function announce(failure, name, shrinking)
+  local text, brief = explain.failure(failure, name, shrinking)
+  channel.emit { kind = "found", name = name, message = text, brief = brief }
+  return text, brief
+end
+
+local function judge(self, failure, name)
+  local again = attempts.run(self, failure.seed, failure.keep)
+  if not is_same(failure, again) then
+    local reason = spec_globals.why_unrepeatable(failure.world)
+    require("busted").fail(
+      ("%s\nseed %d: %s when it was run again: the test is not deterministic, "
+        .. "because it depends on something outside its world%s"):format(
+        failure.text,
+        failure.seed,
+        again.failed and "something else happened" or "the test passed",
+        reason and ": " .. reason or ""
+      ),
+      0
+    )
+  end
+  if options_of_run.keep or (self.options.world or {}).keep then -- a replay, or a directed test
+    failure = with_all_records(self, failure)
+    return failure, explain.failure(failure, name)
+  end
+  local shrinking = simplify.new(failure, function(seed, keep) return attempts.run(self, seed, keep) end)
+  function shrinking.on_best(best)
+    announce(best, name, shrinking)
+  end
+  shrinking:reduce_faults(options_of_run.seed and {} or next_seeds(self))
+  local spec = directed_test(self, shrinking.best) -- without limits, it is more likely to fail after an edit too
+  shrinking:add_limits()
+  local best = with_all_records(self, shrinking.best)
+  return best, explain.failure(best, name, shrinking, spec)
+end
+
+---Prints or writes the transcript of a run, if the command line asks for it.
+---@param result lunode.test.attempt
+---@param name string  of the test
+function M.show(result, name)
+  local run = options_of_run
+  if run.trace then
+    print(("transcript of seed %d:"):format(result.seed))
+    print((result.world.log:format(nil, true):gsub("\n+$", "")))
+  end
+  if run.trace_html and (result.failed or not run.share) then
+    local html = require "lunode.sim.html"
+    local options = { title = ("%s, seed %d"):format(name, result.seed), note = result.text }
+    local ok, err = html.write(result.world, run.trace_html, options)
+    if not ok then
+      error("--trace-html: " .. tostring(err), 0)
+    elseif result.failed then
+      tmp.write(run.failure_page, html.page(result.world, options))
+    elseif tmp.read(run.failure_page) then -- checked last, because another process may have failed meanwhile
+      tmp.write(run.trace_html, assert(tmp.read(run.failure_page)))
+    end
+  end
+end
+
+---The test's error is the whole report, which programs get. The runner prints the short form.
+---@param report string
+---@param brief string
+---@param addition? any  a last line
+function M.fail(report, brief, addition)
+  channel.emit { kind = "report", message = report, brief = brief }
+  require("busted").fail(addition and ("%s\n%s"):format(report, addition) or report, 0)
+end
+
+---Reports a run, and fails the test if the run has failed.
+---@param self table  the test
+---@param name string
+---@param result lunode.test.attempt|{}
+---@param event table  for lunode.test.seeds.tally
+function M.conclude(self, name, result, event)
+  channel.emit(event)
+  self.tally:add("", event)
+  if not result.failed then
+    return
+  end
+  local best, text, brief = result, announce(result, name)
+  if not (result.late or result.causes.leak) then -- a leak run has no faults to drop
+    best, text, brief = judge(self, result, name)
+  end
+  local shown, why = pcall(M.show, best, name)
+  M.fail(text, brief, not shown and why)
+end
+
+return M
