@@ -30,6 +30,15 @@ describe("lunode test", function()
     })
   end)
 
+  it("names an option of .busted that must be a list of strings", function()
+    for _, option in ipairs { 'ROOT = "spec"', "ROOT = { {} }", "pattern = { true }" } do
+      assert.matches("^1 .*busted: " .. option:match "%a+" .. " must be a list of strings", run {
+        [".busted"] = ("return { default = { %s } }"):format(option),
+        ["spec/x_spec.lua"] = PASSES,
+      })
+    end
+  end)
+
   it("finds modules in src/, but takes lunode's from this binary", function()
     assert.matches("^0 .*\n1 passed", run {
       ["src/two.lua"] = "return 2",

@@ -8,6 +8,9 @@ local text_file = require "lunode.text_file"
 local M = {}
 
 local DEFAULT_LPATH = "./src/?.lua;./src/?/?.lua;./src/?/init.lua" -- busted's
+local LISTS = { -- options that are used as lists of strings
+  "ROOT", "Xhelper", "e", "exclude-pattern", "exclude-tags", "filter", "filter-out", "pattern", "tags",
+}
 
 ---What the process of a spec file needs of the configuration.
 ---@class lunode.test.environment
@@ -17,6 +20,18 @@ local DEFAULT_LPATH = "./src/?.lua;./src/?/?.lua;./src/?/init.lua" -- busted's
 ---@field statements string[]
 ---@field helper string?
 ---@field helper_arguments string[]
+
+local function is_list_of_strings(value)
+  if type(value) ~= "table" then
+    return false
+  end
+  for key, element in pairs(value) do
+    if math.type(key) ~= "integer" or type(element) ~= "string" then
+      return false
+    end
+  end
+  return true
+end
 
 ---@return table? config  by the names of busted's options
 ---@return string? err
@@ -30,8 +45,15 @@ function M.read()
   assert(posix.setenv("PATH", path))
   if not ok then
     return nil, ".busted has a value of the wrong type: " .. tostring(config)
+  elseif not config then
+    return nil, err
   end
-  return config, err
+  for _, name in ipairs(LISTS) do
+    if not is_list_of_strings(config[name]) then
+      return nil, (".busted: %s must be a list of strings, in braces"):format(name)
+    end
+  end
+  return config
 end
 
 ---@param config table
