@@ -97,7 +97,7 @@ local ROWS = {
   end)({})]] },
   { "The numbers follow from the world's seed, also after `math.randomseed`.",
     ["math.random"] = "math.randomseed(1) and math.random(0)" },
-  { "Returns the virtual time since the node's start, so it is 0 in the main chunk.",
+  { "Returns the virtual time since the node's start, plus about a millisecond.",
     ["os.clock"] = "(function(began) for _ = 1, 1e6 do end return os.clock() > began end)(os.clock())" },
   { "The time zone is UTC, which `%Z` calls GMT. `isdst` is ignored.",
     ["os.date"] = 'os.date("%H", 0)', ["os.time"] = "os.time { year = 2000, month = 1, day = 1 }" },
@@ -109,10 +109,8 @@ local ROWS = {
   { "Read the node's own file, or else the real one.", loadfile = false, dofile = false },
   { "Refuses C modules other than bit, cjson, lpeg, mime.core, rex_pcre2 and those in the option `pure`.",
     require = 'type(require "lfs")' },
-  { "Is a function that raises an error, except in the script of a service or a custom node.",
-    ["package.searchers"] = "type(package.searchers)" },
   { "Reports most replaced functions as Lua functions.", ["debug.getinfo"] = "debug.getinfo(print).what" },
-  { "Refuse to set a hook, or the metatable of a whole type.",
+  { "Refuse to set a hook, or the metatable of a whole type other than strings.",
     ["debug.sethook"] = 'debug.sethook(print, "")', ["debug.setmetatable"] = "debug.setmetatable(1, nil)" },
 }
 
@@ -171,6 +169,34 @@ local MINOR_DIFFERENCES = {
   '(pcall(string.format, "%.3p", {}))', '("%p"):format(require("cjson").null)', 'os.date("%Z", 0)',
   "os.time { year = 2020, month = 1, day = 1, isdst = true }",
   '(pcall(coroutine.wrap(table.sort), { ("x"):rep(200):byte(1, -1) }, function() coroutine.yield() end))',
+}
+
+local SCRIPTS = {
+  ["os.clock as a seed"] = "print((pcall(math.randomseed, os.time() + os.clock())), os.clock() % 1 == 0)",
+  ["metatable of strings"] = [[
+    local meta, timer = getmetatable "", require("lunode.loop").timer
+    function meta.__index(s, i) return type(i) == "number" and string.sub(s, i, i) or string[i] end
+    function meta.__mod(s, list) return s:format(table.unpack(list)) end
+    timer(0.001, function()
+      print(("abc")[2], "%d-%d" % { 1, 2 }, "1" + 2)
+      debug.setmetatable("", { __index = meta.__index, __call = string.upper })
+      timer(0.001, function() print(("abc")()) end)
+    end)]],
+  ["package.searchers"] = [[
+    local function searcher(wanted)
+      return function(name)
+        if name ~= wanted then return "not " .. wanted end
+        return function(...) return table.concat({ ... }, " from ") end, "here"
+      end
+    end
+    print(#package.searchers, type(package.searchers[2] "lunode.task"))
+    table.insert(package.searchers, searcher "last")
+    table.insert(package.searchers, 2, searcher "lunode.etcd")
+    print(require "last")
+    print(require "lunode.etcd")
+    print(select(2, pcall(require, "missing")):match "not last$")
+    function package.preload.waits() coroutine.yield() end
+    print(coroutine.wrap(pcall)(require, "waits"))]],
 }
 
 local REFUSAL = "is not available in the simulated world"
@@ -262,6 +288,30 @@ describe("the simulator's", function()
         assert.not_equal(real[i], simulated[i])
       end
     end
+  end)
+
+  for name, script in pairs(SCRIPTS) do
+    it(name .. " behaves as the real one", function()
+      local real, simulated = run_both(script, {})
+      assert.is_not_nil(real[1])
+      assert_alike(real, simulated)
+    end)
+  end
+
+  it("metatable of strings belongs to one life of one node", function()
+    local world = sim.new()
+    local function script(is_changing)
+      print((pcall(function() return "%d" % { 1 } end)))
+      if is_changing then
+        getmetatable("").__mod = function() end
+      end
+    end
+    local changing, other = world:node("a", script, { true }), world:node("b", script)
+    world:run(1)
+    world:restart "a"
+    world:run(1)
+    assert.equal("false\nfalse\nfalse\n", changing:output() .. other:output())
+    assert.has_error(function() return "%d" % { 1 } end)
   end)
 
   it("files behave as real ones", function()

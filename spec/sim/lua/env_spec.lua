@@ -17,10 +17,10 @@ describe("a node's globals", function()
         for _, name in ipairs {
           "execute", "popen", -- os, io
           "sethook", "getregistry", "setmetatable", -- debug
-          "loadlib", "searchers", -- package
+          "loadlib", -- package
         } do
           if library[name] and not (library == debug and name == "getinfo") then
-            local ok, err = pcall(library[name], "x", print)
+            local ok, err = pcall(library[name], 1, print)
             print(ok, (err:gsub("^.-node n", "node n")))
           end
         end
@@ -32,7 +32,7 @@ describe("a node's globals", function()
       count = count + 1
       assert.matches("^false\t.*node n, virtual time 0.000%d+ s: .* use ", line)
     end
-    assert.equal(8, count, said)
+    assert.equal(7, count, said)
     assert.matches("io.popen is not available in the simulated world; use lunode.process", said)
   end)
 
@@ -335,7 +335,7 @@ describe("a node's globals", function()
       print(select(2, pcall(require)))
     end)
     assert.matches("^true\t12182\nmine\ttrue\ttrue\n", said)
-    assert.matches("module 'no.such.module' not found:\n\tno file", said)
+    assert.matches("module 'no.such.module' not found:\n\tno field [^\n]*\n\tno file", said)
     assert.matches("module 'lfs' is written in C and could bypass the simulation", said) -- busted brings one
     assert.matches("a node cannot require 'lunode.sim': it is for the code that runs the simulation", said)
     assert.matches("a node cannot require 'lunode.cli'", said)

@@ -127,15 +127,6 @@ it("explore accepts the fault of workers by its name", function()
   end)]], "1 passed")
 end)
 
-it("a seed of math.random that has a fraction only in a real process gets a warning", function()
-  local SPEC = [[sim_it("a", { seeds = 1, pedantic = true }, function(world)
-    world:node("n", function() math.randomseed(%s(os.time() + os.clock())) end)
-    world:run(1)
-  end)]]
-  kit.passes(SPEC:format "math.floor", "1 passed")
-  assert.equal(pcall(math.randomseed, 0.5) and 0 or 1, (kit.run(SPEC:format "")))
-end)
-
 describe("the report of calls that stop succeeding", function()
   it("ends with the last success and the first failure, and lists the half-open connections", function()
     tmp.write(kit.dir .. "/idle.lua", 'require("lunode.tcp_client").connect("server", 7000, {})')

@@ -332,7 +332,7 @@ local FROM_LUNODE_SOCKET = { socket = true, ssl = true }
 ---@param name string
 ---@return boolean
 function M.is_installed(name)
-  for _, searcher in ipairs(rawget(package, "searchers") or {}) do
+  for _, searcher in ipairs(package.searchers) do
     bypassed = name
     local _, chunk, path = pcall(searcher, name)
     bypassed = nil
@@ -567,7 +567,7 @@ function M.connect_process()
     return
   end
   is_connected = true
-  local searchers = rawget(package, "searchers") or {} -- a simulated process has none, and calls `lend`
+  local searchers = package.searchers
   local search_preload = searchers[1]
   searchers[1] = function(name) -- in its place, because others replace or insert searchers by position
     local chunk, data = search_preload(name)

@@ -10,6 +10,7 @@ local libraries = require "lunode.sim.lua.library"
 local marks = require "lunode.sim.lua.marks"
 local order = require "lunode.sim.lua.order"
 local output = require "lunode.sim.lua.output"
+local own_files = require "lunode.own_files"
 local simulated_io = require "lunode.sim.lua.io"
 local text_file = require "lunode.text_file"
 local warnings = require "lunode.sim.warnings"
@@ -74,7 +75,16 @@ local function os_library(node)
   }))
 end
 
-local STRINGS = getmetatable ""
+local STRING_METAMETHODS = collections.merge({}, getmetatable "")
+
+---Returns the metatable of strings for one life of a node.
+---@param library table  its `string`
+---@return table
+function M.string_metatable(library)
+  local meta = collections.merge({}, STRING_METAMETHODS)
+  meta.__index = library
+  return meta
+end
 
 -- Libraries remove the hook and the metatable of strings while they load data, and emulate setfenv with upvalues.
 local function debug_library(node, orders)
@@ -96,8 +106,8 @@ local function debug_library(node, orders)
   end
   function library.setmetatable(...)
     local object, meta = ...
-    if type(object) == "string" and (meta == nil or meta == STRINGS) then
-      return debug.setmetatable(object, meta)
+    if type(object) == "string" and node.world.cpu.node == node then -- the node has its own only while it runs
+      return debug.setmetatable(...)
     elseif type(object) ~= "table" then -- all nodes share the metatables of the other types
       return forbid(node, "debug", "setmetatable")()
     elseif select("#", ...) < 2 or meta ~= nil and type(meta) ~= "table" then
@@ -149,30 +159,68 @@ local function is_loading_luassert()
   return frame ~= nil
 end
 
--- Loads a script into the environment; C modules of others could reach anywhere.
-local function search(node, environment, library, name)
-  if type(library.path) ~= "string" then
-    error("'package.path' must be a string", 3)
-  end
-  local path, err = code.find(name, library.path)
-  if not path and (code.is_native(name) or package.searchpath(name, library.cpath)) then
+-- The module is refused when it is loaded, because a searcher may be called only to see whether a module exists.
+local function refusing_loader(node)
+  return function(name)
     if not is_loading_luassert() then -- the script may catch the error
       node.world.warnings:add(REFUSED_C_MODULE, "C module " .. name, node.name, name)
     end
-    error(("%s: module '%s' is written in C and could bypass the simulation; if it does no I/O, "
-      .. "allow it with the node's option pure"):format(node:where(), name), 3)
-  elseif not path then
-    error(("node %s: module '%s' not found:%s"):format(node.name, name, err:gsub("^%s*", "\n\t")), 3)
+    local place = own_files.script_position(1)
+    error(("%s%s: module '%s' is written in C and could bypass the simulation; if it does no I/O, "
+      .. "allow it with the node's option pure"):format(place and place .. ": " or "", node:where(), name), 0)
   end
-  if type(node.source) == "string" then -- a function is the spec's own code
-    text_file.check_module(name, library.path, path)
+end
+
+-- Returns the node's package.searchers. Scripts insert their own by position, so there are four, as in Lua.
+local function new_searchers(node, environment, doors)
+  local library, traverse = environment.package, environment.pairs
+  local preload = library.preload
+  local pure = collections.set_of(node.options.pure or {}) -- its creator vouches for these
+
+  local function search_preload(name)
+    local loader = preload[name] or doors[name] or code.PURE[name] and real_require
+    if loader then
+      return loader, ":preload:"
+    end
+    return ("no field package.preload['%s']"):format(name)
   end
-  local chunk
-  chunk, err = code.load(path, environment)
-  if not chunk then
-    error(("node %s: error loading module '%s' from file '%s':\n\t%s"):format(node.name, name, path, err), 3)
+
+  local function search_lua(name)
+    if pure[name] then
+      return nil
+    elseif code.is_for_tests(name) or name:find "^lunode%.cli" then
+      error(("node %s: a node cannot require '%s': it is for the code that runs the simulation"):format(node.name,
+        name), 3)
+    elseif type(library.path) ~= "string" then
+      error("'package.path' must be a string", 3)
+    end
+    local path, tried = code.find(name, library.path)
+    if not path then
+      return tried
+    end
+    if type(node.source) == "string" then -- a function is the spec's own code
+      text_file.check_module(name, library.path, path)
+    end
+    local chunk, err = code.load(path, environment)
+    if not chunk then
+      error(("node %s: error loading module '%s' from file '%s':\n\t%s"):format(node.name, name, path, err), 3)
+    end
+    return chunk, path
   end
-  return chunk, path
+
+  local function search_allowed_c(name)
+    if pure[name] or c_modules.ALLOWED[name] then
+      return function() return c_modules.require(node, name, library.cpath, traverse) end
+    end
+  end
+
+  local function search_other_c(name)
+    if code.is_native(name) or package.searchpath(name, library.cpath) then
+      return refusing_loader(node)
+    end
+  end
+
+  return { search_preload, search_lua, search_allowed_c, search_other_c }
 end
 
 -- Where the real `require` calls a module, Lua cannot suspend it: what waits while it is loaded fails there.
@@ -185,15 +233,14 @@ local function run_chunk(chunk, name, path)
 end
 
 local function add_require(node, environment, doors)
-  local loaded, preload, traverse = { _G = environment }, {}, environment.pairs
+  local loaded = { _G = environment }
   for _, name in ipairs { "string", "table", "math", "os", "io", "coroutine", "utf8", "debug" } do
     loaded[name] = environment[name]
   end
-  local library = guard(node, "package", { loaded = loaded, preload = preload, path = package.path, cpath = "",
+  local library = guard(node, "package", { loaded = loaded, preload = {}, path = package.path, cpath = "",
     config = package.config, searchpath = package.searchpath })
   environment.package, loaded.package = library, library
-
-  local pure = collections.set_of(node.options.pure or {}) -- its creator vouches for these
+  library.searchers = new_searchers(node, environment, doors)
 
   local function keep(name, value, ...)
     if value ~= nil then
@@ -211,24 +258,17 @@ local function add_require(node, environment, doors)
     name = loaded[name] and name or errors.check_string(name, 1, "require")
     if loaded[name] then
       return loaded[name]
-    elseif preload[name] then
-      return keep(name, preload[name](name, ":preload:"), ":preload:")
-    elseif doors[name] then
-      return keep(name, doors[name]())
-    elseif code.PURE[name] then
-      return keep(name, real_require(name))
-    elseif pure[name] or c_modules.ALLOWED[name] and not code.find(name, library.path) then
-      return keep(name, c_modules.require(node, name, library.cpath, traverse))
-    elseif code.is_for_tests(name) or name:find("^lunode%.cli") then
-      error(("node %s: a node cannot require '%s': it is for the code that runs the simulation"):format(node.name,
-        name), 2)
     end
-    local lent = loaded["lunode.node.code.loader"] and loaded["lunode.node.code.loader"].lend(name)
-    if lent then
-      return keep(name, run_chunk(lent, name))
+    local tried = { ("node %s: module '%s' not found:"):format(node.name, name) }
+    for _, searcher in ipairs(library.searchers) do
+      local loader, data = searcher(name)
+      if type(loader) == "function" then
+        return keep(name, run_chunk(loader, name, data), data)
+      elseif type(loader) == "string" then
+        table.insert(tried, loader)
+      end
     end
-    local chunk, path = search(node, environment, library, name)
-    return keep(name, run_chunk(chunk, name, path), path)
+    error(table.concat(tried, "\n\t"), 2)
   end
   return environment.require
 end

@@ -14,12 +14,9 @@ local NEVER_REPEATS = warnings.declare {
   scope = "one seed", severity = "strict",
   text = "%s: %s does not follow from the seed, so a replay may differ; use %s",
 }
-local FLOAT_SEED = warnings.declare {
-  scope = "one seed", severity = "pedantic",
-  text = "%s: math.randomseed got a float after os.clock(); a real process refuses one with a fraction, so use "
-    .. "math.floor",
-  manual = "Only with a version of Lua that refuses it.",
-}
+
+-- A process has used some CPU time before its script begins. Without it, os.clock() would be a whole number only here.
+local STARTUP_SECONDS = 0.001237
 
 -- While a world runs, those in the globals are replaced: see lunode.sim.lua.spec_globals.
 local real = { date = os.date, random = math.random, time = os.time }
@@ -65,8 +62,7 @@ function M.clock(node)
   end
   function library.clock()
     check_caller(node, "os.clock", "entry.time")
-    node.clock_read_at = node.world.now
-    return node.world.now - started + 0.0
+    return STARTUP_SECONDS + node.world.now - started
   end
   function library.time(date)
     if date == nil then
@@ -126,8 +122,6 @@ function M.math(node)
       first = node.loop.module.random(0, math.maxinteger)
     elseif ACCEPTS_FLOAT_SEED and tonumber(first) then
       first = math.floor(tonumber(first) --[[@as number]])
-    elseif math.type(first) == "float" and node.clock_read_at == node.world.now then -- only here is that time whole
-      node.world.warnings:add(FLOAT_SEED, "randomseed", own_files.script_position(1) or node.name)
     end
     first = errors.check_integer(first, 1, "randomseed")
     second = second == nil and 0 or errors.check_integer(second, 2, "randomseed")

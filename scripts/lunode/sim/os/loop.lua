@@ -38,7 +38,7 @@ local M = {}
 
 local TURN = 1e-5 -- seconds
 
-local strings = getmetatable("") -- its __index is the `string` of the node that runs
+local get_metatable, set_metatable = debug.getmetatable, debug.setmetatable
 
 ---@class lunode.sim.loop
 ---@field workers table[]?  the simulated worker processes of this life
@@ -57,14 +57,22 @@ local strings = getmetatable("") -- its __index is the `string` of the node that
 ---@field ready_count integer
 ---@field calls integer  into the node's code: timers, deliveries, connects, …
 ---@field reported table[]
+---@field string_metatable table?  the node's own
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.loop" }
 
 -- ---------------------------------------------------------------- calls into the node
 
-local function leave(self, previous, index, ok, err, reason, where, ...)
+-- Lua has one metatable for all strings, so each node installs its own while it runs. Returns the previous one.
+local function swap_string_metatable(meta)
+  local previous = get_metatable ""
+  set_metatable("", meta)
+  return previous
+end
+
+local function leave(self, previous, outer_metatable, ok, err, reason, where, ...)
   self.world.cpu.node = previous
-  strings.__index = index
+  self.string_metatable = swap_string_metatable(outer_metatable)
   if ok then
     return ok, err, reason, where, ...
   elseif reason == "budget" then
@@ -80,11 +88,12 @@ local function enter(self, handler, fn, ...)
   if self.dead then
     return false
   end
-  local cpu, index = self.world.cpu, strings.__index
+  local cpu = self.world.cpu
   local previous = cpu.node
   cpu.node = self.node
-  self.calls, strings.__index = self.calls + 1, self.strings
-  return leave(self, previous, index, guarded(self.name, handler, fn, ...))
+  self.calls = self.calls + 1
+  local outer_metatable = swap_string_metatable(self.string_metatable)
+  return leave(self, previous, outer_metatable, guarded(self.name, handler, fn, ...))
 end
 
 ---Calls the node's code, within its budget. What it raises is returned: a string with its traceback.
@@ -236,7 +245,7 @@ local function suspend(self, phase)
 end
 
 function turn(self)
-  local world, node, index = self.world, self.node, strings.__index
+  local world, node = self.world, self.node
   local now, cpu = world.now, world.cpu
   local previous = cpu.node
   if self.lag > 0 then -- the main chunk has waited
@@ -245,14 +254,16 @@ function turn(self)
     self.late = node.lateness()
   end
   cpu.node = node
-  self.turning, strings.__index = true, self.strings
+  self.turning = true
+  local outer_metatable = swap_string_metatable(self.string_metatable)
   local ok, phase, calls, where = guarded(self.name, handle, run, self.process, self.phase, now)
   if not ok then
-    told(self, leave(self, previous, index, ok, phase, calls, where))
+    told(self, leave(self, previous, outer_metatable, ok, phase, calls, where))
     return
   end
   cpu.node = previous
-  self.calls, strings.__index = self.calls + calls, index
+  self.calls = self.calls + calls
+  self.string_metatable = swap_string_metatable(outer_metatable)
   if self.reported[1] then
     poll.recheck(self)
   end
@@ -488,7 +499,7 @@ function M.new(node)
     world = node.world,
     node = node,
     name = "node " .. node.name,
-    strings = string, -- the environment's
+    string_metatable = getmetatable "",
     dead = false,
     paused = false,
     turning = false,
