@@ -31,8 +31,8 @@ local NOTES = {
   copy = "copies a collection row by row, which blocks for more than a second per million elements",
   debug = "Redis also refuses it by default",
   dump = "at most 512 MiB",
-  eval = "a script that exceeds a [limit](guide/kv-scripts.md) is aborted and rolled back",
-  fcall = "a library's variables do not persist between calls ([why](guide/kv-scripts.md))",
+  eval = "a script that exceeds a [limit](guide/kv.md#redis-scripts-and-functions) is aborted and rolled back",
+  fcall = "a library's variables do not persist between calls",
   failover = "use `lunode cluster transfer` or `RAFT TRANSFER`",
   flushall = "writes range tombstones, regardless of the number of keys; ASYNC and SYNC are equivalent",
   georadius = "goes through the log in a cluster, because it may write; GEOSEARCH and GEORADIUS_RO do not",
@@ -160,6 +160,11 @@ local GENERAL = [[
 - **Blocking commands.** Each node serves its blocked clients in arrival order, and logs each as a separate pop. In a
   cluster, clients keep waiting through a failover, and the log's order decides between clients of different members.
   A client may pipeline up to 64 MiB after a blocking command.
+- **Scripts** run on every member, so they cannot iterate over a table whose keys are tables or functions. In one that
+  can write, `TIME` and random choices come from the log entry, `OBJECT IDLETIME` is 0, and `OBJECT ENCODING` uses the
+  default thresholds. In a cluster, its `PUBLISH` returns 0. `EVALSHA` finds the last 1,000 scripts of `EVAL`.
+- **Sentinel** has only its discovery commands, and the events `+sdown`, `+odown`, `+switch-master` and `+slave`. A
+  subscription must name the event; `*` does not receive it.
 - **Revoked permissions** [end](guide/security.md#passwords-and-users) blocked commands, subscriptions, monitors and
   tracking. In Redis, only the loss of a channel or of the user does. In a cluster, a change takes effect on each member
   [when that member applies it](guide/security.md#when-changes-take-effect), so a follower may still accept a write

@@ -196,7 +196,8 @@ function M.keypair(private_key)
   return (mac.sign(private_key, "")), private_key
 end
 
----Reads an RSA, ECDSA or Ed25519 key, for `sign`, `verify` and lunode.jwt.
+---Reads an RSA, ECDSA or Ed25519 key, for `sign`, `verify` and lunode.jwt. It does not check a certificate's dates or
+---issuer. The time grows with the length of the text, so limit that for keys from clients.
 ---@param source string|table  a private key, a public key or a certificate, as PEM or DER; or a JWK, as a table or as
 ---  JSON. The string may be quoted, escaped, indented, on one line, or in base64
 ---@return lunode.crypto.key? key

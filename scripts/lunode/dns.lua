@@ -1,5 +1,7 @@
 -- Looks up the addresses of a name with the system's resolver, on a thread. It has no cache, and knows only IPv4 and
 -- IPv6 addresses.
+-- A lookup times out before the resolver asks its second name server, unless you raise `timeout`, or put `options
+-- timeout:1` into /etc/resolv.conf.
 
 local dns_io = require "lunode.dns_io"
 local rpc_options = require "lunode.rpc.options"

@@ -158,6 +158,7 @@ local KEY_SET_OPTIONS = {
 
 ---Creates a key set that fetches itself: at its first use, for a token with an unknown `kid`, and after `max_age`. It
 ---keeps its keys while the provider fails, also through a deploy. With such a set, `verify` must be called in a task.
+---It follows no redirect. A key that changes without a new `kid` is noticed only after `max_age`.
 ---@param url string  the provider's `jwks_uri`
 ---@param options? lunode.jwt.key_set_options
 ---@return lunode.jwt.key_set

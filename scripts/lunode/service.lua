@@ -326,7 +326,7 @@ function M.define(definition)
 end
 
 ---Lets the script and its modules use `io`, and the functions of `os` that block, whenever no operation is running.
----Call it at the script's top level, before the libraries that need them.
+---Call it at the script's top level, before the libraries that need them. The restrictions are no security sandbox.
 function M.allow_io()
   globals.allow_io()
 end

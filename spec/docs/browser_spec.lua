@@ -1,4 +1,4 @@
--- The page and the proxy of docs/guide/watch.md, in Chromium and nginx.
+-- The page and the proxy of docs/guide/watch.md, and the proxy of docs/guide/http.md, in Chromium and nginx.
 
 local browser = require "spec.support.browser"
 local http = require "lunode.http"
@@ -13,12 +13,12 @@ local wait = require "lunode.test.wait"
 
 local GUIDE = assert(tmp.read "docs/guide/watch.md")
 
-local function start_nginx(heading, address, members)
+local function start_nginx(guide, heading, address, members)
   if not os.execute "test -x /usr/sbin/nginx" then
     pending "nginx is not installed (./dev test --all installs it)"
   end
   local dir = tmp.dir()
-  local site = GUIDE:match("## " .. heading .. "\n.-```nginx\n(.-)```"):gsub("listen 80", "listen " .. address)
+  local site = guide:match("## " .. heading .. "\n.-```nginx\n(.-)```"):gsub("listen 80", "listen " .. address)
     :gsub("10%.0%.0%.(%d):8080", function(i) return members[tonumber(i)] end)
   local paths = ("client_body proxy fastcgi uwsgi scgi"):gsub("%S+", "%0_temp_path %0;")
   tmp.write(dir .. "/nginx.conf",
@@ -52,7 +52,7 @@ describe("a page of another origin, behind nginx", function()
       end,
     }, { handler_timeout = 3600 }))
     local origin = "http://" .. site:address()
-    local nginx = start_nginx("The proxy", proxy, webs)
+    local nginx = start_nginx(GUIDE, "The proxy", proxy, webs)
     local secret = "--cluster-secret=" .. ("s"):rep(32)
     local cluster = services.start(mailbox.SCRIPT, 3, "--requirepass=admin", secret, function(i)
       local options = {}
@@ -104,7 +104,7 @@ it("a WebSocket behind nginx accepts the proxy's own origin, and no other", func
     ["GET /"] = function() return "up" end,
     ["GET /socket"] = function(request) return request:websocket(function(socket) socket:send "hello" end) end,
   }))
-  start_nginx("A WebSocket behind nginx", proxy, { server:address() })
+  start_nginx(assert(tmp.read "docs/guide/http.md"), "A WebSocket behind nginx", proxy, { server:address() })
   wait.till(function() return http.get("http://" .. proxy) end, 60, "nginx")
   local function open(origin)
     return http.websocket("ws://" .. proxy .. "/socket", { headers = { Origin = origin } })

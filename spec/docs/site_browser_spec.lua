@@ -65,7 +65,7 @@ describe("the manual in a browser", function()
       for (const [query, wanted] of Object.entries({
         "ctx:after": "guide/workflows.html#scheduled-calls",
         "repair a member": "guide/repair.html#repairing-a-member",
-        "rollback": "guide/migration.html#rollback-of-a-deploy",
+        "rollback": "guide/tables.html#rollback-of-a-deploy",
         "leak": "guide/incidents.html#finding-a-memory-leak",
         "upgrade apply": "guide/machine-changes.html#changing-apply",
         "webho": "guide/workflows.html#effects",

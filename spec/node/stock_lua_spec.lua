@@ -152,7 +152,7 @@ describe("a module", function()
     for _, difference in ipairs(DIFFERENCES) do
       rows[#rows + 1] = ("| %s | %s |\n"):format(difference.text, difference.reason)
     end
-    local page = tmp.read "docs/guide/project.md" .. "\n"
+    local page = tmp.read "docs/internals/modules.md" .. "\n"
     assert.equal(table.concat(rows), page:match "(| difference |.-\n)\n")
   end)
 end)

@@ -38,6 +38,7 @@ The source may be Redis up to 8.8 or Valkey up to 9. Module types are not suppor
 To move an application: wait for the message that the node has all changes, stop the application, and press Ctrl-C.
 The import applies the remaining changes. If it exits with 0, start the application with the node's address.
 The source's user needs +psync +replconf +ping +info, and in a cluster +cluster|nodes.
+To follow the stream commands of Redis 8, the node's user needs +eval.
 
 options:
   --node HOST:PORT      destination node (default 127.0.0.1:6380; LUNODE_NODE)

@@ -250,6 +250,7 @@ end
 ---Accepts a WebSocket: `return request:websocket(function(socket) … end)`. The function runs after the handler has
 ---returned, and the WebSocket closes when the function ends. Other requests get 426, and those from a page of an origin
 ---that `cors` does not allow get 403.
+---Extensions, such as compression, are not supported.
 ---@param fn fun(socket: lunode.http.websocket)
 ---@param options? lunode.http.websocket_options
 ---@return any body, integer? status, table? headers  for the handler to return

@@ -39,7 +39,8 @@ local M = {}
 ---@field long? boolean  ignored
 ---@field short? function  ignored
 ---@field list? function  ignored
----@field flags? string[]  Redis's command flags: "write", "readonly", "fast", "admin", "no_auth", …
+---@field flags? string[]  Redis's command flags: "write", "readonly", "fast", "admin", "no_auth", …. With "fast",
+---  SLOWLOG times only a sample of the calls
 ---@field effect? "write"|"readonly"  the effect on keys, if Redis's flags do not state it. A command with the flag
 ---  "readonly" and the effect "write" caches its result if it can write without waiting
 ---@field keys? integer[]  positions of the keys: {first, last, step}

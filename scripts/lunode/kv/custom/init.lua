@@ -231,6 +231,9 @@ local function starter(entry)
 end
 
 ---Adds a custom command. Invalid arguments raise an error.
+---A handler has 1 GiB of memory, and 5 seconds or `busy-reply-threshold` if that is longer; one long call into C is not
+---interrupted. It must write through `ctx`, and not through `ctx.node`, whose writes are not replicated. A rollback
+---does not withdraw published messages, and a custom command in `ctx:call` is rolled back only with its caller.
 ---@param name string  in any case; "CONTAINER|NAME" for a subcommand
 ---@param options lunode.kv.command_options
 function M.command(name, options)

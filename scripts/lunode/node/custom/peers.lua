@@ -286,7 +286,8 @@ function methods:listen(callbacks)
 end
 
 ---Makes `self.members` the connected processes that have this script's name, this cluster's name and the secret. Call
----it in `start`, and again whenever the seeds change.
+---it in `start`, and again whenever the seeds change. Names are looked up every five seconds, and a failed lookup
+---removes nobody. A member leaves the list when its connection closes, or after two seconds of silence.
 ---@param cluster string  a name that no other deployment of the script has
 ---@param seeds string[]|string  "HOST:PORT" of any members' --cluster-listen; every address of a name is tried. A
 ---  string, such as a setting, separates them with commas

@@ -13,7 +13,9 @@ local FIELDS = {
   { "day of the week", 0, 7, "sun mon tue wed thu fri sat" },
 }
 
----When a timer runs. It has either `at` or `cron`.
+---When a timer runs. It has either `at` or `cron`. If neither day field of `cron` is `*`, a day has to match only one.
+---If daylight saving time skips the time, the timer runs at the change; if it repeats the time, only at the first. A
+---schedule for all 24 hours instead omits skipped times, and runs twice at repeated ones.
 ---@class lunode.service.schedule
 ---@field at? string  a time of day, "HH:MM"
 ---@field cron? string  minute, hour, day of the month, month and day of the week, as in "30 9 * * mon-fri"

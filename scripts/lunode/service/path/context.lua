@@ -159,7 +159,7 @@ function methods:send(name, args, options)
 end
 
 ---Cancels a scheduled call, or an effect's further attempts and its `done`. In a sharded service it finds those of
----this operation's key, and those without a key.
+---this operation's key, and those without a key. It does not stop an attempt that has started.
 ---@param id string  from `after` or `effect`
 ---@return boolean was_pending  false: it has completed, or was cancelled before
 function methods:cancel(id, excess)
@@ -177,6 +177,7 @@ end
 
 ---Ends the handler, undoes its writes, and runs it again when a row under a prefix has changed:
 ---`return ctx:wait("ready/", 30)`. If the handler still waits after the timeout, the call's result is nil.
+---Waiting writes run again oldest first, but a failover loses that order. In MULTI, the whole transaction runs again.
 ---@param prefix string|string[]  a prefix, or a list of up to 256
 ---@param seconds number  from 0 to 300, counted from the call's first wait; for a client of `protocol` up to math.huge
 function methods:wait(prefix, seconds)

@@ -360,7 +360,8 @@ local function options_of(given)
 end
 
 ---Returns one page of records in the order of an index; equal keys are in the order of their ids. A page ends early
----after 4 MiB. Raises EAGAIN while the index is being filled.
+---after 4 MiB. Raises EAGAIN while the index is being filled. A record whose key changes between two pages may appear
+---twice or not at all.
 ---@param name? string  of the index (default: "id", the order of the ids)
 ---@param options? lunode.service.page_options
 ---@return lunode.service.page

@@ -31,7 +31,7 @@ local TYPES = { "boolean", "integer", "number", "string", "table" }
 ---@field type string  the type of the values, as in `fields`
 ---@field min? number  the minimum value, or the minimum length of a string in bytes
 ---@field max? number  the maximum value or length
----@field pattern? string  a Lua pattern that a string must match
+---@field pattern? string  a Lua pattern that a string must match; it needs `^` and `$` to cover the whole string
 
 ---@class lunode.service.schema
 ---@field tables table<string, lunode.service.table>  raises an error for an unknown name
