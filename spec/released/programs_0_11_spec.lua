@@ -56,8 +56,11 @@ programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["warns of a route with a method that no request can have"] = IGNORED,
   ["and reports the fields that it ignores"] = IGNORED,
 }, steps = {
-  -- This helper replaces an internal module, which has another function now.
-  ["spec/support/simulated_cli.lua"] = { "stat = stat,", "%0 replace = function() end," },
+  -- This helper replaces an internal module, which has another function now. It also overwrites package.searchers,
+  -- which a simulated `require` now uses.
+  ["spec/support/simulated_cli.lua"] = { "env%.package%.searchers = [^\n]*", [[
+    env.package.loaded["lunode.posix"].replace = nothing
+    table.insert(env.package.searchers, 3, env.package.searchers[2])]] },
   -- The same files get another name as a release.
   ["spec/docs/cluster_guide_spec.lua"] = { ':gsub%("cluster %%x%+"', ':gsub("release %%x+", "release")%0' },
   ["spec/service/tables/tables_spec.lua"] = { '{ "", "AA", "____" }', "{}" }, -- text that is no cursor is refused
