@@ -145,7 +145,15 @@ local function as_utf8(value)
   return has_changed and copy or value
 end
 
----Returns the page's routes, and its sampler, which must be closed with them.
+---Returns the page's routes, and its sampler, which must be closed with them. These routes return JSON with Unix
+---times, as in `curl -u :PASSWORD http://127.0.0.1:9121/api/status`:
+---
+---* `/api/status` has `name`, `kind`, `address`, `version`, `started` and `time`, and the `cluster`, `shards` and
+---  `tables` of the view. `problem` says why the node cannot serve. `backup` has `since` and `to`, the range that a
+---  continuous backup can restore. `log` has the last 100 messages, each with `time`, `level` and `text`.
+---* `/api/history?since=TIME` has the `interval` in seconds, the `charts` and their `samples`; see `history:text`.
+---* `/api/keys?match=TEXT&cursor=CURSOR&db=N` has a page of `keys`, each with `key`, `type`, `bytes` or `elements`, and
+---  `ttl` in seconds. It also has the `cursor` of the next page, if there is one.
 ---@param view lunode.page.view
 ---@param ready? fun(): boolean, string?
 ---@return table<string, lunode.http.handler> routes

@@ -16,7 +16,8 @@ local suggest = require "lunode.options.suggest"
 
 local M = {}
 
----Declares a required secret in `settings`.
+---Declares a required secret in `settings`. Trailing white space in its file is ignored. The member redacts a secret of
+---at least four bytes, verbatim or escaped for Lua, JSON or a URL.
 ---@type lunode.setting
 M.secret = settings.secret
 

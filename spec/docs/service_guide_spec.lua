@@ -8,7 +8,7 @@ for _, name in ipairs {
   "docs/guide/deploy.md", "docs/guide/tables.md", "docs/guide/node.md",
   "docs/guide/settings.md", "docs/guide/reload.md",
   "docs/guide/machine-changes.md", "docs/guide/raft-driver.md",
-  "docs/guide/operations.md", "docs/guide/repair.md", "docs/guide/replication.md", "docs/guide/clients.md",
+  "docs/guide/operations.md", "docs/guide/replication.md", "docs/guide/clients.md",
   "docs/guide/import.md", "docs/guide/security.md", "docs/guide/monitoring.md", "docs/guide/protocols.md",
   "docs/guide/scripts.md", "docs/guide/discovery.md", "docs/guide/node-reload.md",
 } do

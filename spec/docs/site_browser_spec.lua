@@ -37,7 +37,7 @@ describe("the manual in a browser", function()
     assert.same({ widths = { 390, 390, 390 }, menu = { false, true }, unions = { true, false } }, evaluate [[
       let page;
       const widths = [];
-      for (const url of ["index.html", "guide/repair.html", "reference/lunode.http.html"]) {
+      for (const url of ["index.html", "guide/operations.html", "reference/lunode.http.html"]) {
         page = await visit(url);
         widths.push(page.documentElement.scrollWidth);
       }
@@ -64,7 +64,7 @@ describe("the manual in a browser", function()
       const missed = page.querySelector("#results a") ? [] : ["the query in the URL"];
       for (const [query, wanted] of Object.entries({
         "ctx:after": "guide/workflows.html#scheduled-calls",
-        "repair a member": "guide/repair.html#repairing-a-member",
+        "repair a member": "guide/operations.html#repairing-a-member",
         "rollback": "guide/tables.html#rollback-of-a-deploy",
         "leak": "guide/incidents.html#finding-a-memory-leak",
         "upgrade apply": "guide/machine-changes.html#changing-apply",
