@@ -23,6 +23,9 @@ local RATIO_TITLES = { peer = "to the peer", other = "to the other build", twin 
 -- The manual describes one version, so it has no ratios to another build.
 local PUBLISHED_RATIOS = { "peer", "twin" }
 
+-- The rows that the README always repeats. It adds the worst ratio of CPU time.
+local HEADLINES = { echo = true, hello = true, idle = true, kv = true, replicated = true }
+
 ---@param lives bench.turns.life[]
 ---@param figure integer
 ---@param divisor string?  the server that lunode is compared with
@@ -110,27 +113,48 @@ local function replace(path, text)
   tmp.write(path, page:sub(1, from) .. "\n" .. text .. "\n" .. page:sub(to))
 end
 
----Writes all figures to docs/performance.md, and the ratios of CPU time to the peers to the README.
+-- Returns the row and the peer with the highest ratio of CPU time.
+local function find_worst(rows, results)
+  local highest, worst_row, worst_peer = 0, nil, nil
+  for _, row in ipairs(rows) do
+    for _, peer in ipairs(row.peers) do
+      local value = estimate(results[row.name].lives, 1, peer)
+      if value > highest and not row.measures_memory then
+        highest, worst_row, worst_peer = value, row, peer
+      end
+    end
+  end
+  return worst_row, worst_peer
+end
+
+local function readme_table(rows, results)
+  local text = "| workload | compared with | ratio |\n|---|---|---|\n"
+  local worst_row, worst_peer = find_worst(rows, results)
+  for _, row in ipairs(rows) do
+    if HEADLINES[row.name] or row == worst_row then
+      local peer = row == worst_row and worst_peer or row.peers[1]
+      local value = estimate(results[row.name].lives, 1, peer)
+      text = text .. line { row.title, peer, ("%.2f"):format(value) }
+    end
+  end
+  return text
+end
+
+---Writes all figures to docs/performance.md, and the main ratios to the README.
 ---@param rows bench.turns.row[]
 ---@param results table<string, bench.turns.result>  by the name of the row
 function M.publish(rows, results)
   local full = M.header(PUBLISHED_RATIOS)
-  local short = "| workload | compared with | ratio |\n|---|---|---|\n"
   local origins = ""
   for _, row in ipairs(rows) do
     local result = results[row.name]
     full = full .. M.lines(row, result, PUBLISHED_RATIOS)
-    if not row.measures_memory then
-      for i, peer in ipairs(row.peers) do
-        short = short .. line { i == 1 and row.title or "", peer, ("%.2f"):format((estimate(result.lives, 1, peer))) }
-      end
-    end
     if not origins:find(result.origin, 1, true) then
       origins = origins .. "\n" .. result.origin
     end
   end
   replace("docs/performance.md", full .. origins)
-  replace("README.md", short)
+  replace("README.md", readme_table(rows, results))
 end
 
 return M
