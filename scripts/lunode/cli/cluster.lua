@@ -69,7 +69,8 @@ options:
   --data DIR            instead of --node: the data directory of a member on this machine, or the directory of
                         `lunode up`, where status and wait cover all groups. A custom node needs it. For status and
                         wait, it can be USER@HOST:DIR, through your ssh
-  --format text|json    output format of status, verify and groups (default text)
+  --format text|json    output format of status, verify and groups (default text). With the directory of
+                        `lunode up`, the JSON status is that of the first group, and has the others in `other_shards`
   --timeout SECONDS     time limit (default 10; 60 for wait; one day for verify, rebuild and migrations)
   --from ID             rebuild from this member's data, even if no majority agrees with it
   --force               rebuild a member even if it agrees with the majority; with --from, compare nothing first
