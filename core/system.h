@@ -12,6 +12,7 @@
 #include "addr.h"
 #include "loop.h"
 
+#include <poll.h>
 #include <sys/epoll.h>
 #include <sys/stat.h>
 
@@ -55,6 +56,7 @@ struct ln_system {
     int (*getsockopt)(int fd, int level, int option, void *value, socklen_t *len);
     int (*setsockopt)(int fd, int level, int option, const void *value, socklen_t len);
     int (*ioctl)(int fd, unsigned long request, int *value); /* SIOCOUTQ, SIOCINQ */
+    int (*poll)(struct pollfd *one); /* poll(one, 1, 0), for POLLIN and POLLRDHUP */
     int (*mkdir)(int process, const char *path, mode_t mode);
     int (*open)(int process, const char *path, int flags); /* of a directory */
     int (*openat)(int dir_fd, const char *name, int flags, ...);

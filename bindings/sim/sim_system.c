@@ -291,6 +291,14 @@ static int sim_ioctl(int fd, unsigned long request, int *value) {
     return queued < 0 ? -1 : 0;
 }
 
+static int sim_poll(struct pollfd *one) {
+    struct result r;
+    if (ask(one->fd, &r, "poll", "") < 0)
+        return -1;
+    one->revents = (short)((r.number[0] > 0 ? POLLIN : 0) | (r.number[1] > 0 ? POLLRDHUP : 0));
+    return one->revents != 0;
+}
+
 static int sim_resolve(int process, const char *name, struct ln_addr **out, int64_t *delay) {
     struct ln_addr found[LN_ADDR_MAX];
     struct result r;
@@ -439,6 +447,7 @@ const struct ln_system ln_sim_system = {
     .getsockopt = sim_getsockopt,
     .setsockopt = sim_setsockopt,
     .ioctl = sim_ioctl,
+    .poll = sim_poll,
     .mkdir = sim_mkdir,
     .open = sim_open,
     .openat = sim_openat,

@@ -26,6 +26,11 @@ void ln_stream_set_end_events(struct ln_stream *s, const struct ln_stream_end_ev
 /* Bytes in the kernel's receive queue, including the overhead of TLS. */
 size_t ln_stream_unread(const struct ln_stream *s);
 
+/* What has arrived from the peer, even if the loop has not read it yet. The bytes of a TLS stream
+ * do not count, because they may be session tickets. */
+enum ln_stream_pending { LN_PENDING_NOTHING, LN_PENDING_BYTES, LN_PENDING_END };
+enum ln_stream_pending ln_stream_pending(const struct ln_stream *s);
+
 /* Whether the loop takes bytes from that queue. */
 bool ln_stream_is_reading(const struct ln_stream *s);
 

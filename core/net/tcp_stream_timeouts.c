@@ -4,6 +4,7 @@
  * A timeout measures the peer. Timers run before sockets are read, and this process may have been
  * paused or busy, so both of the kernel's queues are examined before a timeout expires. */
 #include "tcp_stream_impl.h"
+#include "tls.h"
 
 #include <linux/sockios.h>
 #include <sys/ioctl.h>
@@ -22,6 +23,18 @@ size_t ln_stream_unacknowledged(const struct ln_stream *s) {
 size_t ln_stream_unread(const struct ln_stream *s) {
     int unread = 0;
     return s->fd >= 0 && LN_SYS(ioctl, s->fd, SIOCINQ, &unread) == 0 ? (size_t)unread : 0;
+}
+
+enum ln_stream_pending ln_stream_pending(const struct ln_stream *s) {
+    if (s->state != LN_STREAM_OPEN || s->input != LN_INPUT_FLOWING ||
+        (s->tls && ln_tls_over(s->tls)))
+        return LN_PENDING_END;
+    struct pollfd one = {.fd = s->fd, .events = POLLIN | POLLRDHUP};
+    if ((ln_is_simulated(s->fd) ? ln_simulated->poll(&one) : poll(&one, 1, 0)) <= 0)
+        return LN_PENDING_NOTHING;
+    if (one.revents & ~POLLIN)
+        return LN_PENDING_END;
+    return s->tls ? LN_PENDING_NOTHING : LN_PENDING_BYTES;
 }
 
 void ln_stream_note_progress(struct ln_stream *s) {

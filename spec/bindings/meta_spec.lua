@@ -122,6 +122,7 @@ describe("lunode.meta.lua", function()
     hasher = "lunode.crypto.hasher",
     gzip_decoder = "lunode.gzip.decoder",
     http_parser_object = "lunode.http_parser",
+    socket_buffer = "lunode.socket.buffer",
     runner_object = "lunode.runner",
     timer = "lunode.timer",
     hook = "lunode.hook",

@@ -222,6 +222,13 @@ end
 
 -- ---------------------------------------------------------------- the state of a socket
 
+---@return integer unread  bytes
+---@return integer has_ended  1 if the peer's FIN or a reset has arrived, otherwise 0
+function methods:poll(fd)
+  local socket = self.files[fd]
+  return socket.received.size, (socket.ended or socket.dead) and 1 or 0
+end
+
 function methods:getsockname(fd)
   local socket = self.files[fd]
   return format(socket.family, socket.local_host, socket.local_port)
