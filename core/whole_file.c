@@ -34,19 +34,44 @@ static int read_all(int fd, size_t max, struct ln_buffer *out) {
     }
 }
 
-int ln_whole_file_read(const char *path, size_t max, struct ln_buffer *out) {
+int ln_whole_file_open(const char *path, off_t *size) {
     struct stat st;
     if (stat(path, &st) != 0) /* before the open, which would make a pipe's writer lose its data */
         return -errno;
     if (!S_ISREG(st.st_mode))
         return S_ISDIR(st.st_mode) ? -EISDIR : -EINVAL;
-    size_t before = ln_buffer_len(out);
     int fd =
         open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK); /* a pipe must not wait for its writer */
     if (fd < 0)
         return -errno;
+    (void)fstat(fd, &st); /* the file may have been replaced since the first call */
+    *size = st.st_size;
+    return fd;
+}
+
+int ln_whole_file_read_at(int fd, off_t offset, size_t max, struct ln_buffer *out) {
+    char *space = NULL;
+    int rc = ln_buffer_reserve(out, max, &space);
+    if (rc != LN_OK)
+        return rc;
+    ssize_t n = 0;
+    do
+        n = pread(fd, space, max, offset);
+    while (n < 0 && errno == EINTR);
+    if (n < 0)
+        return -errno;
+    ln_buffer_commit(out, (size_t)n);
+    return LN_OK;
+}
+
+int ln_whole_file_read(const char *path, size_t max, struct ln_buffer *out) {
+    off_t size = 0;
+    int fd = ln_whole_file_open(path, &size);
+    if (fd < 0)
+        return fd;
+    size_t before = ln_buffer_len(out);
     char *space = NULL; /* a buffer that grows by doubling could take twice the file's size */
-    size_t expected = (size_t)st.st_size < max ? (size_t)st.st_size : max;
+    size_t expected = (size_t)size < max ? (size_t)size : max;
     int rc = ln_buffer_reserve(out, expected + PIECE, &space);
     if (rc == LN_OK)
         rc = read_all(fd, max, out);
@@ -136,17 +161,46 @@ static int set_permissions(int fd, const struct stat *old, mode_t mode) {
     return fchmod(fd, mode) == 0 ? LN_OK : -errno;
 }
 
-int ln_whole_file_write(const char *path, const char *data, size_t len, mode_t mode) {
+/* Finds the regular file that a write to path creates or changes. `old` is set if it exists. */
+static int find_target(const char *path, char target[PATH_MAX], struct stat *old, bool *exists) {
     /* stat comes first because it fails for links that the kernel refuses to follow
      * (fs.protected_symlinks), and readlink does not. */
-    struct stat old;
-    bool exists = stat(path, &old) == 0;
-    if (!exists && errno != ENOENT)
+    *exists = stat(path, old) == 0;
+    if (!*exists && errno != ENOENT)
         return -errno;
-    if (exists && !S_ISREG(old.st_mode))
-        return S_ISDIR(old.st_mode) ? -EISDIR : -EINVAL;
-    char target[PATH_MAX], temporary[PATH_MAX];
-    int rc = resolve_links(path, target);
+    if (*exists && !S_ISREG(old->st_mode))
+        return S_ISDIR(old->st_mode) ? -EISDIR : -EINVAL;
+    return resolve_links(path, target);
+}
+
+int ln_whole_file_append(const char *path, const char *data, size_t len, mode_t mode) {
+    struct stat old;
+    bool exists = false;
+    char target[PATH_MAX] = "";
+    int rc = find_target(path, target, &old, &exists);
+    if (rc != LN_OK)
+        return rc;
+    bool has_mode = mode != LN_WHOLE_FILE_KEEP_MODE;
+    int fd = open(target, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NONBLOCK,
+                  has_mode ? 0600 : 0644);
+    if (fd < 0)
+        return -errno;
+    if (!exists)
+        rc = set_permissions(fd, NULL, mode);
+    if (rc == LN_OK)
+        rc = write_all(fd, data, len);
+    if (rc == LN_OK && fdatasync(fd) != 0)
+        rc = -errno;
+    if (close(fd) != 0 && rc == LN_OK)
+        rc = -errno;
+    return rc == LN_OK && !exists ? sync_directory(target) : rc;
+}
+
+int ln_whole_file_write(const char *path, const char *data, size_t len, mode_t mode) {
+    struct stat old;
+    bool exists = false;
+    char target[PATH_MAX] = "", temporary[PATH_MAX];
+    int rc = find_target(path, target, &old, &exists);
     if (rc != LN_OK)
         return rc;
     bool default_mode = !exists && mode == LN_WHOLE_FILE_KEEP_MODE;

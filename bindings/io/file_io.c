@@ -1,34 +1,65 @@
-/* lunode.file_io: files as a whole, off the loop. Types in lunode.meta.lua. */
+/* lunode.file_io: reads and writes files off the loop. Types in lunode.meta.lua. */
 #include "blocking.h"
 #include "whole_file.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <limits.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
+
+#define HANDLE_TYPE "lunode.file_handle"
+
+enum operation { READ, WRITE, APPEND, OPEN, READ_AT };
 
 struct job {
     struct ln_blocking base;
-    bool writes;
+    enum operation operation;
     mode_t mode;
     size_t max;
+    int fd;       /* the result of OPEN, or the file of READ_AT */
+    bool has_fd;  /* the job owns fd */
+    off_t offset; /* where READ_AT reads; after OPEN, the size of the file */
     struct ln_buffer data;
     int rc;
     char path[];
 };
 
+static int run_open(struct job *job) {
+    job->fd = ln_whole_file_open(job->path, &job->offset);
+    job->has_fd = job->fd >= 0;
+    return job->has_fd ? LN_OK : job->fd;
+}
+
 static void run_job(struct ln_work *work) {
     struct job *job = (struct job *)work;
-    if (job->writes)
-        job->rc = ln_whole_file_write(job->path,
-                                      ln_buffer_len(&job->data) ? ln_buffer_data(&job->data) : "",
-                                      ln_buffer_len(&job->data), job->mode);
-    else
+    const char *data = ln_buffer_data(&job->data);
+    size_t len = ln_buffer_len(&job->data);
+    switch (job->operation) {
+    case READ:
         job->rc = ln_whole_file_read(job->path, job->max, &job->data);
+        break;
+    case WRITE:
+        job->rc = ln_whole_file_write(job->path, data, len, job->mode);
+        break;
+    case APPEND:
+        job->rc = ln_whole_file_append(job->path, data, len, job->mode);
+        break;
+    case OPEN:
+        job->rc = run_open(job);
+        break;
+    case READ_AT:
+        if (job->has_fd)
+            job->rc = ln_whole_file_read_at(job->fd, job->offset, job->max, &job->data);
+        break;
+    }
 }
 
 static void free_job(struct ln_work *work) {
     struct job *job = (struct job *)work;
+    if (job->has_fd)
+        (void)close(job->fd);
     ln_buffer_free(&job->data);
     free(job);
 }
@@ -40,15 +71,27 @@ static int push_failure(lua_State *L, struct job *job) {
     return ln_push_failure(L, job->rc, &detail);
 }
 
+/* Pushes the handle, which takes the job's descriptor, and the size of the file. */
+static int push_handle(lua_State *L, struct job *job) {
+    int *handle = lua_newuserdatauv(L, sizeof *handle, 0);
+    *handle = -1;
+    luaL_setmetatable(L, HANDLE_TYPE);
+    *handle = job->fd;
+    job->has_fd = false;
+    lua_pushinteger(L, job->offset);
+    return 2;
+}
+
 static int push_results(lua_State *L, struct ln_blocking *base) {
     struct job *job = (struct job *)base;
     if (job->rc != LN_OK)
         return push_failure(L, job);
-    if (job->writes)
+    if (job->operation == OPEN)
+        return push_handle(L, job);
+    if (job->operation == WRITE || job->operation == APPEND)
         lua_pushboolean(L, 1);
     else
-        lua_pushlstring(L, ln_buffer_len(&job->data) ? ln_buffer_data(&job->data) : "",
-                        ln_buffer_len(&job->data));
+        lua_pushlstring(L, ln_buffer_data(&job->data), ln_buffer_len(&job->data));
     return 1;
 }
 
@@ -63,6 +106,11 @@ static int submit(lua_State *L, struct job given, const char *data, size_t len) 
         job->base =
             (struct ln_blocking){.work = {.run = run_job, .drop = free_job}, .push = push_results};
         memcpy(job->path, path, path_len + 1);
+    }
+    if (job && job->operation == READ_AT) { /* the handle may be closed while the job runs */
+        job->fd = fcntl(given.fd, F_DUPFD_CLOEXEC, 0);
+        job->has_fd = job->fd >= 0;
+        job->rc = job->has_fd ? LN_OK : -errno;
     }
     if (job && ln_buffer_append(&job->data, data, len) != LN_OK) {
         free_job(&job->base.work);
@@ -116,7 +164,7 @@ static int file_resolve(lua_State *L) {
     return 1;
 }
 
-static int file_write(lua_State *L) {
+static int submit_output(lua_State *L, enum operation operation) {
     size_t len = 0;
     check_path(L);
     const char *data = luaL_checklstring(L, 2, &len);
@@ -128,16 +176,54 @@ static int file_write(lua_State *L) {
     }
     luaL_checktype(L, 4, LUA_TFUNCTION);
     lua_settop(L, 4);
-    return submit(L, (struct job){.writes = true, .mode = mode}, data, len);
+    return submit(L, (struct job){.operation = operation, .mode = mode}, data, len);
 }
 
-static const luaL_Reg functions[] = {{"read", file_read},
-                                     {"read_now", file_read_now},
-                                     {"resolve", file_resolve},
-                                     {"write", file_write},
-                                     {NULL, NULL}};
+static int file_write(lua_State *L) {
+    return submit_output(L, WRITE);
+}
+
+static int file_append(lua_State *L) {
+    return submit_output(L, APPEND);
+}
+
+static int file_open(lua_State *L) {
+    check_path(L);
+    luaL_checktype(L, 2, LUA_TFUNCTION);
+    lua_settop(L, 2);
+    return submit(L, (struct job){.operation = OPEN}, "", 0);
+}
+
+static int file_read_at(lua_State *L) {
+    check_path(L);
+    const int *handle = luaL_checkudata(L, 2, HANDLE_TYPE);
+    lua_Integer offset = luaL_checkinteger(L, 3);
+    lua_Integer max = luaL_checkinteger(L, 4);
+    luaL_argcheck(L, max > 0, 4, "a positive number of bytes expected");
+    luaL_checktype(L, 5, LUA_TFUNCTION);
+    lua_settop(L, 5);
+    return submit(
+        L, (struct job){.operation = READ_AT, .fd = *handle, .offset = offset, .max = (size_t)max},
+        "", 0);
+}
+
+static int handle_close(lua_State *L) {
+    int *handle = luaL_checkudata(L, 1, HANDLE_TYPE);
+    if (*handle >= 0)
+        (void)close(*handle);
+    *handle = -1;
+    return 0;
+}
+
+static const luaL_Reg handle_methods[] = {{"close", handle_close}, {NULL, NULL}};
+
+static const luaL_Reg functions[] = {{"read", file_read},       {"read_now", file_read_now},
+                                     {"resolve", file_resolve}, {"write", file_write},
+                                     {"append", file_append},   {"open", file_open},
+                                     {"read_at", file_read_at}, {NULL, NULL}};
 
 int luaopen_lunode_file_io(lua_State *L) {
+    ln_new_type(L, HANDLE_TYPE, handle_methods, handle_close);
     ln_blocking_module(L, functions);
     return 1;
 }

@@ -1,4 +1,4 @@
--- Reads and writes small whole files, such as configuration, secrets and reports, without blocking the event loop. Use
+-- Reads and writes files without blocking the event loop: small ones as a whole, and large ones in chunks. Use
 -- lunode.store for data that changes. Guide: docs/guide/outside.md.
 
 local file_io = require "lunode.file_io"
@@ -9,6 +9,7 @@ local M = {}
 
 local require = require -- the simulator replaces the global one while it runs
 
+local CHUNK = 64 << 10 -- bytes
 local READ_OPTIONS = { max = { "count", 16 << 20 }, callback = { "callback", nil } }
 local WRITE_OPTIONS = { mode = { "text", nil }, callback = { "callback", nil } }
 
@@ -18,7 +19,7 @@ local WRITE_OPTIONS = { mode = { "text", nil }, callback = { "callback", nil } }
 ---@field callback? fun(text: string?, err: string?, code: lunode.code?)  receives the outcome; the call then returns
 ---  immediately
 
----The options of `file.write`.
+---The options of `file.write` and `file.append`.
 ---@class lunode.file.write_options
 ---@field mode? string  octal digits, as in "0600" for a secret (default: the mode of the existing file; for a new
 ---  file, "0644" less the umask)
@@ -85,9 +86,24 @@ function M.list(path)
   return names
 end
 
+---@param what string  the function's name
+---@param text any
+---@param mode string?
+---@return integer? mode
+local function check_output(what, text, mode)
+  local bits = mode and mode:find "^[0-7]+$" and tonumber(mode, 8)
+  if type(text) ~= "string" then
+    error(("%s: expected a string, got a %s"):format(what, type(text)), 3)
+  elseif mode and (not bits or bits > 511) then
+    error(('%s: the mode must be octal digits, such as "0600", got %s'):format(what, mode), 3)
+  end
+  return bits
+end
+
 ---Creates or replaces a file atomically. The file is synced to disk when this returns; after a crash, either the old or
 ---the new file is complete. Symbolic links are followed; devices and pipes are refused. Reads and writes run in the
----order of the calls.
+---order of the calls. The file keeps its owner and group if the process may set them; otherwise the new group gets no
+---more access than other users. It loses its ACLs and extended attributes, and other hard links keep the old contents.
 ---@param path string
 ---@param text string
 ---@param given? lunode.file.write_options
@@ -96,15 +112,110 @@ end
 function M.write(path, text, given)
   check_path(path, "file.write")
   local checked = options.check(given, WRITE_OPTIONS, "file.write")
-  local mode = checked.mode and checked.mode:find "^[0-7]+$" and tonumber(checked.mode, 8)
-  if type(text) ~= "string" then
-    error(("file.write: expected a string, got a %s"):format(type(text)), 2)
-  elseif checked.mode and (not mode or mode > 511) then
-    error(('file.write: the mode must be octal digits, such as "0600", got %s'):format(checked.mode), 2)
-  end
+  local mode = check_output("file.write", text, checked.mode)
   return await(checked.callback, function(callback)
     file_io.write(path, text, mode, callback)
   end)
 end
+
+---Appends to a file, or creates it. The bytes are synced to disk when this returns; after a failure or a crash, the
+---file may have only a part of them. The option `mode` applies only to a new file.
+---@param path string
+---@param text string
+---@param given? lunode.file.write_options
+---@return boolean? ok
+---@return string? err, lunode.code? code  "ENOENT": no such directory, "ENOSPC", …
+function M.append(path, text, given)
+  check_path(path, "file.append")
+  local checked = options.check(given, WRITE_OPTIONS, "file.append")
+  local mode = check_output("file.append", text, checked.mode)
+  return await(checked.callback, function(callback)
+    file_io.append(path, text, mode, callback)
+  end)
+end
+
+-- ---------------------------------------------------------------- reading in chunks
+
+---An open file, as `file.open` returns it. It keeps its contents if `file.write` replaces the path.
+---@class lunode.file.reader
+---@field size integer  bytes, when it was opened
+---@field private path string
+---@field private source lunode.file_io.handle|string|false  an open file, or the contents; false once it is closed
+---@field private offset integer
+local reader_methods = {}
+local reader_metatable = { __index = reader_methods, __name = "lunode.file.reader" }
+
+---@param path string
+---@param source lunode.file_io.handle|string  the contents are those of a file in a deployed release
+---@param size integer
+---@return lunode.file.reader
+function M.new_reader(path, source, size)
+  return setmetatable({ size = size, path = path, source = source, offset = 0 }, reader_metatable)
+end
+
+---Opens a file for reading in chunks. Close it, or declare the variable `<close>`.
+---@param path string
+---@return lunode.file.reader? reader
+---@return string? err, lunode.code? code  "ENOENT", "EACCES", …
+function M.open(path)
+  check_path(path, "file.open")
+  local handle, size_or_err, code = await(nil, function(callback)
+    file_io.open(path, callback)
+  end)
+  if not handle then
+    return nil, size_or_err, code
+  end
+  return M.new_reader(path, handle, size_or_err)
+end
+
+---Reads the next chunk, of at most 64 KiB.
+---@return string? chunk  nil at the end of the file
+---@return string? err, lunode.code? code
+function reader_methods:read()
+  local source, offset = self.source, self.offset
+  if not source then
+    error(("reader:read: %s is closed"):format(self.path), 2)
+  end
+  local chunk, err, code
+  if type(source) == "string" then
+    chunk = source:sub(offset + 1, offset + CHUNK)
+  else
+    chunk, err, code = await(nil, function(callback)
+      file_io.read_at(self.path, source, offset, CHUNK, callback)
+    end)
+  end
+  if not chunk then
+    return nil, err, code
+  elseif self.offset ~= offset then -- another task has taken this chunk meanwhile
+    return self:read()
+  end
+  self.offset = offset + #chunk
+  return chunk ~= "" and chunk or nil
+end
+
+---Iterates over the rest of the file: `for chunk in reader:chunks() do`. Raises an error if a read fails. The reader is
+---closed when the loop ends.
+---@return fun(): string?
+---@return nil, nil, lunode.file.reader
+function reader_methods:chunks()
+  local function next_chunk()
+    local chunk, err = self:read()
+    if err then
+      error(err, 0)
+    end
+    return chunk
+  end
+  return next_chunk, nil, nil, self
+end
+
+---Closes the file. Idempotent.
+function reader_methods:close()
+  local source = self.source
+  self.source = false
+  if source and type(source) ~= "string" then
+    source:close()
+  end
+end
+reader_metatable.__close = reader_methods.close
 
 return M

@@ -13,7 +13,7 @@ local M = {}
 local OPTIONS = {
   dir = { "text", nil },
   env = { "table", nil },
-  input = { "text", "" },
+  input = { "anything", "" },
   timeout = { "seconds", 60 },
   max_output = { "count", 16 << 20 },
 }
@@ -28,7 +28,9 @@ local GRACE = 2               -- seconds between SIGTERM and SIGKILL
 ---@field dir? string  working directory (default: this process's)
 ---@field env? table<string, string>  environment variables to add or override. Those that hold a node's secrets are
 ---  not inherited
----@field input? string  standard input (default: empty)
+---@field input? string|fun(write: fun(chunk: string))  standard input (default: empty). A function runs in a task of its
+---  own, and `write` waits until the pipe has taken the chunk. The task is cancelled if the program stops reading. If it
+---  raises an error, the program is killed, and `run`, `wait` and `chunks` raise that error
 ---@field timeout? number  seconds until the program is killed (default 60)
 ---@field max_output? integer  maximum bytes of output for `run` (default 16 MiB)
 
@@ -50,6 +52,9 @@ local GRACE = 2               -- seconds between SIGTERM and SIGKILL
 ---@field private changed lunode.task.event
 ---@field private ended lunode.task.event
 ---@field private timer lunode.timer
+---@field private feeder lunode.task?  runs the function that writes the input
+---@field private input_taken lunode.task.event?  for which the feeder waits
+---@field private input_failure { error: any }?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.process.program" }
 
@@ -76,11 +81,21 @@ local function add_output(self, data)
   end
 end
 
+local function stop_input(self)
+  local feeder = self.feeder
+  if feeder then
+    self.feeder = nil
+    feeder:cancel "the program has stopped reading its input"
+    self.handle:close_input()
+  end
+end
+
 local function check_ended(self)
   if self.output_over and self.errors_over and (self.code or self.signal) then
     if self.timed_out then
       self.handle:kill "KILL" -- for descendants that ignored SIGTERM and do not hold the pipes
     end
+    stop_input(self)
     self.timer:close()
     self.ended:resolve(true)
   end
@@ -96,6 +111,12 @@ local function on_event(self, what, value)
     self.errors = #self.errors < MOST_ERRORS and (self.errors .. value):sub(1, MOST_ERRORS) or self.errors
   elseif what == "errors" then
     self.errors_over = true
+  elseif what == "input" and not value then
+    stop_input(self)
+  elseif what == "input" then
+    if self.input_taken then
+      self.input_taken:resolve(true)
+    end
   elseif what == "exit" then
     self.code = value
   else
@@ -107,6 +128,7 @@ end
 -- Does not wait for the end of the output: a descendant in another process group survives and may hold the pipes.
 local function force_end(self)
   self.handle:kill "KILL"
+  stop_input(self)
   self.handle:close_pipes()
   self.output_over, self.errors_over = true, true
   check_ended(self)
@@ -122,6 +144,29 @@ local function end_in_time(self, seconds)
     self.handle:resume()
     timer:again(GRACE)
   end)
+end
+
+local function feed(self, input)
+  local function write(chunk)
+    if type(chunk) ~= "string" then
+      error(("write: expected a string, got a %s"):format(type(chunk)), 2)
+    elseif self.handle:write(chunk) then
+      return task.yield() -- a fast program must not keep the loop from its other work
+    end
+    self.input_taken = task.event()
+    self.input_taken:wait()
+  end
+  local ok, err = pcall(input, write)
+  if not self.feeder then -- stop_input has cancelled this task
+    return
+  end
+  self.feeder = nil
+  if ok then
+    self.handle:close_input()
+  else -- the program must not take a part of its input for all of it
+    self.input_failure = { error = err }
+    force_end(self)
+  end
 end
 
 -- The system would silently cut a string at its first NUL byte.
@@ -152,6 +197,10 @@ function M.start(command)
     check_string(words[i], "an argument")
   end
   check_string(given.dir or "", "dir")
+  local is_streamed = type(given.input) == "function"
+  if not is_streamed and type(given.input) ~= "string" then
+    error(("process: option 'input' must be a string or a function, got a %s"):format(type(given.input)), 2)
+  end
   for i, name in ipairs(suggest.names(given.env or {})) do
     local value = given.env[name]
     if type(name) ~= "string" or not name:find "^[^=%z]+$" then
@@ -168,9 +217,10 @@ function M.start(command)
   local self = setmetatable({
     code = nil, signal = nil, errors = "", timed_out = false, handle = nil, pieces = {}, first = 1, last = 0,
     waiting = 0, paused = false, given_up = false, output_over = false, errors_over = false,
-    changed = task.event(), ended = task.event(), timer = nil,
+    changed = task.event(), ended = task.event(), timer = nil, feeder = nil, input_taken = nil, input_failure = nil,
   }, metatable)
-  local handle, err, code = program.start(words, env, given.dir, given.input, function(what, value)
+  local input = not is_streamed and given.input or nil
+  local handle, err, code = program.start(words, env, given.dir, input, function(what, value)
     on_event(self, what, value)
   end)
   if not handle then
@@ -178,6 +228,9 @@ function M.start(command)
   end
   self.handle = handle
   end_in_time(self, given.timeout)
+  if is_streamed then
+    self.feeder = task.spawn(feed, self, given.input)
+  end
   return self
 end
 
@@ -206,7 +259,7 @@ local function next_chunk(self)
   while not (piece or self.code or self.signal) do
     self.changed:wait()
   end
-  if not piece and (self.signal or self.timed_out) then
+  if not piece and (self.signal or self.timed_out or self.input_failure) then
     local _, err = self:wait()
     error("the program's output is incomplete: " .. err, 0)
   end
@@ -227,7 +280,9 @@ end
 ---@return string? err, lunode.code? reason  "ETIMEDOUT": the timeout expired; "EINTR": another signal terminated it
 function methods:wait()
   self.ended:wait()
-  if self.timed_out then
+  if self.input_failure then
+    error(self.input_failure.error, 0)
+  elseif self.timed_out then
     return nil, "it timed out and was killed", "ETIMEDOUT"
   elseif self.signal then
     return nil, "it was terminated by SIG" .. self.signal, "EINTR"

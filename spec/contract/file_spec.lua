@@ -21,6 +21,34 @@ describe_both("a file", function(world)
     end)
   end)
 
+  it("is appended to, and read in chunks", function()
+    world:await(function()
+      local path, block = dir .. "/large", ("0123456789"):rep(10000)
+      assert.same({ nil, path .. ": No such file or directory", "ENOENT" }, { file.open(path) })
+      assert.is_true(file.append(path, block, { mode = "0600" }))
+      local reader = assert(file.open(path))
+      assert.is_true(file.append(path, "end"))
+      local chunks = {}
+      for chunk in reader:chunks() do
+        chunks[#chunks + 1] = chunk
+      end
+      assert.same({ #block, 2, true }, { reader.size, #chunks, table.concat(chunks) == block .. "end" })
+      assert.error_matches(function() reader:read() end, "is closed")
+    end)
+  end)
+
+  it("keeps its contents for a reader when it is replaced, and gives each chunk to one task", function()
+    world:await(function()
+      local path = dir .. "/replaced"
+      assert(file.write(path, ("a"):rep(65536) .. "b"))
+      local reader <close> = assert(file.open(path))
+      assert(file.write(path, "new"))
+      local first, second = world.task.spawn(reader.read, reader), world.task.spawn(reader.read, reader)
+      assert.same({ 65536, "b" }, { #first:join(), second:join() })
+      assert.is_nil(reader:read())
+    end)
+  end)
+
   it("is listed in its directory, also outside of a task", function()
     world:await(function()
       assert(file.write(dir .. "/b", ""))

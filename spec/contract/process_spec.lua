@@ -38,6 +38,41 @@ describe("a program", function()
     assert.is_truthy(result.errors:find "^ls: ")
   end)
 
+  in_both("takes its input from a function", function(door)
+    local chunk = ("0123456789"):rep(20000)
+    local result = door.run { "cat", input = function(write)
+      for _ = 1, 3 do
+        write(chunk)
+      end
+      write ""
+    end }
+    assert.is_true(result.output == chunk:rep(3))
+    assert.error_matches(function() door.run { "cat", input = 1 } end, "must be a string or a function")
+  end)
+
+  in_both("is killed if the function that writes its input fails", function(door)
+    local function input(write)
+      write "a part"
+      error("the upload broke off", 0)
+    end
+    assert.has_error(function() door.run { "cat", input = input } end, "the upload broke off")
+    assert.has_error(function()
+      for _ in door.start({ "cat", input = input }):chunks() do end
+    end, "the upload broke off")
+  end)
+
+  it("holds up the function that writes its input, and ends it when it stops reading", function()
+    local chunk, written = ("x"):rep(65536), 0
+    local result = process.run { "head", "-c", "3", input = function(write)
+      while true do
+        write(chunk)
+        written = written + 1
+      end
+    end }
+    assert.same({ code = 0, output = "xxx", errors = "" }, result)
+    assert.is_true(written < 20)
+  end)
+
   in_both("that is not there is told so", function(door)
     assert.same({ nil, "cannot start no-such-program: No such file or directory", "ENOENT" },
       { door.run { "no-such-program" } })

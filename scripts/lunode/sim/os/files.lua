@@ -122,6 +122,36 @@ function M.module(node)
         return true
       end)
     end,
+    append = function(path, text, _, callback)
+      finish(path, "write", callback, function()
+        files[path], disk.unsynced[path] = (files[path] or "") .. text, nil
+        return true
+      end)
+    end,
+    open = function(path, callback)
+      local function on_read(text, err, code)
+        if not text then
+          return callback(nil, err, code)
+        end
+        callback({ text = text, close = function() end }, #text)
+      end
+      finish(path, "sync", on_read, function()
+        return read(path, math.maxinteger)
+      end)
+    end,
+    read_at = function(path, handle, offset, max, callback)
+      finish(path, "sync", callback, function()
+        local code = disk:read()
+        if code then
+          return nil, code
+        end
+        local text = files[path]
+        if text and #text > #handle.text and text:sub(1, #handle.text) == handle.text then -- it was appended to
+          handle.text = text
+        end
+        return handle.text:sub(offset + 1, offset + max)
+      end)
+    end,
   }
 end
 

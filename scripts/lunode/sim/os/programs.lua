@@ -26,7 +26,10 @@ end
 
 function methods:kill(signal)
   if not self.over then
-    self.timer:close()
+    self.chunks = nil
+    if self.timer then
+      self.timer:close()
+    end
     self.timer = self.node.loop:internal_timer(0, function()
       finish(self, "signal", signal or "TERM")
     end)
@@ -41,27 +44,50 @@ function methods:close_pipes()
   self.pipes_closed = true
 end
 
+local function run(self, input)
+  local output, code, errors, seconds = self.program(self.words, input)
+  self.timer = self.node.loop:internal_timer(seconds or SECONDS, function()
+    for _, pipe in ipairs { { "output", output or "" }, { "errors", errors or "" } } do
+      if pipe[2] ~= "" then
+        write(self, pipe[1], pipe[2])
+      end
+    end
+    finish(self, "exit", code or 0)
+  end)
+end
+
+function methods:write(chunk)
+  if self.chunks then
+    table.insert(self.chunks, chunk)
+    return true
+  end
+end
+
+-- The function that stands for a program needs all of its input.
+function methods:close_input()
+  local chunks = self.chunks
+  self.chunks = nil
+  if chunks then
+    run(self, table.concat(chunks))
+  end
+end
+
 ---@param node lunode.sim.node
 ---@return table
 function M.module(node)
   return {
     start = function(words, _, _, input, callback)
-      local run = (node.options.programs or {})[words[1]]
-      if not run then
+      local program = (node.options.programs or {})[words[1]]
+      if not program then
         return nil, ("cannot start %s: No such file or directory"):format(words[1]), "ENOENT"
       end
-      local output, code, errors, seconds = run(words, input)
       local self = setmetatable({
-        node = node, callback = callback, over = false, pipes_closed = false, timer = nil,
+        node = node, program = program, words = words, callback = callback, over = false, pipes_closed = false,
+        timer = nil, chunks = not input and {} or nil,
       }, metatable)
-      self.timer = node.loop:internal_timer(seconds or SECONDS, function()
-        for _, pipe in ipairs { { "output", output or "" }, { "errors", errors or "" } } do
-          if pipe[2] ~= "" then
-            write(self, pipe[1], pipe[2])
-          end
-        end
-        finish(self, "exit", code or 0)
-      end)
+      if input then
+        run(self, input)
+      end
       return self
     end,
   }
