@@ -28,13 +28,14 @@ local GRACE = 2               -- seconds between SIGTERM and SIGKILL
 ---@field dir? string  working directory (default: this process's)
 ---@field env? table<string, string>  environment variables to add or override. Those that hold a node's secrets are
 ---  not inherited
----@field input? string|fun(write: fun(chunk: string))  standard input (default: empty). A function runs in a task of its
----  own, and `write` waits until the pipe has taken the chunk. The task is cancelled if the program stops reading. If it
----  raises an error, the program is killed, and `run`, `wait` and `chunks` raise that error
----@field timeout? number  seconds until the program is killed (default 60)
+---@field input? string|fun(write: fun(chunk: string))  standard input (default: empty). A function runs in a task of
+---  its own, and `write` waits until the pipe has taken the chunk. The task is cancelled if the program stops reading.
+---  If it raises an error, the program is killed, and `run`, `wait` and `chunks` raise that error
+---@field timeout? number  seconds until its process group gets SIGTERM, and at most 2 s later SIGKILL (default 60).
+---  A descendant that has left the group, as with `setsid`, is not signalled
 ---@field max_output? integer  maximum bytes of output for `run` (default 16 MiB)
 
----A subprocess, as `process.start` returns it.
+---A subprocess, as `process.start` returns it. At the end of a `<close>` block, it gets SIGKILL.
 ---@class lunode.process.program
 ---@field code integer?  the exit code, once the program has exited
 ---@field signal string?  the signal that terminated it: "TERM", "SEGV", …

@@ -443,6 +443,10 @@ case("file. write", "true true 2", function()
   return together(function(i) return file.write("f", i) end), (file.read "f")
 end)
 
+case("file. append", "true true 12", function()
+  return together(function(i) return file.append("appended", i) end), (file.read "appended")
+end)
+
 table.sort(M, function(a, b) return a.id .. a.expected < b.id .. b.expected end)
 
 return M

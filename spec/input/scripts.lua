@@ -77,6 +77,7 @@ task.spawn(function()
       local server = http.listen("127.0.0.1:0", { ["GET /"] = function(r) return r:websocket(nothing) end })
       return http.websocket("ws://" .. server:address())
     end,
+    ["file.reader"] = function() return require("lunode.file").open "service.lua" end,
     ["process.program"] = function() return require("lunode.process").start { "true" } end,
     ["workers.pool"] = function() return require("lunode.workers").start "jobs" end,
     ["socket.tcp"] = function() return require("lunode.socket").tcp() end,
