@@ -269,6 +269,13 @@ case("computes digests and encodings", function(_, note)
   note(ngx.md5(nil), type(ngx.null), (pcall(ngx.quote_sql_str, {})), unpack { 1, 2 })
   note(ngx.STDERR, ngx.EMERG, ngx.ALERT, ngx.CRIT, ngx.ERR, ngx.WARN, ngx.NOTICE, ngx.INFO, ngx.DEBUG)
   note(ngx.null == require("cjson").null)
+  for _, value in ipairs { "a b&c/~!*\200", 1.0, true, false, {}, { "x", true, false, 2.5 } } do
+    note(ngx.encode_args { k = value })
+  end
+  note(ngx.encode_args { ["k ="] = 1 })
+  for _, arguments in ipairs { { 1 }, { k = print }, { k = { {} } } } do
+    note((pcall(ngx.encode_args, arguments)))
+  end
   note(os.date("!%Y", 0.5), math.abs(ngx.now() - ngx.time()) < 60)
 end)
 
@@ -294,6 +301,70 @@ case("matches regular expressions", function(_, note)
     note(replace("aab", "^a", function(found) return found[0]:upper() end))
     note(replace("ab", "x", "y"))
   end
+end)
+
+case("returns the errors of regular expressions", function(_, note)
+  local function kinds(...)
+    return type((...)), type((select(2, ...))), type((select(3, ...)))
+  end
+  local bad = "caf\233"
+  note(kinds(ngx.re.match(bad, ".", "u")))
+  note(kinds(ngx.re.find(bad, ".", "u")))
+  note(kinds(ngx.re.gsub(bad, ".", "", "u")))
+  note(kinds(ngx.re.gmatch(bad, ".", "u")()))
+  note(kinds(ngx.re.gmatch("a", "(")))
+  note(ngx.re.find("ab", "(a)(x)?", "", nil, 2))
+  note(ngx.re.find("ab", "(a)", "", nil, 2))
+  note(ngx.re.find("ab", "a", "", { pos = -1 }))
+  for _, template in ipairs { "$name", "${1", "${}", "a$", "$9", "$$1" } do
+    note(ngx.re.sub("a", "(a)", template))
+  end
+end)
+
+case("iterates over matches, and fills a table with captures", function(_, note)
+  for _, pattern in ipairs { [[\.?([^,]+)]], "x*" } do
+    for found in ngx.re.gmatch(".a.b,c", pattern, "jo") do
+      note(found[0], found[1])
+    end
+  end
+  local captures = { kept = true }
+  note(ngx.re.match("a=1", [[(\w)=(?<n>\d)(x)?]], "jo", nil, captures) == captures)
+  note(captures[0], captures[2], captures[3], captures.n, captures.kept)
+end)
+
+case("runs timers", function(_, note)
+  local is_done = false
+  note(ngx.timer.at(0.002, function(...)
+    ngx.sleep(0.001)
+    note(...)
+    is_done = true
+  end, "a", nil, 3))
+  note(ngx.worker.exiting(), (pcall(ngx.timer.at, 0, "no function")), (pcall(ngx.timer.at, {}, print)))
+  repeat
+    ngx.sleep(0.001)
+  until is_done
+end)
+
+case("encodes and decodes JSON", function(_, note)
+  local cjson, safe = require "cjson", require "cjson.safe"
+  for _, text in ipairs {
+    "7", "7.0", "-1e3", "0.1", "1e300", "[]", "{}", "[1,null,[{}]]", '{"id":7}', '"a/\\u00e9\\u001f\\\\u00AB\127"',
+    '{"k\200":["\255\195\169"]}', "true", "", "[1,", "{1:2}", "[] x",
+  } do
+    local value, err = safe.decode(text)
+    note(text, type(value), type(err), type(value) == "number" and "n" .. value, (pcall(cjson.decode, text)))
+    note(type(value) == "table" and getmetatable(value), cjson.encode(value))
+  end
+  for _, value in ipairs {
+    1 / 3, 2 ^ 53, 4 / 2, { [3] = 1 }, { [0] = 1 }, { [1.5] = 1 }, { [20] = 1 }, print, { [true] = 1 },
+  } do
+    note(safe.encode(value))
+  end
+  note((safe.encode(0 / 0)), (safe.decode(nil)))
+  local own = cjson.new()
+  note(own.encode_sparse_array(true))
+  note(own.encode_number_precision(3), own.encode_invalid_numbers "null", own.encode_max_depth(1))
+  note(own.encode { [20] = 1 / 3 }, own.encode(1 / 0), (pcall(own.encode, { {} })), cjson.encode(1 / 3))
 end)
 
 -- Returns what a case has noted, one call to a line. Trailing nils do not count.

@@ -97,7 +97,9 @@ describe("as in nginx, a program", function()
       local environment = environments.new()
       finally(function() environment.pools:close() end)
       local globals = setmetatable({}, { __index = _G })
-      environments.install(environment, nil, {}, { globals })
+      local preload = {}
+      environments.install(environment, nil, preload, { globals })
+      function globals.require(name) return preload[name]() end
       local own = assert(loadfile("spec/openresty/cases.lua", "t", globals))()
       assert.equal(expected, task.spawn(own.transcript, index, start_server(pem)):join())
     end)

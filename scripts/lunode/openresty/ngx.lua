@@ -6,7 +6,9 @@ local crypto = require "lunode.crypto"
 local json = require "lunode.json"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
+local missing = require "lunode.openresty.missing"
 local regex = require "lunode.openresty.regex"
+local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 local tcp = require "lunode.openresty.tcp"
 local udp = require "lunode.openresty.udp"
@@ -14,7 +16,6 @@ local values = require "lunode.openresty.values"
 
 local M = {}
 
-local has_cjson, cjson = pcall(require, "cjson")
 local text_of = values.text_of
 
 local LOGGERS = { [0] = "error", "error", "error", "error", "error", "warn", "info", "info", "debug" }
@@ -25,9 +26,10 @@ local SQL_ESCAPES = {
 
 local shared = {
   STDERR = 0, EMERG = 1, ALERT = 2, CRIT = 3, ERR = 4, WARN = 5, NOTICE = 6, INFO = 7, DEBUG = 8,
-  null = has_cjson and cjson.null or json.null, -- programs expect that cjson can encode it
+  null = json.null,
   config = { subsystem = "stream", ngx_lua_version = 10023, debug = false },
   re = regex,
+  req = missing.req, shared = missing.shared, var = missing.var,
 }
 
 -- In this phase, a library that also supports LuaSocket uses that, as it did before `install`.
@@ -104,6 +106,35 @@ function shared.unescape_uri(text)
   end))
 end
 
+---@param parts string[]
+---@param key string  escaped
+---@param value any
+local function add_argument(parts, key, value)
+  if type(value) == "string" or type(value) == "number" then
+    parts[#parts + 1] = key .. "=" .. shared.escape_uri(value)
+  elseif type(value) ~= "boolean" then
+    error(("attempt to use %s as query arg value"):format(type(value)), 3)
+  elseif value then
+    parts[#parts + 1] = key
+  end
+end
+
+function shared.encode_args(arguments)
+  for key in pairs(arguments) do -- any such key raises the same error
+    if type(key) ~= "string" then
+      error('attempt to use a non-string key in the "args" option table', 2)
+    end
+  end
+  local parts = {}
+  for _, key in ipairs(sorted.keys(arguments)) do
+    local value = arguments[key]
+    for _, item in ipairs(type(value) == "table" and value or { value }) do
+      add_argument(parts, shared.escape_uri(key), item)
+    end
+  end
+  return table.concat(parts, "&")
+end
+
 function shared.quote_sql_str(text)
   if type(text) ~= "string" and type(text) ~= "number" then
     error(("bad argument #1 to 'quote_sql_str' (string expected, got %s)"):format(type(text)), 2)
@@ -112,8 +143,9 @@ function shared.quote_sql_str(text)
 end
 
 ---@param pools lunode.openresty.pools
+---@param timers lunode.openresty.timers
 ---@return table ngx
-function M.new(pools)
+function M.new(pools, timers)
   local socket = { udp = udp.new }
   function socket.tcp()
     return tcp.new(pools)
@@ -123,7 +155,9 @@ function M.new(pools)
     local ok, err = object:connect(...)
     return ok and object, err
   end
-  return collections.merge({ socket = socket }, shared)
+  local timer = { at = function(...) return timers:at(...) end }
+  local worker = { exiting = function() return timers.is_exiting end }
+  return collections.merge({ socket = socket, timer = timer, worker = worker }, shared)
 end
 
 return M

@@ -2,6 +2,7 @@
 -- receive closes the connection.
 ---@diagnostic disable: invisible  -- it extends that object
 
+local flatten = require("lunode.socket_bytes").flatten
 local loop = require "lunode.loop"
 local luasocket = require "lunode.socket.tcp"
 local values = require "lunode.openresty.values"
@@ -172,7 +173,7 @@ end
 -- ---------------------------------------------------------------- sending and receiving
 
 function methods:send(data)
-  return call(self, "send", luasocket.methods.send, values.flatten(data))
+  return call(self, "send", luasocket.methods.send, flatten(data))
 end
 
 function methods:receive(pattern)

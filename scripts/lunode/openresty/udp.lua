@@ -1,12 +1,12 @@
 -- OpenResty's UDP cosocket, on lunode.udp. It closes with the task or the request that has called `setpeername`.
 
+local flatten = require("lunode.socket_bytes").flatten
 local dns = require "lunode.dns"
 local list = require "lunode.task.list"
 local scheduler = require "lunode.task.scheduler"
 local task = require "lunode.task"
 local tcp = require "lunode.openresty.tcp"
 local udp = require "lunode.udp"
-local values = require "lunode.openresty.values"
 
 local M = {}
 
@@ -76,7 +76,7 @@ function methods:send(data)
   if not lease or lease.is_closed then
     return nil, "closed"
   end
-  local ok, err = lease.socket:send(values.flatten(data), lease.host, lease.port)
+  local ok, err = lease.socket:send(flatten(data), lease.host, lease.port)
   return ok and 1, err
 end
 
