@@ -409,7 +409,8 @@ end
 ---@field now? number  seconds since the Unix epoch (default: `loop.time()`)
 
 ---Checks a token's signature, and then its `exp`, `nbf`, `aud` and `iss`. A token without `exp` is rejected. In a key
----set, the token's `kid` selects the key; keys without a `kid` are always tried.
+---set, the token's `kid` selects the key; keys without a `kid` are always tried. `iat` and the header's `typ` are not
+---checked.
 ---@param token string?  nil is rejected, so a missing header needs no check of its own
 ---@param key lunode.jwt.key
 ---@param options? lunode.jwt.verify_options

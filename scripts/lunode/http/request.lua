@@ -36,7 +36,8 @@ local LARGE_JSON = 1 << 20 -- bytes up to which a body cannot reach any limit of
 ---@field headers table<string, string>  by lower-case name; repeated headers are joined with ", "
 ---@field peer string      the client's address, without a port; see also `trusted_proxies` and `proxy_protocol`
 ---@field certificate lunode.certificate?  the client's, if the server has verified one (`tls.ca`)
----@field max_body integer  the server's option; assign it before reading the body to change this request's limit
+---@field max_body integer  the server's option; assign it before reading the body to change this request's limit.
+---  A Content-Length has already been checked against the server's option
 local methods = {}
 
 local function decode_query(self, name)

@@ -94,7 +94,8 @@ local function check_writable(what)
 end
 
 ---Schedules a call of a write operation. It runs once, after this operation has committed and the delay has passed. In
----a sharded service it has this operation's key, or none.
+---a sharded service it has this operation's key, or none. The calls of one key run in the order of their times, and
+---then in the order in which they were scheduled.
 ---@param seconds number  0 continues long work in a new step; a negative delay counts as 0
 ---@param name string
 ---@param args? any[]  at most 1 MiB as MessagePack

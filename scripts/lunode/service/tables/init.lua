@@ -43,7 +43,7 @@ local metatable = { __index = methods, __name = "lunode.service.table" }
 ---@field where? any[]  the values of the index's first fields
 ---@field from? any  the lowest value of the next field, inclusive
 ---@field to? any  the end of its values, exclusive
----@field after? string  the cursor of the previous page, which had the same options
+---@field after? string  the cursor of the previous page, which had the same options; "" means the first page
 ---@field limit? integer  1 … 1000 records (default 100)
 ---@field reverse? boolean  descending order
 
