@@ -273,18 +273,35 @@ static int core_corrupt(lua_State *L) {
     return rc == LN_OK ? 0 : luaL_error(L, "cannot write: %s", ln_status_text(rc));
 }
 
+static const struct ln_engine_snapshot *opt_version(lua_State *L, int index) {
+    if (lua_isnoneornil(L, index))
+        return NULL;
+    const struct version_box *box = luaL_checkudata(L, index, VERSION_TYPE);
+    return box->version;
+}
+
+static void set_row(void *arg, const char *key, size_t klen, const char *value, size_t vlen) {
+    lua_State *L = arg;
+    lua_pushlstring(L, key, klen);
+    lua_pushlstring(L, value, vlen);
+    lua_rawset(L, -3);
+}
+
+static int core_difference(lua_State *L) {
+    const struct ln_engine_snapshot *version = opt_version(L, 1), *other = opt_version(L, 2);
+    lua_newtable(L);
+    ln_engine_memory_difference(version, other, set_row, L);
+    return 1;
+}
+
 int ln_store_simulator_module(lua_State *L) {
     static const luaL_Reg none[] = {{NULL, NULL}};
     static const luaL_Reg functions[] = {
-        {"open", core_open},
-        {"is_simulated", core_is_simulated},
-        {"jobs", core_jobs},
-        {"retry", core_retry},
-        {"work", core_work},
-        {"collect", core_collect},
-        {"corrupt", core_corrupt},
-        {"finish", ln_store_finish},
-        {NULL, NULL},
+        {"open", core_open},         {"is_simulated", core_is_simulated},
+        {"jobs", core_jobs},         {"retry", core_retry},
+        {"work", core_work},         {"collect", core_collect},
+        {"corrupt", core_corrupt},   {"difference", core_difference},
+        {"finish", ln_store_finish}, {NULL, NULL},
     };
     ln_new_type(L, VERSION_TYPE, none, version_close);
     ln_new_weak_table(L, &hosts_key);

@@ -128,6 +128,14 @@ struct ln_engine_disk {
 
 void ln_engine_memory_release(struct ln_engine_snapshot *version);
 
+/* Calls visit for each row of version that other lacks, or has with another value. NULL stands for
+ * an empty version. Nothing is allocated, so visit may leave with longjmp. */
+typedef void (*ln_engine_visit_fn)(void *arg, const char *key, size_t klen, const char *value,
+                                   size_t vlen);
+void ln_engine_memory_difference(const struct ln_engine_snapshot *version,
+                                 const struct ln_engine_snapshot *other, ln_engine_visit_fn visit,
+                                 void *arg);
+
 extern const struct ln_engine_ops ln_engine_leveldb;
 extern const struct ln_engine_ops ln_engine_memory;
 

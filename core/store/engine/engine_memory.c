@@ -16,7 +16,7 @@
 struct row {
     atomic_size_t owners;
     size_t klen, vlen;
-    char data[]; /* the key, then the value */
+    char data[]; /* the key, a zero byte, and the value */
 };
 
 struct node {
@@ -362,6 +362,35 @@ static struct ln_engine_snapshot *engine_snapshot(struct ln_engine *base) {
 void ln_engine_memory_release(struct ln_engine_snapshot *version) {
     release(version->root);
     free(version);
+}
+
+static const char *value_of(const struct row *row) {
+    return row->data + row->klen + 1;
+}
+
+static bool has_same_value(const struct row *a, const struct row *b) {
+    return a->vlen == b->vlen && memcmp(value_of(a), value_of(b), a->vlen) == 0;
+}
+
+static void visit_difference(const struct node *n, const struct node *other,
+                             ln_engine_visit_fn visit, void *arg) {
+    if (!n)
+        return;
+    const struct row *row = n->row;
+    const struct node *from, *below;
+    search(other, row->data, row->klen, &from, &below);
+    if (from == n)
+        return; /* The versions share this whole subtree. */
+    visit_difference(n->left, other, visit, arg);
+    if (!from || compare(from, row->data, row->klen) != 0 || !has_same_value(row, from->row))
+        visit(arg, row->data, row->klen, value_of(row), row->vlen);
+    visit_difference(n->right, other, visit, arg);
+}
+
+void ln_engine_memory_difference(const struct ln_engine_snapshot *version,
+                                 const struct ln_engine_snapshot *other, ln_engine_visit_fn visit,
+                                 void *arg) {
+    visit_difference(version ? version->root : NULL, other ? other->root : NULL, visit, arg);
 }
 
 static void engine_release(struct ln_engine *base, struct ln_engine_snapshot *snapshot) {

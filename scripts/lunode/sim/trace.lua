@@ -35,6 +35,7 @@ local FIELDS = 10 -- of a message's record
 ---@field fault? string|integer
 ---@field phase? "begin"|"end"
 ---@field nodes? string[]
+---@field loss? string  the data that a "disk" record has lost; the trace's hash does not cover it
 ---@field is_unread? boolean  in a report: the message has arrived, but its connection was closed before it was read
 
 ---@class lunode.sim.trace
@@ -226,6 +227,8 @@ local function quote(data)
   return '"' .. shown .. '"' .. (#data > SHOWN and " …" or "")
 end
 
+M.quote = quote
+
 local function count_bytes(record)
   local bytes = record.bytes or record.data and #record.data
   return bytes and (" %d B"):format(bytes) or ""
@@ -262,6 +265,9 @@ function M.describe(record)
       text = ("%s %s -> %s"):format(text, record.from or "?", record.to or "?")
     end
   end
+  if record.loss then
+    text = ("%s: %s"):format(text, record.loss)
+  end
   if record.conn then
     text = ("%s [conn %s]"):format(text, record.conn)
   end
@@ -277,7 +283,7 @@ end
 ---@return boolean
 function M.carries(record, needle)
   local pattern = needle:gsub("%p", "%%%0") .. (needle:find "%d$" and "%f[%D]" or "")
-  local bytes = record.data or record.text or ""
+  local bytes = record.data or record.loss or record.text or ""
   -- In MessagePack, the byte after a string may look like a digit.
   return bytes:find(pattern) ~= nil or bytes:find(msgpack.encode(needle), 1, true) ~= nil
 end

@@ -9,6 +9,8 @@
 --   { kind = "found", name, message }             a seed has failed; the test's result follows after shrinking
 --   { kind = "plain", name, features }            the test's plain and stream runs are left to a second process
 --   { kind = "omitted", … }                       the same, but --seeds leaves them out
+--   { kind = "shrunk", name, cpu }                shrinking has ended
+--   { kind = "page" }                             the file of --trace-html was written
 --   { kind = "real" }                             a real_it is left to a second process of the file
 --   { kind = "input", is_waiting }                it begins or ends a wait for the terminal
 --   { kind = "more" }                             in a search: a test has seeds left

@@ -23,7 +23,8 @@ describe("a directed test", function()
       world:run(1)
       return world:get("a").state ~= "up"
     end
-    return directed.spec({ seed = 1, keep = { 1 }, world = { schedule = { entry } } }, {}, fails)
+    return directed.spec({ seed = 1, keep = { 1 }, world = { schedule = { entry } } }, {}, fails,
+      function() return true end)
   end
 
   it("does not wait for the end of a connection that its own fault causes", function()
@@ -42,7 +43,8 @@ describe("a directed test", function()
       world:run(3)
       return is_bad(world, keep)
     end
-    return directed.spec({ seed = 1, keep = { 1 }, world = { schedule = { { id = 1, at = 1 } } } }, {}, fails)
+    return directed.spec({ seed = 1, keep = { 1 }, world = { schedule = { { id = 1, at = 1 } } } }, {}, fails,
+      function() return true end)
   end
 
   it("has any number of steps", function()
@@ -57,6 +59,21 @@ describe("a directed test", function()
       world:fault { kind = "kill", nodes = { "a", "b" }, duration = 5, id = 1 }
       world:at(1.5, world.restart, world, "b")
     end, function(world) return world:get("b").boot == 2 end))
+  end)
+
+  it("is left out if the time runs out before any steps have failed", function()
+    local runs = 0
+    local function fails(keep, attach)
+      runs = runs + 1
+      local world = require("lunode.sim").new()
+      world:node("a", function() end)
+      attach(world)
+      world:fault { kind = "clock_jump", nodes = { "a" }, id = 1 }
+      return keep[1] == 1
+    end
+    local failure = { seed = 1, keep = { 1 }, world = { schedule = { { id = 1, at = 1 } } } }
+    assert.is_nil(directed.spec(failure, {}, fails, function() return runs < 2 end))
+    assert.equal(2, runs)
   end)
 
   it("names the seed's faults if no steps fail in the same way", function()

@@ -90,6 +90,14 @@ describe("shrinking", function()
     kit.fails(spec, "shrinking ran out of time", "0 passed", { "--seed", "2" })
   end)
 
+  it("has one time limit for all its steps, and the summary counts that time", function()
+    local spec = "local clock = 0; function os.clock() return clock end; " .. DOWNTIME:format("", "clock = clock + 4")
+    local out = kit.fails(spec, "down for too long", "0 passed", { "--seed", "2" })
+    local total, shrinking = out:match "a: 1 seeds, ([%d.]+) CPU s, of which ([%d.]+) for shrinking"
+    assert.equal(4, total - shrinking)
+    assert.equal(4 + 24, tonumber(shrinking)) -- the repetition, and the runs that begin within the limit
+  end)
+
   it("leaves a directed test as it is", function()
     local _, out = kit.run(DOWNTIME:format("seeds = { 2 }, world = { keep = { 1, 2, 3 } }", "seconds = 2"))
     kit.has("faults, 3 of the ", out)

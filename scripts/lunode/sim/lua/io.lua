@@ -72,6 +72,17 @@ local function add_names(node, io, os)
     end
   end
 
+  function node.unflushed_files()
+    local list = {}
+    for _, stream in ipairs(writers) do
+      local path = (stream.inode --[[@as table]]).path
+      if path and stream.pending ~= "" then
+        table.insert(list, { path = path, bytes = stream.pending })
+      end
+    end
+    return list
+  end
+
   function io.open(path, mode)
     path = errors.check_string(path, 1, "open")
     mode = mode == nil and "r" or errors.check_string(mode, 2, "open")

@@ -42,6 +42,7 @@ local metatable = { __index = methods, __name = "lunode.sim.disk" }
 ---@field holder any         who has it open, where only one may
 ---@field finish (fun(): string?)?  stores the last writes of a process that exits, or returns why it cannot
 ---@field released fun()?    hears that the process has ended
+---@field describe_loss (fun(newest: any, kept: any): string?)?  says what the records after `kept` have held
 
 ---@param node lunode.sim.node
 ---@return lunode.sim.disk
@@ -473,6 +474,8 @@ function methods:cut()
     local kept = safe + self.rng:integer(0, most - safe)
     local is_torn = kept < count and (meet(self, "torn") ~= nil or self.rng:chance(0.5))
     local remnant = is_torn and journal.base and kept < most and directories.tear(journal.records[kept + 1], self.rng)
+    local loss = kept < count and journal.describe_loss
+      and journal.describe_loss(journal.records[count], journal.records[kept])
     for i = count, kept + 1, -1 do
       journal.records[i] = nil
     end
@@ -481,7 +484,7 @@ function methods:cut()
     journal.ahead, journal.overlapped, journal.view = {}, {}, nil
     if kept < count then
       self.node:note("disk", ("%s: %d of %d records are lost%s"):format(name, count - kept, count,
-        is_torn and ", the next one is torn" or ""))
+        is_torn and ", the next one is torn" or ""), loss or nil)
     end
   end
 end

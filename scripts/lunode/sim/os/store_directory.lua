@@ -2,8 +2,12 @@
 -- batch, and is one record of the directory's journal; sim/os/disk.lua decides which records survive a power failure.
 
 local core = require "lunode.sim.store_core" --[[@as lunode.sim.store_core]]
+local sorted = require "lunode.sorted"
+local traces = require "lunode.sim.trace"
 
 local M = {}
+
+local MAX_LOST_ROWS = 50 -- that a report names
 
 local TEXTS = {
   EIO = "Input/output error; have the disk checked, and restore a backup",
@@ -53,10 +57,28 @@ function methods:compact(disk)
   end
 end
 
+-- Names the writes that a store forgets when it returns to an earlier version.
+local function describe_loss(newest, kept)
+  local writes = core.difference(newest, kept) ---@type table<string, string|false>
+  for key in pairs(core.difference(kept, newest)) do -- in any order
+    writes[key] = writes[key] or false
+  end
+  local keys, parts = sorted.keys(writes), {}
+  for i = 1, math.min(#keys, MAX_LOST_ROWS) do
+    local key, value = traces.quote(keys[i]), writes[keys[i]]
+    parts[i] = value and ("%s = %s"):format(key, traces.quote(value)) or "the deletion of " .. key
+  end
+  if #keys > #parts then
+    table.insert(parts, ("%d more rows"):format(#keys - #parts))
+  end
+  return parts[1] and table.concat(parts, ", ")
+end
+
 local function create(disk, dir, engine)
   local journal = disk:create(dir)
   local self = setmetatable({ engine = engine, journal = journal, holder = nil }, metatable)
   journal.directory = self
+  journal.describe_loss = describe_loss
   function journal.finish()
     if self.holder then
       local _, err = core.finish(self.holder)

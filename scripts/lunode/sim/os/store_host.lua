@@ -13,6 +13,7 @@ local directories = require "lunode.sim.os.store_directory"
 ---@field collect fun(handle: lunode.store_handle)
 ---@field finish fun(handle: lunode.store_handle): true?, string?
 ---@field corrupt fun(handle: lunode.store_handle, row: string, value: string?)
+---@field difference fun(version: userdata?, other: userdata?): table<string, string>  the rows that `other` lacks
 local core = require "lunode.sim.store_core"
 
 local M = {}

@@ -11,6 +11,9 @@ local M = {}
 local MAX_EVENTS = 50
 local RECENT = 5000 -- events at the end of a run, of which the latest are shown
 local FEW = 24 -- events with a value; more of them are likely to be about a key or a small number
+local FAULTS = 3 -- the last ones before a timeout, around which the events are shown
+local NEAR = 200 -- events on each side of a fault, from which those are chosen
+local RETRIES = 3 -- of one kind among them
 local WIDTH = 150 -- bytes of an event, without the remarks on it
 local CONNECTION = fields.set "accept close connect refused"
 local RESULTS = fields.set "ok failed unknown"
@@ -55,6 +58,11 @@ end
 -- The list of faults has the others.
 local function of_processes(events)
   return trail.select(events, function(event) return trail.NODE_EVENTS[event.record.kind] and event.record.t > 0 end)
+end
+
+-- Restarts are more frequent than losses, so these need a queue of their own.
+local function of_disks(events)
+  return trail.select(events, function(event) return event.record.kind == "disk" end)
 end
 
 -- The error has the frames of a traceback. Of an election only the winner matters, and the faults explain lost links.
@@ -209,7 +217,7 @@ function M.of_end(world, marker, ends, reason)
     queues = { latest, latest }
   end
   for _, queue in ipairs {
-    latest, latest, reversed(of_processes(events)), reversed(of_output(events)),
+    latest, latest, reversed(of_disks(events)), reversed(of_processes(events)), reversed(of_output(events)),
     reversed(telling(trail.rare_messages(world, recent))),
   } do
     table.insert(queues, queue)
@@ -252,6 +260,70 @@ function M.of_first_failure(world, success, failure)
     { latest, reversed(of_processes(events)), reversed(of_output(events)) })
 end
 
+-- Retries differ only in their numbers, such as those of new values.
+local function without_retries(events)
+  local counts = {}
+  return trail.select(table.move(events, 1, math.min(#events, NEAR), 1, {}), function(event)
+    local record = event.record
+    local name = record.kind .. traces.describe(record):gsub("%d+", "")
+    counts[name] = (counts[name] or 0) + 1
+    return counts[name] <= RETRIES
+  end)
+end
+
+local function first_since(events, time)
+  return without_retries(between(events, time, math.huge))
+end
+
+local function last_until(events, time)
+  return without_retries(reversed(between(events, 0, time)))
+end
+
+local function is_end_of_client(world, record)
+  return record.kind == "exit" and not record.text and world.by_name[record.node].is_client
+end
+
+-- Returns the last faults that have hit something, the latest first.
+local function last_faults(world)
+  local faults = {}
+  for _, effect in ipairs(reversed(world.effects.all)) do
+    if effect.has_hit and #faults < FAULTS then
+      table.insert(faults, effect)
+    end
+  end
+  return faults
+end
+
+---The events around the faults before a timeout. Those at the end of the run are mostly retries.
+---REQUIRES: a fault has hit something.
+---@param world table
+---@param success lunode.sim.record?  see `end_of_successes`
+---@param failure lunode.sim.marker?
+---@param reason any  of a property
+---@return lunode.test.layout.summary?
+function M.of_timeout(world, success, failure, reason)
+  local events = trail.events_of(world.log:all_records(), math.huge)
+  local candidates = trail.select(events, function(event)
+    return event.record.kind ~= "invoke" and is_telling(event) and not is_end_of_client(world, event.record)
+  end)
+  local faults = last_faults(world)
+  local since = faults[#faults].began_at
+  local queues, found = carriers_of(world, events, reason)
+  table.insert(queues, reversed(of_disks(events)))
+  table.insert(queues, first_since(of_output(candidates), since))
+  table.insert(queues, first_since(of_processes(candidates), since))
+  for _, fault in ipairs(faults) do
+    table.insert(queues, last_until(candidates, fault.began_at))
+    table.insert(queues, first_since(candidates, fault.began_at))
+    table.insert(queues, first_since(candidates, fault.ended_at or fault.began_at))
+  end
+  local required = with_record(events, success)
+  table.insert(required, candidates[#candidates])
+  local title = ("some of the events around the last fault%s%s:"):format(faults[2] and "s" or "",
+    found[1] and ", and of those that carried " .. table.concat(found, " or ") or "")
+  return summary(world, events, title, failure, required, queues)
+end
+
 ---The events that have led to a history's violation. REQUIRES: a history's check has failed.
 ---@param world table
 ---@return lunode.test.layout.summary?
@@ -277,6 +349,7 @@ function M.of_violation(world)
     required[#required + 1] = trail.select(carriers, function(event) return event.record.kind == "ok" end)[1]
   end
   local span = between(events, began, ended)
+  table.insert(queues, reversed(of_disks(between(events, 0, ended))))
   table.insert(queues, reversed(of_processes(between(events, 0, ended))))
   table.insert(queues, reversed(of_output(span)))
   table.insert(queues, reversed(telling(trail.rare_messages(world, span))))

@@ -18,7 +18,7 @@ local SLOW = 0.02 -- seconds; a message that took longer shows when it was sent
 local MAX_NEEDLES = 8 -- of a property's reason
 local PREFIX = 32 -- bytes of a string that the records of operations have
 
-local NODE_EVENTS = collections.set_of { "boot", "crash", "exit", "kill", "pause", "resume", "signal" }
+local NODE_EVENTS = collections.set_of { "boot", "crash", "disk", "exit", "kill", "pause", "resume", "signal" }
 local RESULTS = collections.set_of { "ok", "failed", "unknown" }
 
 ---Where a history's check has failed.

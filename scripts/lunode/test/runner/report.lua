@@ -188,6 +188,9 @@ function methods:finish(total)
   for i = 1, math.min(SLOWEST, #tests) do
     self.screen:print(("  %6.1f s  %s"):format(tests[i].seconds, terminal.printable(tests[i].name)))
   end
+  if self.runner.trace_page then
+    self.screen:print("the trace page is in " .. terminal.printable(self.runner.trace_page))
+  end
   local skipped = total.skipped > 0 and (", %d skipped"):format(total.skipped) or ""
   self.screen:print(("%d passed, %d failed%s"):format(total.passed, total.failed, skipped))
   self.screen:close()

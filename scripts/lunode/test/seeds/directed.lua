@@ -11,7 +11,6 @@ local sorted = require "lunode.sorted"
 
 local M = {}
 
-local SHRINK_SECONDS = 20 -- of CPU time
 local LEAD, PATIENCE = 0.05, 1 -- seconds before and after the time of its message, in which a step waits for it
 
 local function literal(value, digits)
@@ -137,22 +136,20 @@ local function attribute(failure, recorded, records)
 end
 
 -- Returns the source of as few steps as were found in time, if any form of them makes the test fail.
-local function shortest_source(steps, fails)
-  local deadline, verdicts = os.clock() + SHRINK_SECONDS, {}
+local function shortest_source(steps, fails, has_time)
+  local verdicts = {}
   for _, form in ipairs { { 5 }, { 17 }, { 17, true } } do
     local function suffice(list)
       local source = source_of(list, table.unpack(form))
-      if verdicts[source] == nil then
+      if verdicts[source] == nil and has_time() then
         verdicts[source] = fails(assert(load("local world = ...\n" .. source, "=the directed test")))
       end
-      return verdicts[source]
+      return verdicts[source] == true
     end
     local merged = merge_resets(steps)
     local failing = suffice(merged) and merged or suffice(steps) and steps
     if failing then
-      return source_of(shrink.list(failing, function(list)
-        return os.clock() < deadline and suffice(list)
-      end), table.unpack(form))
+      return source_of(shrink.list(failing, suffice), table.unpack(form))
     end
   end
 end
@@ -162,20 +159,24 @@ end
 ---@param failure lunode.test.attempt
 ---@param options lunode.test.sim_options  of the test
 ---@param fails fun(keep: integer[]?, attach: fun(world: lunode.sim.world)): boolean  runs the test with the same seed
----@return string?
-function M.spec(failure, options, fails)
+---@param has_time fun(): boolean  for another run
+---@return string?  nil also if the time has not sufficed
+function M.spec(failure, options, fails, has_time)
   local recorded, records, all = {}, {}, {}
   for i, entry in ipairs(explain.applied(failure)) do
     all[i] = entry.id
   end
-  if not (failure.world.schedule[1] and fails(failure.keep, function(world)
+  if not (failure.world.schedule[1] and has_time() and fails(failure.keep, function(world)
     record(world, recorded)
     records = world.log:subscribe()
   end)) then
     return nil
   end
   local steps, keep = attribute(failure, recorded, records)
-  local source = steps[1] and shortest_source(steps, function(attach) return fails(keep, attach) end)
+  local source = steps[1] and shortest_source(steps, function(attach) return fails(keep, attach) end, has_time)
+  if steps[1] and not source and not has_time() then
+    return nil
+  end
   return ('sim_it("survives", { seeds = { %d }, strict = true, world = { keep = %s } }, function(world)\n%s\n'
     .. "  -- the body of the test%s\nend)"):format(failure.seed, literal(source and keep or all),
     source or all[1] and "  -- `keep` selects the faults that are listed above; they cannot be written as steps"

@@ -22,22 +22,21 @@ local function is_same(failure, again)
     )
 end
 
--- The records of an early violation may have been overwritten.
+-- The records of an early violation, fault or loss may have been overwritten.
 local function with_all_records(self, failure)
   local log = failure.world.log
-  local looks_back = explain.violated_at(failure) or explain.has_reason(failure) or failure.causes.progress
-  if not looks_back or log.count <= log.limit then
+  if log.count <= log.limit or not explain.looks_back(failure) then
     return failure
   end
   local again = attempts.run(self, failure.seed, failure.keep, math.min(log.count, attempts.MAX_RECORDS))
   return is_same(failure, again) and again or failure
 end
 
-local function directed_test(self, failure)
+local function directed_test(self, failure, shrinking)
   return directed.spec(failure, self.options, function(keep, attach)
     channel.emit { kind = "note", text = ("seed %d failed; looking for a directed test"):format(failure.seed) }
     return simplify.fails_alike(attempts.run(self, failure.seed, keep, nil, attach), failure)
-  end)
+  end, function() return shrinking:has_time() end)
 end
 
 -- The test's seeds from the current one on, one for each batch of plain runs.
@@ -80,8 +79,9 @@ local function judge(self, failure, name)
     announce(best, name, shrinking)
   end
   shrinking:reduce_faults(options_of_run.seed and {} or next_seeds(self))
-  local spec = directed_test(self, shrinking.best) -- without limits, it is more likely to fail after an edit too
+  local unlimited = shrinking.best -- its directed test is more likely to fail after an edit too
   shrinking:add_limits()
+  local spec = directed_test(self, unlimited, shrinking)
   local best = with_all_records(self, shrinking.best)
   return best, explain.failure(best, name, shrinking, spec)
 end
@@ -106,6 +106,7 @@ function M.show(result, name)
     elseif tmp.read(run.failure_page) then -- checked last, because another process may have failed meanwhile
       tmp.write(run.trace_html, assert(tmp.read(run.failure_page)))
     end
+    channel.emit { kind = "page" }
   end
 end
 
@@ -129,10 +130,12 @@ function M.conclude(self, name, result, event)
   if not result.failed then
     return
   end
+  local began = os.clock()
   local best, text, brief = result, announce(result, name)
   if not (result.late or result.causes.leak) then -- a leak run has no faults to drop
     best, text, brief = judge(self, result, name)
   end
+  channel.emit { kind = "shrunk", name = name, cpu = os.clock() - began }
   local shown, why = pcall(M.show, best, name)
   M.fail(text, brief, not shown and why)
 end

@@ -10,8 +10,9 @@ local shrink = require "lunode.test.shrink"
 
 local M = {}
 
--- CPU seconds. Most failures lose their faults quickly. For the others, a plain run is the faster way, if one fails.
-local QUICK_SECONDS, PLAIN_SECONDS, FAULT_SECONDS, LIMIT_SECONDS = 2, 4, 20, 4
+-- The CPU seconds, from the beginning of shrinking, after which each step starts no further run. So a step also gets
+-- what the earlier ones have left. Most failures lose their faults quickly; for the others, a plain run is faster.
+local QUICK_END, PLAIN_END, FAULTS_END, LIMITS_END, END = 2, 6, 14, 17, 20
 local SUSPECTS = 2 -- the last faults before a failure, of which each is first tried alone
 local ENDS = 3 -- earlier ends that are tried
 
@@ -23,6 +24,7 @@ local ENDS = 3 -- earlier ends that are tried
 ---@field on_best? fun(best: lunode.test.attempt)
 ---@field is_out_of_time boolean  the latest step has left candidates untried
 ---@field private verdicts table<string, boolean>  by seed and `keep`
+---@field private began number  by os.clock
 ---@field private deadline number
 local methods = {}
 local metatable = { __index = methods }
@@ -51,14 +53,20 @@ end
 ---@return lunode.test.simplifier
 function M.new(failure, run)
   return setmetatable({
-    run = run, failure = failure, best = failure, replaced = nil, is_out_of_time = false, verdicts = {}, deadline = 0,
+    run = run, failure = failure, best = failure, replaced = nil, is_out_of_time = false, verdicts = {},
+    began = os.clock(), deadline = 0,
   }, metatable)
 end
 
 ---@private
----@param seconds number  of CPU time for the next step
-function methods:allow(seconds)
-  self.deadline, self.is_out_of_time = os.clock() + seconds, false
+---@param ends number  of the next step
+function methods:allow_until(ends)
+  self.deadline, self.is_out_of_time = self.began + ends, false
+end
+
+---@return boolean  whether shrinking as a whole may start another run
+function methods:has_time()
+  return os.clock() <= self.began + END
 end
 
 ---Returns whether a run fails in the same way. A new one that does becomes the best.
@@ -80,9 +88,7 @@ function methods:try(seed, keep)
   self.verdicts[key] = M.fails_alike(result, self.failure)
   self.best = self.verdicts[key] and result or self.best
   if self.verdicts[key] and self.on_best then
-    local began = os.clock()
     self.on_best(result)
-    self.deadline = self.deadline + os.clock() - began
   end
   return self.verdicts[key]
 end
@@ -110,15 +116,15 @@ end
 
 ---A second call repeats the first from its verdicts, so the result does not depend on where that ran out of time.
 ---@private
----@param seconds number
-function methods:drop_faults(seconds)
+---@param ends number
+function methods:drop_faults(ends)
   local failure = self.failure
   local function fails(keep)
     return self:try(failure.seed, keep)
   end
   local failed_at = explain.violated_at(failure) or failure.world.now
   local ids, early = ids_until(failure, math.huge), ids_until(failure, failed_at)
-  self:allow(seconds)
+  self:allow_until(ends)
   if #ids == 0 or fails {} then
     return
   end
@@ -135,7 +141,7 @@ end
 ---@param seeds integer[]  one for each batch
 ---@return boolean
 function methods:find_plain_run(seeds)
-  self:allow(PLAIN_SECONDS)
+  self:allow_until(PLAIN_END)
   for number, seed in ipairs(seeds) do
     for _, keep in ipairs(plain.batch(number - 1)) do
       if self:try(seed, keep) then
@@ -148,12 +154,12 @@ end
 
 ---@param seeds integer[]  those whose plain runs may replace the failure
 function methods:reduce_faults(seeds)
-  self:drop_faults(QUICK_SECONDS)
+  self:drop_faults(QUICK_END)
   local shrunk = self.best
   if shrunk.world.plans.exploration and #explain.applied(shrunk) > 1 and self:find_plain_run(seeds) then
     self.replaced = shrunk
   else
-    self:drop_faults(FAULT_SECONDS - QUICK_SECONDS)
+    self:drop_faults(FAULTS_END)
   end
 end
 
@@ -209,7 +215,7 @@ end
 function methods:add_limits()
   if self.best.severity ~= "spec" and self.best.world.plans.exploration then
     local was_out_of_time = self.is_out_of_time
-    self:allow(LIMIT_SECONDS)
+    self:allow_until(LIMITS_END)
     self:end_earlier(self:reduce_clients())
     self.is_out_of_time = self.is_out_of_time or was_out_of_time
   end

@@ -27,6 +27,7 @@ local LEAK = { field = "leak_runs", name = "the leak run of seed" }
 ---@field complete_runs integer  the seeds and futures that have reported the warnings of all scopes
 ---@field warnings table<lunode.sim.warning_scope, table<string, lunode.test.tallied_warning>>  by subject
 ---@field cpu number  seconds
+---@field shrinking_cpu number?  the part of them after a failure
 ---@field counts table<string, integer>  of histories, faults and operations
 
 ---@class lunode.test.tally
@@ -88,6 +89,25 @@ function methods:add(file, event)
   end
 end
 
+---REQUIRES: the run that has failed was added.
+---@param file string
+---@param name string  of a test
+---@param cpu number  seconds
+function methods:add_shrinking(file, name, cpu)
+  local test = self.tests[("%s: %s"):format(file, name)]
+  self.cpu = self.cpu + cpu
+  test.cpu = test.cpu + cpu
+  test.shrinking_cpu = (test.shrinking_cpu or 0) + cpu
+end
+
+local function cpu_of(test)
+  local text = ("%.1f CPU s"):format(test.cpu)
+  if test.shrinking_cpu then
+    return ("%s, of which %.1f for shrinking"):format(text, test.shrinking_cpu)
+  end
+  return text
+end
+
 local function runs_of(test)
   local text = ("%d seeds"):format(test.seeds)
   for _, kind in ipairs { "plain", "stream", "leak" } do
@@ -146,7 +166,7 @@ function methods:lines(is_search)
     local test = self.tests[title]
     local warnings = warnings_of(test)
     if lists_all or warnings[1] then
-      lines[#lines + 1] = ("%s: %s, %.1f CPU s%s"):format(title, runs_of(test), test.cpu, work_of(test.counts))
+      lines[#lines + 1] = ("%s: %s, %s%s"):format(title, runs_of(test), cpu_of(test), work_of(test.counts))
         .. (test.futures > 0 and ("; %d futures"):format(test.futures) or "")
     end
     for _, warning in ipairs(warnings) do
