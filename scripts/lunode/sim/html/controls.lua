@@ -35,9 +35,14 @@ function fateOf(m) {
   return m.lost.length ? "lost at " + seconds(R[m.lost[m.lost.length - 1]].t) : "in flight when the trace ends";
 }
 
+function lengthOf(fault) {
+  if (fault.from < 0) return undefined;
+  return fault.to < R.length ? span(R[fault.to].t - R[fault.from].t) : "until the end";
+}
+
 const HELP = [["↓ ↑ j k", "next, previous event"], ["] [", "the same, of this connection"],
   ["Enter", "the other end of a message"], ["+ - 0", "zoom"], ["t", "distances: order or time"], ["/", "filter"],
-  ["Esc", "clear the selection"], ["Home End", "first, last"]];
+  ["v", "the violation"], ["Esc", "clear the selection"], ["Home End", "first, last"]];
 
 function aboutKeys(box) {
   const list = element("ul");
@@ -54,13 +59,14 @@ function about() {
   const box = $("about");
   box.replaceChildren();
   if (selected < 0) return aboutKeys(box);
-  const r = R[selected], m = r.m;
-  box.append(element("h2", nameOf(r.n) + "  " + describe(r)));
+  const r = R[selected], m = r.m, fault = faultAt(selected);
+  if (isViolation(r)) box.append(element("p", "✗ the violation", "violation"));
+  box.append(element("h2", (fault ? "" : nameOf(r.n) + "  ") + describe(r)));
   box.append(facts([["time", seconds(r.t)], ["event", r.k], ["caller", r.P && line(r.P)], ["connection", r.c],
     ["from", r.f !== undefined ? nameOf(r.f) : undefined], ["to", r.o !== undefined ? nameOf(r.o) : undefined],
     ["bytes", r.b],
     ["sent", m && m.send !== null ? seconds(R[m.send].t) : undefined], ["outcome", m ? fateOf(m) : undefined],
-    ["nodes", r.N ? r.N.map(nameOf).join(", ") : undefined]]));
+    ["lasted", fault && lengthOf(fault)], ["nodes", r.N ? r.N.map(nameOf).join(", ") : undefined]]));
   if (r.x) box.append(element("pre", readable(r.x)));
   if (r.d) {
     box.append(element("pre", readable(r.d)), element("pre", dump(r.d), "hex"));
@@ -68,16 +74,39 @@ function about() {
   }
 }
 
+// The labels of the faults that have begun earlier cover the top of the view.
+function isRowInView(i) {
+  const y = Y[i] - view.scrollTop, earlier = faults.filter(f => f.from < i && f.to >= i).length;
+  return y > HEAD + 28 + earlier * (LINE + 2) && y < view.clientHeight - 40;
+}
+
+// Also shows the event's label, if the view is wide enough.
+function scrollToLane(r) {
+  const n = r.n ?? lanes.find(lane => faultAt(r.at)?.nodes.includes(lane));
+  if (!lanes.includes(n)) return;
+  pen.font = "600 " + FONT;
+  const wanted = pen.measureText(labelOf(r)).width + 40;
+  view.scrollLeft += Math.max(0, X(n) + wanted - view.clientWidth);
+  view.scrollLeft += Math.min(0, left(n) - GUTTER);
+}
+
 function choose(i, scroll) {
   selected = i;
+  place = null;
   if (i >= 0 && scroll) {
-    const y = Y[i];
-    const isInView = y > view.scrollTop + 50 && y < view.scrollTop + view.clientHeight - 40;
-    if (!isInView) view.scrollTop = y - view.clientHeight / 2;
+    if (!isRowInView(i)) view.scrollTop = Y[i] - view.clientHeight / 2;
+    scrollToLane(R[i]);
     history.replaceState(null, "", "#" + i);
   }
   about();
   redraw();
+}
+
+function goToViolation() {
+  if (T.violation === undefined) return;
+  if (!isShown(R[T.violation])) clearFilters();
+  choose(T.violation, true);
+  view.focus();
 }
 
 function go(step, same) {
@@ -120,19 +149,44 @@ function setScale(name) {
 
 // ---- filters
 
+// The event that the reader was looking at before the filters changed, and its distance from the top of the view.
+// It lasts until the reader moves, because a filter may hide the event for a while.
+let place = null;
+
+function currentPlace() {
+  const middle = view.scrollTop + view.clientHeight / 2;
+  const isSelected = selected >= 0 && Math.abs(Y[selected] - middle) < view.clientHeight / 2;
+  const at = isSelected ? selected : visible.find(r => Y[r.at] >= middle)?.at ?? R.length;
+  return { at, offset: Y[at] - view.scrollTop };
+}
+
+function rearrange() {
+  if (place?.top !== view.scrollTop) place = currentPlace();
+  arrange();
+  view.scrollTop = Y[place.at] - place.offset;
+  place.top = view.scrollTop;
+  if (place.at === selected) scrollToLane(R[selected]);
+}
+
+function clearFilters() {
+  for (const input of document.querySelectorAll("fieldset input")) if (!input.checked) input.click();
+  shown.conn = $("conn").value = "";
+  shown.find = $("find").value = "";
+  rearrange();
+}
+
 function checkbox(parent, label, set, value) {
   const box = element("label"), input = element("input");
   input.type = "checkbox";
   input.checked = set.has(value);
-  input.addEventListener("change", () => { set[input.checked ? "add" : "delete"](value); arrange(); });
+  input.addEventListener("change", () => { set[input.checked ? "add" : "delete"](value); rearrange(); });
   box.append(input, label);
   parent.append(box);
 }
 
 function showTrail(isOn) {
   shown.trail = $("trail").checked = isOn;
-  arrange();
-  if (selected >= 0) choose(selected, true);
+  rearrange();
 }
 
 function setUp() {
@@ -159,9 +213,11 @@ function setUp() {
     $("subject").append("only " + line(T.trail));
     $("subject").hidden = false;
   }
+  $("violation").hidden = T.violation === undefined;
+  $("violation").addEventListener("click", goToViolation);
   $("trail").addEventListener("change", () => showTrail($("trail").checked));
-  $("conn").addEventListener("change", () => { shown.conn = $("conn").value; arrange(); });
-  $("find").addEventListener("input", () => { shown.find = $("find").value.toLowerCase(); arrange(); });
+  $("conn").addEventListener("change", () => { shown.conn = $("conn").value; rearrange(); });
+  $("find").addEventListener("input", () => { shown.find = $("find").value.toLowerCase(); rearrange(); });
   $("in").addEventListener("click", () => setZoom(1.5));
   $("out").addEventListener("click", () => setZoom(1 / 1.5));
   $("scale").addEventListener("click", () => setScale(scale === "time" ? "order" : "time"));
@@ -176,8 +232,16 @@ paper.addEventListener("click", e => {
     const d = (h.x - x) ** 2 + (h.y - y) ** 2;
     if (d < least) { least = d; best = h.at; }
   }
-  choose(best ?? messageAt(x, y) ?? rowAt(x, y) ?? -1, false);
+  choose(bannerAt(x, y) ?? best ?? messageAt(x, y) ?? rowAt(x, y) ?? bandAt(x, y) ?? -1, false);
 });
+
+function bannerAt(x, y) {
+  return banners.find(b => Math.abs(b.y - y) < 7 && x >= b.x && x <= b.x + b.width)?.at;
+}
+
+function bandAt(x, y) {
+  return bands.findLast(b => x >= b.x && x <= b.x + b.width && y >= b.y && y <= b.y + b.height)?.at;
+}
 
 // The message whose arrow passes the point.
 function messageAt(x, y) {
@@ -203,12 +267,13 @@ const KEYS = {
   "]": () => go(1, true), "[": () => go(-1, true),
   Enter: otherEnd, "+": () => setZoom(1.5), "=": () => setZoom(1.5), "-": () => setZoom(1 / 1.5), 0: () => setZoom(0),
   t: () => setScale(scale === "time" ? "order" : "time"), "/": () => $("find").focus(), Escape: () => choose(-1),
+  v: goToViolation,
   Home: () => visible.length && choose(visible[0].at, true),
   End: () => visible.length && choose(visible[visible.length - 1].at, true),
 };
 document.addEventListener("keydown", e => {
   if (e.ctrlKey || e.altKey || e.metaKey) return;
-  if (/^(INPUT|SELECT|BUTTON)$/.test(e.target.tagName)) {
+  if (/^(INPUT|SELECT|BUTTON|PRE|ASIDE)$/.test(e.target.tagName)) { // these need the keys themselves
     if (e.key === "Escape") view.focus();
     return;
   }
@@ -222,7 +287,7 @@ function drag(e) {
   view.scrollTop = f * Math.max(height, view.clientHeight) - view.clientHeight / 2;
 }
 view.addEventListener("scroll", redraw);
-window.addEventListener("resize", arrange);
+window.addEventListener("resize", rearrange);
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => { readColors(); redraw(); });
 
 readColors();

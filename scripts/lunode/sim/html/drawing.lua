@@ -3,10 +3,11 @@
 return [==[
 const $ = id => document.getElementById(id);
 const view = $("view"), paper = $("paper"), over = $("over"), pen = paper.getContext("2d");
-const GUTTER = 96, MARK = 3.2;
+const GUTTER = 96, HEAD = 22, MARK = 3.2;
 const MANY = 400; // records in view, from which on what is usual steps back behind what is not
 let dense = 0; // how many times that there are
 let lanes = [], laneWidth = 0, selected = -1, colors = {}, hits = [], labels = [];
+let bands = [], banners = []; // of the faults in view: where they and their labels were drawn
 
 function readColors() {
   const css = getComputedStyle(document.documentElement);
@@ -41,6 +42,13 @@ function arrange() {
 // ---- drawing, from the back to the front; `top` is the scroll position
 
 const LINE = 11; // pixels between two labels on a lane
+const FONT = "11px ui-monospace, monospace";
+
+// Cuts a text to a width in the current font.
+function fit(s, width) {
+  const room = Math.max(1, Math.floor(width / pen.measureText("m").width));
+  return s.length > room ? s.slice(0, room - 1) + "…" : s;
+}
 
 function meets(label, n, y) { return label.n === n && Math.abs(label.y - y) < LINE; }
 function isFree(n, y) { return !labels.some(label => meets(label, n, y)); }
@@ -48,12 +56,15 @@ function isFree(n, y) { return !labels.some(label => meets(label, n, y)); }
 // A label reaches to the next label or mark on its right.
 function drawLabel({ s, n, x, y, color, bold }) {
   let end = view.clientWidth;
+  for (const banner of banners) {
+    if (Math.abs(banner.y - y) < LINE && banner.x + banner.width > x) end = Math.min(end, banner.x - 4);
+  }
+  if (end <= x) return;
   for (const other of [...labels, ...hits]) {
     if (other.n !== n && other.x > x && Math.abs(other.y - y) < LINE) end = Math.min(end, other.x - 10);
   }
-  pen.font = (bold ? "600 " : "") + "11px ui-monospace, monospace";
-  const room = Math.max(1, Math.floor((end - x) / pen.measureText("m").width));
-  if (s.length > room) s = s.slice(0, room - 1) + "…";
+  pen.font = (bold ? "600 " : "") + FONT;
+  s = fit(s, end - x);
   pen.fillStyle = colors.back;
   pen.globalAlpha = 0.82;
   pen.fillRect(x - 2, y - 6, pen.measureText(s).width + 4, 12);
@@ -62,43 +73,65 @@ function drawLabel({ s, n, x, y, color, bold }) {
   pen.fillText(s, x, y);
 }
 
-// The label of a fault takes the first free line of its band, or else replaces that of an event.
-function placeFaultLabel(label) {
-  let y = label.y;
-  while (y < label.ends && !isFree(label.n, y)) y += 2;
-  if (!isFree(label.n, y)) {
-    y = label.y;
-    while (labels.some(other => other.ends !== undefined && meets(other, label.n, y))) y += 2;
-    labels = labels.filter(other => !meets(other, label.n, y));
-  }
-  labels.push({ ...label, y });
+// A fault has one label, which may span all lanes. It stands on the fault's own row, or at the top once that row has
+// scrolled out of view.
+function placeBanner(f, x, y, color) {
+  pen.font = "600 " + FONT;
+  const s = fit(line(f.r.x || f.r.F || "fault"), view.clientWidth - GUTTER - 4), width = pen.measureText(s).width;
+  x = Math.max(GUTTER, Math.min(x, view.clientWidth - width - 4));
+  y = Math.max(y, HEAD + 9);
+  const overlaps = other => Math.abs(other.y - y) < LINE + 2
+    && other.x < x + width + 8 && x < other.x + other.width + 8;
+  while (banners.some(overlaps)) y++;
+  banners.push({ s, x, y, width, color, at: f.r.at });
 }
 
-// Returns their labels, which get their places last.
+function drawBanner({ s, x, y, width, color, at }) {
+  pen.font = "600 " + FONT;
+  pen.fillStyle = colors.back;
+  pen.fillRect(x - 2, y - 6, width + 4, 12);
+  pen.fillStyle = color;
+  pen.fillText(s, x, y);
+  if (faultAt(selected)?.r.at === at) {
+    pen.strokeStyle = colors.select;
+    pen.lineWidth = 2;
+    pen.strokeRect(x - 3, y - 7, width + 6, 14);
+  }
+}
+
 function drawFaults(top, bottom) {
-  const wanted = [];
   for (const f of faults) {
     const y0 = f.from < 0 ? 0 : Y[f.from], y1 = Math.max(Y[f.to], y0 + 3);
-    if (y1 < top || y0 > bottom) continue;
-    const clock = /clock|drift|jump/.test(f.r.F + " " + f.r.x);
-    for (const n of f.nodes) {
-      if (!shown.nodes.has(n)) continue;
-      const x = left(n) + 3 + f.row * 9, w = Math.max(12, laneWidth - 6 - f.row * 18);
-      const rgb = clock ? colors.clock : colors.fault;
+    const covered = lanes.filter(n => f.nodes.includes(n));
+    if (y1 < top + HEAD || y0 > bottom || !covered.length) continue;
+    const rgb = /clock|drift|jump/.test(f.r.F + " " + f.r.x) ? colors.clock : colors.fault;
+    const indent = 3 + f.row * 9, w = Math.max(12, laneWidth - 2 * indent);
+    for (const n of covered) {
+      const x = left(n) + indent;
       pen.fillStyle = "rgba(" + rgb + ", .13)";
       pen.fillRect(x, y0 - top, w, y1 - y0);
       pen.fillStyle = "rgba(" + rgb + ", .75)";
       pen.fillRect(x, y0 - top, 3, y1 - y0);
       pen.fillRect(x, y0 - top, w, 1);
       if (f.to < R.length) pen.fillRect(x, y1 - top - 1, w, 1);
-      const y = Math.min(y1 - top - 2, Math.max(y0 - top + 8, 36)), ends = Math.min(y1, bottom) - top;
-      wanted.push({ s: line(f.r.x || f.r.F || "fault"), n, x: x + 7, y, ends, color: "rgb(" + rgb + ")", bold: true });
+      bands.push({ x, y: y0 - top, width: w, height: y1 - y0, at: f.r.at });
     }
+    placeBanner(f, left(covered[0]) + indent + 7, y0 - top, "rgb(" + rgb + ")");
   }
-  return wanted;
 }
 
+// Across all lanes, so that it is seen even if its own lane is out of view.
+function drawViolation(top) {
+  if (T.violation === undefined) return;
+  pen.fillStyle = colors.lost;
+  pen.globalAlpha = 0.16;
+  pen.fillRect(0, Y[T.violation] - top - 7, view.clientWidth, 14);
+  pen.globalAlpha = 1;
+}
+
+// Returns the labels of the states, which give way to those of events.
 function drawLives(top, bottom) {
+  const wanted = [];
   for (const n of lanes) {
     const x = X(n);
     for (const s of lives[n].length ? lives[n] : [{ state: "up", from: 0, to: R.length }]) {
@@ -113,11 +146,12 @@ function drawLives(top, bottom) {
       pen.stroke();
       pen.setLineDash([]);
       if (s.state !== "up" && y1 - y0 > 26) {
-        labels.push({ s: s.state, n, x: x + 8, y: Math.max(y0 + 13, 50), color: pen.strokeStyle, bold: true });
+        wanted.push({ s: s.state, n, x: x + 8, y: Math.max(y0 + 13, 50), color: pen.strokeStyle, bold: true });
       }
     }
   }
   pen.lineWidth = 1;
+  return wanted;
 }
 
 // Beside the lane, from call to result.
@@ -125,7 +159,7 @@ function drawOperations(top, bottom) {
   for (const op of operations) {
     if (!shown.nodes.has(op.n) || Y[op.to] < top || Y[op.from] > bottom) continue;
     if (shown.trail && !R[op.from].v) continue;
-    pen.fillStyle = colorOf({ k: op.end });
+    pen.fillStyle = op.to === T.violation ? colors.lost : colorOf({ k: op.end });
     pen.globalAlpha = 0.45;
     pen.fillRect(X(op.n) - 11 - 5 * op.row, Y[op.from] - top, 4, Math.max(3, Y[op.to] - Y[op.from]));
     pen.globalAlpha = 1;
@@ -200,10 +234,13 @@ function labelOf(r) {
   }
 }
 
+function isViolation(r) { return T.violation !== undefined && r.at === T.violation; }
+
 function colorOf(r) {
+  if (isViolation(r)) return colors.lost;
   switch (r.k) {
     case "send": case "deliver": return colors.message;
-    case "lost": case "error": case "crash": case "kill": case "reset": case "refused": case "stderr":
+    case "lost": case "error": case "crash": case "kill": case "reset": case "refused": case "stderr": case "disk":
       return colors.lost;
     case "print": case "log": case "ok": return colors.print;
     case "pause": case "resume": case "clock": case "unknown": return colors.slow;
@@ -212,7 +249,7 @@ function colorOf(r) {
   }
 }
 
-const LOUD = new Set(["error", "crash", "kill", "boot", "exit", "pause", "resume", "signal", "clock"]);
+const LOUD = new Set(["error", "crash", "kill", "boot", "exit", "pause", "resume", "signal", "clock", "disk"]);
 
 function drawMarks(top, bottom) {
   for (const pass of [true, false]) { // what people and nodes say comes before what went over the network
@@ -225,7 +262,7 @@ function drawMarks(top, bottom) {
       pen.fillStyle = color;
       pen.globalAlpha = dense > 1 && !isMain ? 0.25 : 1;
       pen.beginPath();
-      if (LOUD.has(r.k)) pen.rect(x - 5, y - 5, 10, 10); else pen.arc(x, y, MARK, 0, 7);
+      if (LOUD.has(r.k) || isViolation(r)) pen.rect(x - 5, y - 5, 10, 10); else pen.arc(x, y, MARK, 0, 7);
       pen.fill();
       pen.globalAlpha = 1;
       if (r.at === selected) {
@@ -238,7 +275,10 @@ function drawMarks(top, bottom) {
       hits.push({ n: r.n, x, y, at: r.at });
       if (dense > 1 && !isMain) continue;
       const s = labelOf(r);
-      if (s && isFree(r.n, y)) {
+      if (isViolation(r)) {
+        labels = labels.filter(other => !meets(other, r.n, y));
+        labels.push({ s: "✗ " + s, n: r.n, x: x + 11, y, color, bold: true });
+      } else if (s && isFree(r.n, y)) {
         labels.push({ s, n: r.n, x: x + 9, y, color: r.k === "send" ? colors.faint : color, bold: LOUD.has(r.k) });
       }
     }
@@ -248,7 +288,7 @@ function drawMarks(top, bottom) {
 function drawAxis(top) {
   pen.fillStyle = colors.panel;
   pen.fillRect(0, 0, GUTTER - 8, view.clientHeight);
-  pen.font = "11px ui-monospace, monospace";
+  pen.font = FONT;
   pen.textAlign = "right";
   let last = -20, lastTime = "";
   for (const r of visible) {
@@ -266,13 +306,15 @@ function drawAxis(top) {
 
 function drawHead() {
   pen.fillStyle = colors.panel;
-  pen.fillRect(0, 0, view.clientWidth, 22);
+  pen.fillRect(0, 0, view.clientWidth, HEAD);
   pen.fillStyle = colors.rule;
-  pen.fillRect(0, 22, view.clientWidth, 1);
+  pen.fillRect(0, HEAD, view.clientWidth, 1);
   pen.textAlign = "center";
   pen.font = "600 12px system-ui, sans-serif";
   pen.fillStyle = colors.ink;
-  for (const n of lanes) pen.fillText(names[n].slice(0, Math.floor(laneWidth / 7)), X(n), 11);
+  for (const n of lanes) {
+    if (X(n) > GUTTER) pen.fillText(names[n].slice(0, Math.floor(laneWidth / 7)), X(n), 11);
+  }
   pen.textAlign = "right";
   pen.fillStyle = colors.faint;
   pen.fillText("time", GUTTER - 14, 11);
@@ -294,6 +336,8 @@ function drawOverview() {
   const most = Math.max(1, ...rows);
   p.fillStyle = colors.lane;
   rows.forEach((n, y) => { if (n) p.fillRect(0, y, 3 + 12 * n / most, 1); });
+  p.fillStyle = colors.lost;
+  if (T.violation !== undefined) p.fillRect(0, Y[T.violation] * f - 2, 18, 4);
   p.strokeStyle = colors.select;
   p.lineWidth = 2;
   p.strokeRect(1, view.scrollTop * f + 1, 16, Math.max(6, h * f - 2));
@@ -303,17 +347,21 @@ function draw() {
   const top = view.scrollTop, bottom = top + view.clientHeight;
   hits = [];
   labels = [];
+  bands = [];
+  banners = [];
   pen.textBaseline = "middle";
   pen.fillStyle = colors.back;
   pen.fillRect(0, 0, view.clientWidth, view.clientHeight);
   dense = visible.reduce((n, r) => n + (Y[r.at] >= top && Y[r.at] <= bottom ? 1 : 0), 0) / MANY;
-  const faultLabels = drawFaults(top, bottom);
-  drawLives(top, bottom);
+  drawFaults(top, bottom);
+  drawViolation(top);
+  const stateLabels = drawLives(top, bottom);
   if (shown.groups.has("operations")) drawOperations(top, bottom);
   if (shown.groups.has("messages")) for (const m of visibleMessages) drawMessage(m, top, bottom);
   drawMarks(top, bottom);
-  faultLabels.forEach(placeFaultLabel);
+  labels.push(...stateLabels.filter(label => isFree(label.n, label.y)));
   labels.forEach(drawLabel);
+  banners.forEach(drawBanner);
   drawAxis(top);
   drawHead();
   drawOverview();

@@ -108,6 +108,8 @@ faults.forEach((f, i) => {
   while (taken.has(f.row)) f.row++;
 });
 
+function faultAt(i) { return faults.find(f => f.r.at === i || f.to === i); }
+
 // ---- what is shown, and where
 
 const GROUPS = { messages: ["send", "deliver", "lost"], output: ["print", "stderr", "log"],

@@ -57,14 +57,22 @@ pre { margin: 4px 0 10px; white-space: pre-wrap; overflow-wrap: anywhere; font: 
 pre.hex { white-space: pre; overflow-x: auto; }
 kbd { padding: 0 4px; border: 1px solid var(--rule); border-radius: 3px; font: 11px ui-monospace, monospace; }
 aside ul { padding-left: 16px; margin: 4px 0; color: var(--faint); }
-@media (max-width: 800px) { aside { width: 240px; } }
+#violation { color: var(--lost); border-color: var(--lost); font-weight: 600; }
+aside .violation { margin: 0 0 6px; color: var(--lost); font-weight: 600; }
+@media (max-width: 800px) {
+  header { max-height: 40vh; overflow: auto; }
+  #note { max-height: 7em; }
+  main { display: grid; grid-template: minmax(0, 1fr) 9em / minmax(0, 1fr) auto; }
+  aside { grid-column: 1 / -1; width: auto; border-left: 0; border-top: 1px solid var(--rule); }
+}
 ]]
 
 M.body = [[
 <header>
 <h1>%s</h1><span id="facts"></span>
-<pre id="note" hidden></pre>
+<pre id="note" tabindex="0" role="region" aria-label="the failure" hidden></pre>
 <nav>
+<button id="violation" title="go to the violation (v)" hidden>✗ violation</button>
 <fieldset id="nodes"><legend>nodes</legend></fieldset>
 <fieldset id="kinds"><legend>show</legend></fieldset>
 <label id="subject" hidden><input type="checkbox" id="trail" checked></label>
@@ -80,7 +88,7 @@ M.body = [[
 <div id="view" tabindex="0" role="application" aria-label="space-time diagram; arrow keys go from event to event">
 <canvas id="paper"></canvas><div id="length"></div></div>
 <canvas id="over" aria-hidden="true"></canvas>
-<aside id="about" aria-live="polite"></aside>
+<aside id="about" tabindex="0" aria-live="polite"></aside>
 </main>
 ]]
 

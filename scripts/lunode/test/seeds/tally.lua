@@ -103,7 +103,7 @@ end
 local function cpu_of(test)
   local text = ("%.1f CPU s"):format(test.cpu)
   if test.shrinking_cpu then
-    return ("%s, of which %.1f for shrinking"):format(text, test.shrinking_cpu)
+    return ("%s, of which %.1f for shrinking and the report"):format(text, test.shrinking_cpu)
   end
   return text
 end
