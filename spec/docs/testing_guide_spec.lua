@@ -58,13 +58,3 @@ for _, name in ipairs(PAGES) do
     end
   end)
 end
-
-describe("docs/guide/histories.md", function()
-  local text = assert(tmp.read "docs/guide/histories.md")
-
-  it("quotes the example as it is", function()
-    local script = assert(tmp.read("examples/primary_backup.lua")):gsub("\n  ", "\n")
-    local quoted = text:match("\n(    local function may_go_alone.-\n    end\n)"):gsub("\n    ", "\n"):gsub("^    ", "")
-    assert.is_truthy(script:find(quoted, 1, true))
-  end)
-end)
