@@ -12,8 +12,8 @@ local MAX_EVENTS = 50
 local RECENT = 5000 -- events at the end of a run, of which the latest are shown
 local FEW = 24 -- events with a value; more of them are likely to be about a key or a small number
 local FAULTS = 3 -- the last ones before a timeout, around which the events are shown
-local NEAR = 200 -- events on each side of a fault, from which those are chosen
-local RETRIES = 3 -- of one kind among them
+local NEAR = 1000 -- events on each side of a fault, from which those are chosen
+local LAST_ALIKE = 3 -- events of one kind before a fault; after it, only the first of a kind tells something
 local WIDTH = 150 -- bytes of an event, without the remarks on it
 local CONNECTION = fields.set "accept close connect refused"
 local RESULTS = fields.set "ok failed unknown"
@@ -260,23 +260,17 @@ function M.of_first_failure(world, success, failure)
     { latest, reversed(of_processes(events)), reversed(of_output(events)) })
 end
 
--- Retries differ only in their numbers, such as those of new values.
-local function without_retries(events)
+-- Keeps `most` events of each kind. Retries differ only in their numbers, such as those of new values.
+local function without_retries(world, events, most)
   local counts = {}
   return trail.select(table.move(events, 1, math.min(#events, NEAR), 1, {}), function(event)
     local record = event.record
-    local name = record.kind .. traces.describe(record):gsub("%d+", "")
+    local node = world.by_name[record.node]
+    local member = node and not node.is_client and node.name or ""
+    local name = member .. " " .. traces.describe(record):gsub("%d+", "")
     counts[name] = (counts[name] or 0) + 1
-    return counts[name] <= RETRIES
+    return counts[name] <= most
   end)
-end
-
-local function first_since(events, time)
-  return without_retries(between(events, time, math.huge))
-end
-
-local function last_until(events, time)
-  return without_retries(reversed(between(events, 0, time)))
 end
 
 local function is_end_of_client(world, record)
@@ -308,12 +302,15 @@ function M.of_timeout(world, success, failure, reason)
   end)
   local faults = last_faults(world)
   local since = faults[#faults].began_at
+  local function first_since(list, time)
+    return without_retries(world, between(list, time, math.huge), 1)
+  end
   local queues, found = carriers_of(world, events, reason)
   table.insert(queues, reversed(of_disks(events)))
   table.insert(queues, first_since(of_output(candidates), since))
-  table.insert(queues, first_since(of_processes(candidates), since))
+  table.insert(queues, between(of_processes(candidates), since, math.huge))
   for _, fault in ipairs(faults) do
-    table.insert(queues, last_until(candidates, fault.began_at))
+    table.insert(queues, without_retries(world, reversed(between(candidates, 0, fault.began_at)), LAST_ALIKE))
     table.insert(queues, first_since(candidates, fault.began_at))
     table.insert(queues, first_since(candidates, fault.ended_at or fault.began_at))
   end
