@@ -84,8 +84,8 @@ static void take_frame(lua_State *L, struct ln_decoder_options *o) {
     o->ops = &ln_decoder_frame;
 }
 
-void ln_decoder_take_option(lua_State *L, int callbacks, struct ln_decoder_options *o) {
-    *o = (struct ln_decoder_options){0};
+/* False if the value is none of the decoders that a protocol can have as its frame. */
+static bool take_framing(lua_State *L, int callbacks, struct ln_decoder_options *o) {
     if (lua_istable(L, -1)) {
         take_frame(L, o);
     } else if (lua_isfunction(L, -1)) {
@@ -94,20 +94,56 @@ void ln_decoder_take_option(lua_State *L, int callbacks, struct ln_decoder_optio
         o->ops = &ln_decoder_function;
     } else if (equals(L, "line")) {
         o->ops = &ln_decoder_line;
-    } else if (equals(L, "resp")) {
-        o->ops = &ln_decoder_resp;
     } else if (equals(L, "msgpack")) {
         o->ops = &ln_decoder_msgpack;
+    }
+    return o->ops != NULL;
+}
+
+static void take_protocol(lua_State *L, int callbacks, struct ln_decoder_options *o) {
+    ln_protocol_take(L, callbacks, &o->protocol);
+    lua_pushliteral(L, "frame");
+    lua_rawget(L, -2);
+    if (!take_framing(L, callbacks, o))
+        luaL_error(L, "option 'decoder.frame' must be \"line\", \"msgpack\", {length = …} or a "
+                      "function");
+    lua_pop(L, 1);
+}
+
+void ln_decoder_take_option(lua_State *L, int callbacks, struct ln_decoder_options *o) {
+    *o = (struct ln_decoder_options){0};
+    if (ln_protocol_test(L)) {
+        take_protocol(L, callbacks, o);
+    } else if (equals(L, "resp")) {
+        o->ops = &ln_decoder_resp;
     } else if (equals(L, "lunode.calls")) {
         o->ops = &ln_decoder_calls;
     } else if (equals(L, "lunode.results")) {
         o->ops = &ln_decoder_results;
     } else if (equals(L, "lunode.commands")) {
         o->ops = &ln_decoder_commands;
-    } else {
+    } else if (!take_framing(L, callbacks, o)) {
         luaL_error(L, "option 'decoder' must be \"line\", \"resp\", \"msgpack\", {length = …} or a "
-                      "function");
+                      "function, or {frame = …, decode = …, encode = …}");
     }
+}
+
+struct ln_decoder *ln_decoder_new(lua_State *L, int callbacks, const struct ln_decoder_options *o,
+                                  const struct ln_decoder_settings *settings) {
+    struct ln_decoder *d = o->ops->make(L, callbacks, o);
+    if (!d)
+        return NULL;
+    d->ops = o->ops;
+    d->settings = settings;
+    d->protocol = o->protocol;
+    return d;
+}
+
+void ln_decoder_free(lua_State *L, struct ln_decoder *d) {
+    if (!d)
+        return;
+    free(d->refusal);
+    d->ops->free(L, d);
 }
 
 void ln_decoder_gather(lua_State *L, int count, int fields) {

@@ -144,7 +144,11 @@ static int function_next(lua_State *L, struct ln_decoder *base, const char *data
     lua_replace(L, -2);
     push_text(L, d, data, len);
     lua_pushinteger(L, (lua_Integer)d->position);
-    lua_call(L, 2, 2);
+    if (base->protocol.is_declared) {
+        lua_pushvalue(L, base->slots + LN_SLOT_STATE);
+        lua_pushboolean(L, !base->protocol.is_client);
+    }
+    lua_call(L, base->protocol.is_declared ? 4 : 2, 2);
     int rc = lua_isnil(L, -2) ? take_nil(L, d, len, max) : take_value(L, d, len, max, taken);
     base->broken = false;
     return rc;

@@ -13,8 +13,8 @@
 
 enum { OUT_KEPT = 64 << 10 }; /* bytes of memory that encode keeps for the next time */
 
-/* User values of a box. */
-enum { NAMES = 1, FUNCTION };
+/* User values of a box. PROTOCOL is a list of the protocol's slots. */
+enum { NAMES = 1, FUNCTION, PROTOCOL, BOX_VALUES = PROTOCOL };
 
 struct decoder_box {
     struct ln_decoder *decoder; /* NULL: freed */
@@ -31,8 +31,7 @@ static void count_input(struct decoder_box *box) {
 }
 
 static void free_box(lua_State *L, struct decoder_box *box) {
-    if (box->decoder)
-        box->decoder->ops->free(L, box->decoder);
+    ln_decoder_free(L, box->decoder);
     box->decoder = NULL;
     ln_buffer_free(&box->in);
     ln_buffer_free(&box->out);
@@ -53,6 +52,8 @@ static int decoder_close(lua_State *L) {
         free_box(L, box);
     lua_pushnil(L);
     lua_setiuservalue(L, 1, FUNCTION);
+    lua_pushnil(L);
+    lua_setiuservalue(L, 1, PROTOCOL);
     return 0;
 }
 
@@ -62,7 +63,8 @@ static int decoder_close(lua_State *L) {
     "authenticated", "max_args", "max_bulk", "max_line", "max_message", "max_tables",              \
         "max_values", "protocol", "short_messages"
 static const char *const setting_names[] = {SETTINGS, NULL};
-static const char *const option_names[] = {SETTINGS, "decoder", "long_messages", "names", NULL};
+static const char *const option_names[] = {SETTINGS, "decoder", "is_client", "long_messages",
+                                           "names",  "state",   NULL};
 
 static const char *check_key(lua_State *L) {
     if (lua_type(L, -2) != LUA_TSTRING)
@@ -108,6 +110,7 @@ static void take_options(lua_State *L, int index, struct ln_decoder_options *o,
     luaL_checktype(L, index, LUA_TTABLE);
     lua_createtable(L, LN_DECODER, 0);
     int list = lua_gettop(L);
+    bool is_client = false;
     for (lua_pushnil(L); lua_next(L, index) != 0; lua_pop(L, 1)) {
         const char *key = check_key(L);
         if (strcmp(key, "decoder") == 0)
@@ -116,9 +119,28 @@ static void take_options(lua_State *L, int index, struct ln_decoder_options *o,
             take_long(L, list);
         else if (strcmp(key, "names") == 0)
             take_names(L, list);
-        else if (!ln_decoder_take_setting(L, key, s))
+        else if (strcmp(key, "is_client") == 0)
+            is_client = ln_check_boolean(L, key);
+        else if (strcmp(key, "state") != 0 && !ln_decoder_take_setting(L, key, s))
             ln_unknown_option(L, key, option_names);
     }
+    o->protocol.is_client = is_client;
+}
+
+/* Pushes the list for the user value PROTOCOL. */
+static void push_protocol(lua_State *L, int options, int list) {
+    lua_createtable(L, LN_PROTOCOL_SLOTS, 0);
+    lua_rawgeti(L, list, LN_DECODE);
+    lua_rawseti(L, -2, 1 + LN_SLOT_DECODE);
+    lua_rawgeti(L, list, LN_ENCODE);
+    lua_rawseti(L, -2, 1 + LN_SLOT_ENCODE);
+    if (lua_getfield(L, options, "state") == LUA_TNIL) {
+        lua_pop(L, 1);
+        lua_newtable(L);
+    }
+    if (!lua_istable(L, -1))
+        luaL_error(L, "option 'state' must be a table");
+    lua_rawseti(L, -2, 1 + LN_SLOT_STATE);
 }
 
 static int try_option(lua_State *L) {
@@ -159,20 +181,22 @@ static int decoder_new(lua_State *L) {
     take_options(L, 1, &options, &settings); /* the list is at 2 */
     if (!options.ops)
         return luaL_error(L, "option 'decoder' is required");
-    struct decoder_box *box = lua_newuserdatauv(L, sizeof *box, FUNCTION);
+    struct decoder_box *box = lua_newuserdatauv(L, sizeof *box, BOX_VALUES);
     *box = (struct decoder_box){.settings = settings};
     lua_rawgeti(L, 2, LN_NAMES);
     lua_setiuservalue(L, -2, NAMES);
     lua_rawgeti(L, 2, LN_DECODER);
     lua_setiuservalue(L, -2, FUNCTION);
+    if (options.protocol.is_declared) {
+        push_protocol(L, 1, 2);
+        lua_setiuservalue(L, -2, PROTOCOL);
+    }
     ln_buffer_init(&box->in);
     ln_buffer_init(&box->out);
     luaL_setmetatable(L, DECODER_TYPE);
-    box->decoder = options.ops->make(L, 2, &options);
+    box->decoder = ln_decoder_new(L, 2, &options, &box->settings);
     if (!box->decoder)
         return luaL_error(L, "%s", ln_status_text(-ENOMEM));
-    box->decoder->ops = options.ops;
-    box->decoder->settings = &box->settings;
     return 1;
 }
 
@@ -215,6 +239,15 @@ static void push_values(lua_State *L, struct ln_decoder *d) {
     d->values = lua_gettop(L);
 }
 
+/* Pushes the slots of the decoder's protocol, and returns the index of the first. */
+static int push_slots(lua_State *L) {
+    lua_getiuservalue(L, 1, PROTOCOL);
+    int list = lua_gettop(L);
+    for (int i = 1; i <= LN_PROTOCOL_SLOTS; i++)
+        lua_rawgeti(L, list, i);
+    return list + 1;
+}
+
 static const char *const kinds[] = {
     [LN_MESSAGE] = "message", [LN_LONG_MESSAGE] = "long", [LN_SHORT_MESSAGE] = "short"};
 
@@ -233,9 +266,11 @@ static int decoder_next(lua_State *L) {
     }
     d->kind = LN_MESSAGE;
     push_values(L, d);
+    if (d->protocol.is_declared)
+        d->slots = push_slots(L);
     lua_pushnil(L);
     int kind = lua_gettop(L);
-    int rc = d->ops->next(L, d, ln_buffer_data(&box->in), ln_buffer_len(&box->in), &box->taken);
+    int rc = ln_decoder_next(L, d, ln_buffer_data(&box->in), ln_buffer_len(&box->in), &box->taken);
     if (rc > 0) {
         lua_pushstring(L, kinds[d->kind]);
         lua_replace(L, kind);
@@ -253,6 +288,12 @@ static int decoder_encode(lua_State *L) {
     struct decoder_box *box = check_decoder(L);
     luaL_checkany(L, 2);
     lua_settop(L, 2);
+    if (box->decoder->protocol.encodes) {
+        int slots = push_slots(L);
+        lua_pushvalue(L, 2);
+        ln_protocol_encode(L, box->decoder, slots);
+        (void)check_decoder(L); /* encode may have closed it */
+    }
     ln_buffer_truncate(&box->out, 0);
     if (!box->decoder->ops->reply(L, box->decoder, &box->out))
         return 0;

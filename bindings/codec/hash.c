@@ -1,8 +1,11 @@
-/* lunode.hash: a fast hash of values, for traces and seeds. Types in lunode.meta.lua. */
+/* lunode.hash: checksums, and a fast hash of values for traces and seeds. Types in lunode.meta.lua.
+ */
 #include "common.h"
+#include "crc32c.h"
 
 #include <string.h>
 #include <xxhash.h>
+#include <zlib.h>
 
 /* Each value counts with its type, so that "1", 1 and 1.0 differ, and so do ("a", "b") and ("ab").
  */
@@ -37,7 +40,30 @@ static int hash_of(lua_State *L) {
     return 1;
 }
 
+static uint32_t check_crc(lua_State *L) {
+    lua_Integer crc = luaL_optinteger(L, 2, 0);
+    luaL_argcheck(L, crc >= 0 && crc <= UINT32_MAX, 2,
+                  "the checksum of the earlier bytes expected");
+    return (uint32_t)crc;
+}
+
+static int hash_crc32(lua_State *L) {
+    size_t length;
+    const char *bytes = luaL_checklstring(L, 1, &length);
+    lua_pushinteger(L, (lua_Integer)crc32_z(check_crc(L), (const Bytef *)bytes, length));
+    return 1;
+}
+
+static int hash_crc32c(lua_State *L) {
+    size_t length;
+    const char *bytes = luaL_checklstring(L, 1, &length);
+    lua_pushinteger(L, ln_crc32c(check_crc(L), bytes, length));
+    return 1;
+}
+
 static const luaL_Reg hash_functions[] = {
+    {"crc32", hash_crc32},
+    {"crc32c", hash_crc32c},
     {"of", hash_of},
     {NULL, NULL},
 };

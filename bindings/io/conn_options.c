@@ -30,9 +30,9 @@ static const char *const callback_names[] = {
         "queue_replies", "read_timeout", "shared_cap", "short_messages", "user_timeout",           \
         "write_timeout"
 #define OPTIONS                                                                                    \
-    SETTINGS, "ahead", "decoder", "names", "on_bad_message", "on_close", "on_connect", "on_end",   \
-        "on_error", "on_hangup", "on_long_message", "on_message", "on_read", "on_short_message",   \
-        "on_writable", "tls"
+    SETTINGS, "ahead", "carries", "decoder", "names", "on_bad_message", "on_close", "on_connect",  \
+        "on_end", "on_error", "on_hangup", "on_long_message", "on_message", "on_read",             \
+        "on_short_message", "on_writable", "tls"
 static const char *const setting_names[] = {SETTINGS, NULL};
 static const char *const client_names[] = {OPTIONS, "connect_timeout", "omit_peer", "source", NULL};
 static const char *const server_names[] = {OPTIONS,           "backlog",     "ipv6_only",
@@ -149,6 +149,12 @@ static bool take_option(lua_State *L, const char *key, enum ln_conn_side side, i
         ln_proxy_take_option(L, list, o);
     } else if (strcmp(key, "decoder") == 0) {
         ln_decoder_take_option(L, list, &o->decoder);
+        o->decoder.protocol.is_client = side == LN_CLIENT;
+    } else if (strcmp(key, "carries") == 0) {
+        if (!ln_protocol_test(L))
+            luaL_error(L, "option 'carries' must be a protocol");
+        lua_pushvalue(L, -1);
+        lua_rawseti(L, list, LN_PROTOCOL);
     } else if (strcmp(key, "tls") == 0) {
         ln_tls_take_option(L, side, list, o);
     } else if (strcmp(key, "names") == 0) {

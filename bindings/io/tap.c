@@ -45,6 +45,38 @@ static bool add_open(int64_t id, const char *kind, int ref, const struct ln_addr
     return add(id, LN_TAP_OPEN, text, (size_t)len);
 }
 
+/* The registry key of the protocols of the sockets that were opened since the last take, by id. */
+static const char protocols_key = 0;
+
+static int keep_protocol(lua_State *L) {
+    const struct ln_conn *c = lua_touserdata(L, 1);
+    if (lua_rawgetp(L, LUA_REGISTRYINDEX, &protocols_key) != LUA_TTABLE)
+        return 0;
+    ln_conn_push(L, c);
+    lua_rawgeti(L, -1, LN_PROTOCOL);
+    lua_rawseti(L, 2, c->tap_id);
+    return 0;
+}
+
+/* Without memory, the connection's messages are shown as bytes. */
+static void add_protocol(struct ln_conn *c) {
+    lua_State *L = c->process->main;
+    if (!lua_checkstack(L, 2))
+        return;
+    lua_pushcfunction(L, keep_protocol);
+    lua_pushlightuserdata(L, c);
+    if (lua_pcall(L, 1, 0, 0) != LUA_OK)
+        lua_pop(L, 1);
+}
+
+static void reset_protocols(lua_State *L) {
+    if (ln_stream_tap)
+        lua_newtable(L);
+    else
+        lua_pushnil(L);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, &protocols_key);
+}
+
 void ln_tap_conn(struct ln_conn *c, enum ln_tap_event event, const char *data, size_t len) {
     if (c->process->simulated)
         return;
@@ -61,6 +93,8 @@ void ln_tap_conn(struct ln_conn *c, enum ln_tap_event event, const char *data, s
                       is_known ? &addr : NULL))
             return;
         c->tap_id = tap.last_id;
+        if (c->has_protocol)
+            add_protocol(c);
     }
     (void)add(c->tap_id, event, data, len);
 }
@@ -81,6 +115,7 @@ int ln_tap_set(lua_State *L) {
     ln_buffer_free(&tap.records);
     tap.first_id = tap.last_id;
     tap.dropped = 0;
+    reset_protocols(L);
     return 0;
 }
 
@@ -89,5 +124,7 @@ int ln_tap_take(lua_State *L) {
     lua_pushinteger(L, tap.dropped);
     ln_buffer_truncate(&tap.records, 0);
     tap.dropped = 0;
-    return 2;
+    lua_rawgetp(L, LUA_REGISTRYINDEX, &protocols_key);
+    reset_protocols(L);
+    return 3;
 }

@@ -137,7 +137,7 @@ static int forget_callbacks(lua_State *L) {
     ln_process_push_pinned(L, box->process, box->ref);
     lua_getiuservalue(L, -1, CALLBACKS);
     for (lua_pushnil(L); lua_next(L, -2) != 0; lua_pop(L, 1))
-        if (lua_isfunction(L, -1)) {
+        if (lua_isfunction(L, -1) || lua_tointeger(L, -2) == LN_PROTOCOL) {
             lua_pushvalue(L, -2);
             lua_pushboolean(L, false);
             lua_rawset(L, -5);
@@ -161,6 +161,18 @@ static int push_listen_failure(lua_State *L, int rc, const char *host, int port)
         ln_detail_set(&detail, rc, "cannot listen on %s port %d: %s", host, port,
                       ln_status_text(rc));
     return ln_push_failure(L, rc, &detail);
+}
+
+/* Tells the simulator which protocol the server at index speaks, if it has one. */
+static void note_protocol(lua_State *L, int index) {
+    const struct server_box *box = lua_touserdata(L, index);
+    if (!box->process->simulated || !box->server)
+        return;
+    int top = lua_gettop(L);
+    lua_getiuservalue(L, index, CALLBACKS);
+    if (lua_rawgeti(L, -1, LN_PROTOCOL) == LUA_TTABLE)
+        box->process->simulated->note_protocol(L, box->process, ln_tcp_server_fd(box->server));
+    lua_settop(L, top);
 }
 
 static int server_listen(lua_State *L) {
@@ -202,6 +214,7 @@ static int server_listen(lua_State *L) {
     if (box->options.expects_proxy)
         ln_tcp_server_expect_proxy(box->server,
                                    &(struct ln_proxy_options){box->options.proxies, on_refused});
+    note_protocol(L, lua_gettop(L));
     return 1;
 }
 
@@ -237,6 +250,23 @@ static int server_set_callback(lua_State *L) {
     lua_getiuservalue(L, 1, CALLBACKS);
     lua_insert(L, 3);
     ln_conn_set_callback(L, name, 3);
+    return 0;
+}
+
+static int server_set_protocol(lua_State *L) {
+    const struct ln_protocol *old = &check_server(L)->options.decoder.protocol;
+    struct ln_protocol new = {0};
+    luaL_checktype(L, 2, LUA_TTABLE);
+    lua_settop(L, 2);
+    lua_newtable(L); /* for a trial, so that a refused protocol changes nothing */
+    lua_pushvalue(L, 2);
+    ln_protocol_take(L, 3, &new);
+    luaL_argcheck(L, old->is_declared && new.decodes == old->decodes &&new.encodes == old->encodes,
+                  2, "a protocol with the same functions as the server's expected");
+    lua_getiuservalue(L, 1, CALLBACKS);
+    lua_replace(L, 3);
+    ln_protocol_take(L, 3, &new);
+    note_protocol(L, 1);
     return 0;
 }
 
@@ -366,6 +396,7 @@ static const luaL_Reg server_methods[] = {{"close", server_close},
                                           {"ignore_barrier", server_ignore_barrier},
                                           {"set_tls", server_set_tls},
                                           {"set_callback", server_set_callback},
+                                          {"set_protocol", server_set_protocol},
                                           {"release", server_release},
                                           {"traffic", server_traffic},
                                           {"take", server_take},

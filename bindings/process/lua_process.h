@@ -109,6 +109,8 @@ struct ln_sim_ops {
     int64_t (*delay)(struct ln_process *p, int64_t delay);
     /* Records the end of a connection in the trace. fd may be -1. */
     void (*note_close)(struct ln_process *p, int fd, int status);
+    /* Notes that a listener or a connection speaks the protocol on top of the stack. May raise. */
+    void (*note_protocol)(lua_State *L, struct ln_process *p, int fd);
 };
 
 #endif

@@ -115,8 +115,18 @@ void ln_sim_report(lua_State *L, struct ln_process *p, int cause) {
     lua_settop(L, error);
 }
 
+static void sim_note_protocol(lua_State *L, struct ln_process *p, int fd) {
+    sim_push(L, p, LN_SIM_SYSTEM);
+    lua_getfield(L, -1, "note_protocol");
+    lua_insert(L, -2);
+    lua_pushinteger(L, ln_system_number(fd));
+    lua_pushvalue(L, -4);
+    lua_call(L, 3, 0);
+}
+
 static const struct ln_sim_ops simulator = {
-    sim_push, sim_new_box, sim_box_number, sim_enter, ln_sim_report, sim_delay, ln_sim_note_close,
+    sim_push,      sim_new_box, sim_box_number,    sim_enter,
+    ln_sim_report, sim_delay,   ln_sim_note_close, sim_note_protocol,
 };
 
 /* ---- life */

@@ -75,6 +75,10 @@ void ln_tcp_server_release(struct ln_tcp_server *server, uint64_t mark) {
     ln_gate_release(&server->gate, mark, ln_stream_released);
 }
 
+int ln_tcp_server_fd(const struct ln_tcp_server *server) {
+    return server->fd;
+}
+
 int ln_tcp_server_sock(const struct ln_tcp_server *server, struct ln_addr *out) {
     struct ln_addr addr = {.len = sizeof addr.ss};
     if (server->fd < 0)

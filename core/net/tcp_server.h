@@ -85,6 +85,9 @@ size_t ln_tcp_server_take_capped(struct ln_tcp_server *server);
 /* Bytes that its connections have received and sent, those that have ended included. */
 void ln_tcp_server_traffic(const struct ln_tcp_server *server, uint64_t *read, uint64_t *written);
 
+/* The listening descriptor, or -1 once it is closed. */
+int ln_tcp_server_fd(const struct ln_tcp_server *server);
+
 int ln_tcp_server_sock(const struct ln_tcp_server *server, struct ln_addr *out);
 
 #ifdef __cplusplus

@@ -236,7 +236,8 @@ local function fault_of_protocol(definition)
     and (port.type == "port" or port.type == "integer" or math.type(port.default) == "integer")) then
     return 'protocol.port must be the name of a setting with the port, as "port" is for settings = { port = 11300 }'
   elseif not DECODERS[given.decoder] and type(given.decoder) ~= "function" and type(given.decoder) ~= "table" then
-    return 'protocol.decoder must be "line", "resp", "msgpack", { length = BYTES } or a function'
+    return 'protocol.decoder must be "line", "resp", "msgpack", { length = BYTES } or a function, '
+      .. "or { frame = …, decode = …, encode = … }"
   elseif math.type(limit) ~= "integer" or limit < 1 or limit > MAX_MESSAGE then
     return ("protocol.max_message must be an integer from 1 to %d"):format(MAX_MESSAGE)
   elseif given.leave ~= nil and not (definition.private or {})[given.leave] then

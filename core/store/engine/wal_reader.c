@@ -1,5 +1,7 @@
 #include "wal_reader.h"
 
+#include "crc32c.h"
+
 #include <endian.h>
 #include <errno.h>
 #include <stdbool.h>
@@ -9,36 +11,7 @@
 
 enum { HEADER = 7, WHOLE = 1, FIRST, MIDDLE, LAST };
 
-/* ---- CRC32C, eight bytes a step: LevelDB and RocksDB keep theirs to themselves */
-
-static void crc_init(uint32_t crc[8][256]) {
-    for (uint32_t n = 0; n < 256; n++) {
-        uint32_t c = n;
-        for (int bit = 0; bit < 8; bit++)
-            c = c & 1 ? c >> 1 ^ 0x82f63b78 : c >> 1;
-        crc[0][n] = c;
-    }
-    for (int k = 1; k < 8; k++)
-        for (size_t n = 0; n < 256; n++)
-            crc[k][n] = crc[k - 1][n] >> 8 ^ crc[0][crc[k - 1][n] & 0xff];
-}
-
-static uint32_t crc_of(uint32_t crc[8][256], const char *data, size_t len) {
-    uint32_t c = UINT32_MAX;
-    for (; len >= 8; data += 8, len -= 8) {
-        uint64_t x;
-        memcpy(&x, data, 8);
-        x = le64toh(x) ^ c;
-        c = 0;
-        for (int k = 0; k < 8; k++)
-            c ^= crc[7 - k][x >> 8 * k & 0xff];
-    }
-    for (; len > 0; data++, len--)
-        c = c >> 8 ^ crc[0][(c ^ (uint8_t)*data) & 0xff];
-    return ~c;
-}
-
-/* As they store it, so that a CRC of data that has CRCs in it is none of the usual ones. */
+/* As the engines store it, so that a CRC of data that has CRCs in it is none of the usual ones. */
 static uint32_t masked(uint32_t crc) {
     return (crc >> 15 | crc << 17) + 0xa282ead8;
 }
@@ -74,12 +47,11 @@ static int read_block(struct ln_wal_reader *r) {
 }
 
 /* The checksum does not cover the length. Returns the length for which it is right, or `stated`. */
-static size_t true_length(struct ln_wal_reader *r, const char *type, size_t left, uint32_t crc,
-                          size_t stated) {
-    uint32_t c = UINT32_MAX;
+static size_t true_length(const char *type, size_t left, uint32_t crc, size_t stated) {
+    uint32_t c = 0;
     for (size_t len = 0; len <= left; len++) {
-        c = c >> 8 ^ r->crc[0][(c ^ (uint8_t)type[len]) & 0xff];
-        if (masked(~c) == crc)
+        c = ln_crc32c(c, type + len, 1);
+        if (masked(c) == crc)
             return len;
     }
     return stated;
@@ -103,9 +75,9 @@ static int next_fragment(struct ln_wal_reader *r, struct fragment *f) {
     *f = (struct fragment){.bytes = header + HEADER, .len = le16toh(len), .type = header[6]};
     size_t left = r->len - r->at - HEADER;
     bool whole = f->len <= left && f->type >= WHOLE && f->type <= LAST;
-    bool right = whole && masked(crc_of(r->crc, header + 6, f->len + 1)) == le32toh(crc);
+    bool right = whole && masked(ln_crc32c(0, header + 6, f->len + 1)) == le32toh(crc);
     if (!right) /* the fragments after this one can prove that it had been synced */
-        f->len = true_length(r, header + 6, left, le32toh(crc), f->len);
+        f->len = true_length(header + 6, left, le32toh(crc), f->len);
     r->at = f->len <= left && (whole || f->len > 0) ? r->at + HEADER + f->len : r->len;
     if (right)
         return LN_OK;
@@ -119,7 +91,6 @@ struct ln_wal_reader *ln_wal_reader_new(int fd, size_t keep) {
     if (!r)
         return NULL;
     ln_buffer_init(&r->record);
-    crc_init(r->crc);
     r->fd = fd;
     r->keep = keep;
     return r;

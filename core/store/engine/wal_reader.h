@@ -24,7 +24,6 @@ struct ln_wal_reader {
     int fd;
     uint64_t base; /* of the block */
     size_t len, at;
-    uint32_t crc[8][256];
     char block[LN_WAL_BLOCK];
 };
 

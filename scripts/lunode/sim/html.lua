@@ -108,7 +108,8 @@ local function encode_record(record, index, room, is_on_trail)
     "t", record.t,
     "k", record.kind,
     "n", index(record.node),
-    "x", record.loss and record.text .. ": " .. record.loss or record.text or data and label(data) or nil,
+    "x", record.loss and record.text .. ": " .. record.loss or record.text or record.message
+      or data and label(data) or nil,
     "i", record.id,
     "f", index(record.from),
     "o", index(record.to),

@@ -2,7 +2,8 @@
 
 local M = {}
 
----@alias lunode.sim.on_activity fun(node: lunode.sim.node, what: string, at: number, data: string?, to: table?)
+---The arguments after `data` are the receiving node, and the lunode.sim.segment if the connection has a protocol.
+---@alias lunode.sim.on_activity fun(node: lunode.sim.node, what: string, at: number, data: string?, ...: table?)
 
 ---@class lunode.sim.plans
 ---@field exploration lunode.sim.plan?  of the latest `explore`

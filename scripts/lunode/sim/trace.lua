@@ -32,6 +32,9 @@ local FIELDS = 10 -- of a message's record
 ---@field conn? integer  the number of its connection
 ---@field bytes? integer  its size
 ---@field data? string  its contents
+---@field message? string  the messages that it completes, as text, if its connection has a protocol
+---@field types? string[]  the `type` of each of those
+---@field malformed? string  why that protocol cannot decode it
 ---@field fault? string|integer
 ---@field phase? "begin"|"end"
 ---@field nodes? string[]
@@ -44,6 +47,7 @@ local FIELDS = 10 -- of a message's record
 ---@field private logged integer  how many had that kind
 ---@field private log_ring { record: lunode.sim.record, after: integer }[]  `after` is the value of `count` at the time
 ---@field hash integer
+---@field view table?  the metatable that gives records their `message`; see lunode.sim.net.wires
 ---@field shows_unread boolean?  `records` sets `is_unread`
 ---@field private unread table<string, integer>  bytes, by connection and receiver
 ---@field private first integer  position of the oldest that is kept
@@ -110,10 +114,10 @@ end
 ---@param text string|nil
 function methods:add_message(t, kind, node, id, conn, from, to, bytes, data, text)
   if self.subscribers then
-    return self:add {
+    return self:add(setmetatable({
       t = t, kind = kind, node = node, text = text, id = id, from = from, to = to, conn = conn, bytes = bytes,
       data = data,
-    }
+    }, self.view))
   end
   local count, limit = self.count + 1, self.limit
   self.count = count
@@ -126,11 +130,11 @@ function methods:add_message(t, kind, node, id, conn, from, to, bytes, data, tex
   end
 end
 
-local function message_at(m, i)
-  return {
+local function message_at(m, i, view)
+  return setmetatable({
     t = m[i + 1], kind = m[i + 2], node = m[i + 3], id = m[i + 4], conn = m[i + 5] or nil, from = m[i + 6],
     to = m[i + 7], bytes = m[i + 8], data = m[i + 9] or nil, text = m[i + 10] or nil,
-  }
+  }, view)
 end
 
 -- A node that waits for its disk goes on at a later time within the same event, so what it does then is recorded before
@@ -157,7 +161,7 @@ local function collect(self, after, next_log)
     end
     if i <= count then
       local record = self.ring[(i - 1) % limit + 1]
-      list[#list + 1] = type(record) == "number" and message_at(self.messages, record) or record
+      list[#list + 1] = type(record) == "number" and message_at(self.messages, record, self.view) or record
     end
   end
   sort_by_time(list)
@@ -272,7 +276,10 @@ function M.describe(record)
     text = ("%s [conn %s]"):format(text, record.conn)
   end
   if record.data then
-    text = text .. " " .. (decoded.text(record.data) or quote(record.data))
+    text = text .. " " .. (record.message or decoded.text(record.data) or quote(record.data))
+  end
+  if record.malformed then
+    text = ("%s (not decoded: %s)"):format(text, record.malformed)
   end
   return text
 end

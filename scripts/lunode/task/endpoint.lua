@@ -28,6 +28,9 @@ local function connection_options(given, what)
     end
   end
   streams.check_read_limit(read_limit, 3)
+  if decoding and type(decoding.decoder) == "table" and decoding.decoder.frame then
+    options.carries, decoding.is_client = decoding.decoder, what == "task.connect"
+  end
   return options, read_limit, decoding
 end
 

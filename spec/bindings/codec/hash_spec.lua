@@ -28,3 +28,20 @@ describe("hash.of", function()
     assert.error_matches(function() hash.of("x") end, "number expected")
   end)
 end)
+
+-- The check values are those of "123456789" in the catalogue of CRC algorithms.
+for name, check in pairs { crc32 = 0xcbf43926, crc32c = 0xe3069283 } do
+  describe("hash." .. name, function()
+    it("gives the standard checksum, however the bytes are split", function()
+      local crc, text = hash[name], "123456789"
+      assert.equal(0, crc "")
+      for i = 0, #text do
+        assert.equal(check, crc(text:sub(i + 1), crc(text:sub(1, i))))
+      end
+    end)
+
+    it("refuses a start that is no checksum", function()
+      assert.error_matches(function() hash[name]("a", -1) end, "the checksum of the earlier bytes")
+    end)
+  end)
+end

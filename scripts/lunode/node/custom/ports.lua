@@ -3,6 +3,7 @@
 
 local admission = require "lunode.admission"
 local client_memory = require "lunode.node.client_memory"
+local collections = require "lunode.collections"
 local listeners = require "lunode.node.code.listeners"
 local logger = require "lunode.logger"
 local node_tls = require "lunode.node.tls"
@@ -58,6 +59,11 @@ function M.forward(holder)
   return options
 end
 
+local function protocol_of(callbacks)
+  local decoder = callbacks.decoder
+  return type(decoder) == "table" and decoder.frame and decoder or nil
+end
+
 ---Gives a port the callbacks or handlers of new code.
 ---@param port lunode.node.custom.port
 ---@param given table
@@ -71,6 +77,9 @@ function M.switch(port, given)
       logger.warn("a certificate of the script stays unchanged: %s", err)
     end
     port.callbacks = given
+    if port.conns and protocol_of(given) then
+      port.object:set_protocol(given.decoder)
+    end
   end
   for _, name in ipairs(port.conns and { "on_read", "on_message" } or {}) do
     if port.callbacks[name] then
@@ -83,6 +92,13 @@ local function tcp_options(port, tls)
   local options = M.forward(port)
   if options.decoder and options.on_read and not options.on_message then
     error("on_read is not called with a decoder; use on_message", 0)
+  end
+  local protocol = protocol_of(options)
+  if protocol and type(protocol.frame) == "function" then -- a connection keeps its frame function through a reload
+    options.decoder = collections.merge({}, protocol)
+    function options.decoder.frame(...)
+      return port.callbacks.decoder.frame(...)
+    end
   end
   local function emit(event, ...)
     return port.callbacks[event] and port.callbacks[event](...)
@@ -126,6 +142,9 @@ function M.open(what, given, host, number, tls)
     return nil, err, code
   end
   port.object, port.address = object, rpc_options.join(object:sock())
+  if port.conns and protocol_of(given) then
+    object:set_protocol(given.decoder) -- the tools need the script's own frame function
+  end
   if port.conns then
     client_memory.of_process:add(object)
     watch_tls(port, tls)

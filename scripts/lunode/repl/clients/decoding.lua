@@ -76,7 +76,7 @@ end
 ---@param is_server? boolean
 ---@return lunode.repl.decoder
 function M.new(given, is_server)
-  local options = {}
+  local options = { is_client = not is_server, state = {} } -- a protocol's input and output share their state
   for key, value in pairs(given) do -- into another table: the order does not show
     if decoders.check(key, value) ~= false then
       options[key] = value

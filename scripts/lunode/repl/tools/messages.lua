@@ -12,6 +12,8 @@ local M = {}
 
 local BRIEF = { depth = 3, items = 8, bytes = 100, size = 240, width = math.huge }
 local LOGIN_PARTS = 4 -- a user and a password, each after its length
+local MAX_NAME = 60 -- bytes of a decoded message's type
+local MAX_SEARCHED = 1000 -- fields of a decoded message, far more than are shown
 local IS_HANDSHAKE = { hello = true, challenge = true, proof = true, welcome = true }
 
 ---@class lunode.repl.message
@@ -25,6 +27,9 @@ local IS_HANDSHAKE = { hello = true, challenge = true, proof = true, welcome = t
 ---@field is_cut boolean?  it is a part of a large message between members
 ---@field parts lunode.repl.message[]?  the calls or replies that it carries
 ---@field bytes string?
+---@field size integer?
+---@field time number?
+---@field way string?
 
 local function tail(list)
   return table.move(list, 2, math.min(#list, 64), 1, {})
@@ -130,6 +135,63 @@ function M.read(bytes, position, socket, is_request, is_cut)
     message.is_hidden = follows_keyword(socket, bytes) or message.is_hidden
   end
   return message, after
+end
+
+-- Whether a string in a decoded message announces a credential, which may then be in a field of any name.
+local function has_keyword(value, budget)
+  if type(value) == "string" then
+    return secrets.is_sensitive(value)
+  end
+  for _, field in next, type(value) == "table" and value or {} do
+    budget.left = budget.left - 1
+    if budget.left < 0 then
+      return false
+    elseif has_keyword(field, budget) then
+      return true
+    end
+  end
+  return false
+end
+
+-- A keyword hides its message, the next requests as in `follows_keyword`, and the reply, which may have a token.
+local function from_declared(found, bytes, socket, is_request)
+  local announces = secrets.is_sensitive(bytes) or has_keyword({ found.name, found.rest }, { left = MAX_SEARCHED })
+  local left = socket.hidden_parts or 0
+  local name = found.name or "message"
+  if is_request then
+    socket.hidden_parts = announces and LOGIN_PARTS or left - 1
+  else
+    socket.hidden_parts = nil
+  end
+  if is_request and left > 0 then -- its first word may be the password
+    name = "message"
+  end
+  return {
+    name = secrets.masked(name:sub(1, MAX_NAME)), values = { found.rest }, bytes = bytes, size = found.size,
+    is_hidden = announces or left > 0,
+  }
+end
+
+---Reads the bytes of a socket that has a script's protocol.
+---@param bytes string
+---@param socket table  see lunode.repl.trace
+---@param is_request boolean
+---@param is_cut boolean
+---@return lunode.repl.message[]?  the messages that they complete; nil if they cannot be decoded
+function M.read_declared(bytes, socket, is_request, is_cut)
+  if is_cut then
+    return socket.reader:skip(is_request)
+  end
+  local list = socket.reader:read(bytes, is_request)
+  local unread = #bytes
+  for i, found in ipairs(list or {}) do
+    list[i] = from_declared(found, bytes:sub(#bytes - unread + 1, #bytes - found.unread), socket, is_request)
+    unread = found.unread
+  end
+  if list and is_request and unread > 0 and secrets.is_sensitive(bytes:sub(-unread)) then
+    socket.hidden_parts = LOGIN_PARTS
+  end
+  return list
 end
 
 -- A reply whose call came before the trace may be a login's. In the Redis protocol, a list may be a published message.

@@ -7,6 +7,7 @@ local listing = require "lunode.repl.listing"
 local loop = require "lunode.loop"
 local messages = require "lunode.repl.tools.messages"
 local probe = require "lunode.probe"
+local readers = require "lunode.sim.report.protocol_reader"
 local secrets = require "lunode.repl.secrets"
 local slices = require "lunode.repl.tools.slices"
 local task = require "lunode.task"
@@ -143,9 +144,17 @@ local function skips(self, event)
   return self.is_late
 end
 
+local function reader_for(self, protocol)
+  self.sources[protocol] = self.sources[protocol] or { protocol = protocol, environment = _G }
+  return readers.new(self.sources[protocol], false)
+end
+
 local function on_record(self, time, id, event, size, bytes)
   local socket = event == OPEN and open(bytes) or self.sockets[id]
   self.sockets[id] = event ~= CLOSE and socket or nil
+  if event == OPEN and self.protocols[id] then
+    socket.reader = reader_for(self, self.protocols[id])
+  end
   if event == OPEN or socket.address == self.console then
     return
   end
@@ -158,7 +167,13 @@ local function on_record(self, time, id, event, size, bytes)
     })
   end
   local position, is_request = 1, (event == READ) == (socket.kind == "accepted")
-  while position <= #bytes and not skips(self, event) do
+  local declared = socket.reader and messages.read_declared(bytes, socket, is_request, size > #bytes)
+  for _, message in ipairs(declared or {}) do
+    message.time, message.way = time, event == READ and "<-" or "->"
+    on_message(self, socket, message)
+    self.pause()
+  end
+  while not declared and position <= #bytes and not skips(self, event) do
     local message, after = messages.read(bytes, position, socket, is_request, size > #bytes)
     ---@cast message table
     message.time, message.way = time, event == READ and "<-" or "->"
@@ -197,7 +212,7 @@ function M.run(text, console, run, shows_all)
   local self = {
     text = text, run = run, console = console and "unix:" .. console, pause = slices.new(REST), sockets = {},
     pending = {}, held = 0, rows = {}, by_key = {}, lines = {}, shown = 0, skipped = 0, is_late = false,
-    deadline = run.ends, shows_all = shows_all, hidden = 0,
+    deadline = run.ends, shows_all = shows_all, hidden = 0, protocols = {}, sources = {},
   }
   if text then -- as in the simulator, "v1" is not found in "v12"
     self.upper, self.pattern = text:upper(), text:gsub("%p", "%%%0") .. (text:find "%d$" and "%f[%D]" or "")
@@ -209,8 +224,8 @@ function M.run(text, console, run, shows_all)
   probe.set_tap(true)
   repeat
     task.sleep(REST)
-    local now, position, records, dropped = loop.clock(), 1, probe.take_tapped()
-    self.deadline = math.max(ends, now + OVERTIME)
+    local now, position, records, dropped, protocols = loop.clock(), 1, probe.take_tapped()
+    self.deadline, self.protocols = math.max(ends, now + OVERTIME), protocols
     while position <= #records do
       local time, id, event, size, bytes, after = ("di8i8i8s8"):unpack(records, position)
       if not skips(self, event) then
@@ -221,6 +236,12 @@ function M.run(text, console, run, shows_all)
     end
     if dropped > 0 or self.held > MAX_PENDING then -- later replies must not be taken for those that were lost
       self.skipped, self.pending, self.held = self.skipped + dropped, {}, 0
+    end
+    for _, socket in pairs(dropped > 0 and self.sockets or {}) do
+      if socket.reader then
+        socket.reader:skip(true)
+        socket.reader:skip(false)
+      end
     end
     ends = text and self.shown >= run.count and math.min(ends, loop.clock() + 0.2) or ends -- for the last replies
   until now >= ends

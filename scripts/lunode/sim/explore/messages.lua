@@ -2,9 +2,9 @@
 -- leader is the node that has last broadcast the kind of message that is broadcast most often. If no node leads in that
 -- way, as when followers pull, it is the node that gives a frequent kind of answer to all the others.
 
-local decoded = require "lunode.sim.report.decoded"
 local hash = require "lunode.hash"
 local sorted = require "lunode.sorted"
+local wires = require "lunode.sim.net.wires"
 
 local M = {}
 
@@ -19,6 +19,7 @@ local TAKEOVER = 0.3 -- seconds for which a new leader has not acted as one
 ---@field is_pulled boolean?  the leader is recognized by its answers
 ---@field has_datagrams boolean?  the nodes have exchanged some
 ---@field private plan lunode.sim.plan
+---@field private kind_of fun(data: string, segment: lunode.sim.segment?): string?
 ---@field private kinds table<string, table>  by name: the last message, the broadcasts, and who waits for the next
 ---@field private answers table<string, table>  series, by the kinds of the request and of the answer
 ---@field private asked table<lunode.sim.link, string>  the kind of a link's last message, until it is answered
@@ -34,8 +35,10 @@ end
 ---@param plan lunode.sim.plan
 ---@return lunode.sim.message_watch
 function M.watch(plan)
-  return setmetatable({ plan = plan, kinds = {}, answers = {}, asked = {}, leading = new_series(plan.victim) },
-    metatable)
+  return setmetatable({
+    plan = plan, kind_of = wires.follow_kinds(), kinds = {}, answers = {}, asked = {},
+    leading = new_series(plan.victim),
+  }, metatable)
 end
 
 ---@return lunode.sim.node
@@ -127,8 +130,9 @@ end
 ---@param at number
 ---@param data string
 ---@param to lunode.sim.node
-function methods:on_send(node, at, data, to)
-  local name = to ~= node and node ~= self.ignored and self.plan.targets[to] and decoded.kind(data)
+---@param segment lunode.sim.segment?
+function methods:on_send(node, at, data, to, segment)
+  local name = to ~= node and node ~= self.ignored and self.plan.targets[to] and self.kind_of(data, segment)
   if not name then
     return
   end

@@ -38,8 +38,8 @@ end
 ---Returns the function to which the world reports the activity of nodes.
 ---@param plan lunode.sim.plan
 ---@param triggers lunode.sim.trigger[]
----@param on_send? fun(node: lunode.sim.node, at: number, data: string, to: lunode.sim.node)
----@return fun(node: lunode.sim.node, what: lunode.sim.activity, at: number, data: string?, to: lunode.sim.node?)
+---@param on_send? fun(node: lunode.sim.node, at: number, data: string, to: lunode.sim.node, segment: table?)
+---@return lunode.sim.on_activity
 function M.listener(plan, triggers, on_send)
   local wanted, last_seen = {}, {}
   for _, trigger in ipairs(triggers) do
@@ -51,10 +51,10 @@ function M.listener(plan, triggers, on_send)
   for _, node in ipairs(plan.nodes) do
     last_seen[node] = {}
   end
-  return function(node, what, at, data, to)
+  return function(node, what, at, data, to, segment)
     local seen = at < plan.to and last_seen[node]
     if seen and on_send and data and to then
-      on_send(node, at, data, to)
+      on_send(node, at, data, to, segment)
     end
     if not seen or not wanted[what] then
       return

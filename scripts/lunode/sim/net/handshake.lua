@@ -2,6 +2,7 @@
 -- into the backlog. Each may be lost; then it is sent again, as Linux does. What follows is lunode.sim.net.socket's.
 
 local sockets = require "lunode.sim.net.socket"
+local wires = require "lunode.sim.net.wires"
 
 local M = {}
 
@@ -108,6 +109,8 @@ local function answer(client_side, host)
       return -- it is ignored, and will be sent again
     end
     server_side = new_server_side(host, client_side, back)
+    client_side.wire = nil -- an earlier attempt may have reached another listener
+    wires.attach(client_side, listener.protocol)
     listener:expect(server_side)
   end
   world:at(arrival, on_answer, client_side, server_side)

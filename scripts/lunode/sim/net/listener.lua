@@ -22,6 +22,7 @@ end
 ---@field pending integer            handshakes that will end in the queue
 ---@field private handshakes table<lunode.sim.socket, number>  since when
 ---@field closed boolean
+---@field protocol lunode.sim.protocol_source?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.sim.listener" }
 

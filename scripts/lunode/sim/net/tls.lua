@@ -39,6 +39,7 @@ end
 
 local function send(socket, bytes)
   if socket:room() then
+    socket.handshake_bytes = socket.wire and (socket.handshake_bytes or 0) + #bytes
     socket:send(bytes)
   end
 end

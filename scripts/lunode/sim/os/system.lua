@@ -183,6 +183,11 @@ function methods:shake(fd, ...)
   return tls.shake(self.files[fd], ...)
 end
 
+---@param protocol lunode.protocol  of a listener, or of a client that has connected
+function methods:note_protocol(fd, protocol)
+  self.host.net.wires:declare(self.files[fd], protocol, self.node.env)
+end
+
 ---@param code string?  why the connection has ended
 function methods:note_close(fd, code)
   local socket, world = self.files[fd], self.node.world

@@ -122,6 +122,13 @@ function M.text(bytes)
   end
 end
 
+---A message that a script's protocol has decoded.
+---@param value any
+---@return string
+function M.value(value)
+  return value_text(value, -1) -- its own table does not count as nesting
+end
+
 ---Removes the pings, notifications and handshakes of lunode's own connections, which share segments with the script's.
 ---@param text string  with a result of `text` in it
 ---@return string
@@ -218,6 +225,13 @@ function M.kind(bytes)
   end
   local start = bytes:sub(1, 200)
   return start:match '"type": ?"([%a_]+)' or start:match "^[%c%p%d ]*([%a_][%a_][%a_]+)" or "bytes"
+end
+
+---As `kind`, but the type of a script's protocol comes first.
+---@param record lunode.sim.record  with `data`
+---@return string?
+function M.kind_of(record)
+  return record.types and record.types[1] or M.kind(record.data)
 end
 
 return M

@@ -70,6 +70,8 @@ local function matcher(value)
     local data = record.data
     if not data then
       return (record.text or ""):find(pattern) ~= nil
+    elseif record.message then
+      return record.message:find(pattern) ~= nil
     end
     return decoded.kind(data) ~= nil and decoded.without_upkeep(decoded.text(data) or data):find(pattern) ~= nil
   end
@@ -229,7 +231,8 @@ local function signature(world, record)
     local node = world.by_name[name]
     return node and not node.is_client and name or ""
   end
-  local content = record.data and decoded.without_upkeep(decoded.text(record.data) or record.data) or record.text
+  local content = record.message
+    or record.data and decoded.without_upkeep(decoded.text(record.data) or record.data) or record.text
   return ("%s %s %s %s"):format(record.kind, member(record.node), member(record.from), content)
 end
 
@@ -255,7 +258,7 @@ end
 local function rare_messages(world, events)
   local counts, kinds = {}, {}
   for _, event in ipairs(events) do
-    local kind = is_between_members(world, event) and decoded.kind(event.record.data)
+    local kind = is_between_members(world, event) and decoded.kind_of(event.record)
     if kind and kind ~= "reply" then
       kinds[event], counts[kind] = kind, (counts[kind] or 0) + 1
     end

@@ -71,7 +71,7 @@ local function match_at(records, at)
   for i = #records, 1, -1 do
     local sent = records[i]
     local is_message = sent.kind == "send" and sent.data -- not a FIN or a reset, which the fault itself may have sent
-    local kind = is_message and sent.t <= at and sent.t > at - 2 * LEAD and decoded.kind(sent.data)
+    local kind = is_message and sent.t <= at and sent.t > at - 2 * LEAD and decoded.kind_of(sent)
     if kind and sent.t == at and not (match and kind == "reply") then -- a request says more
       match = { kind = "send", from = sent.from, to = sent.to, message = kind, after = math.max(0, at - LEAD) }
       match.before = at + PATIENCE
