@@ -6,34 +6,16 @@ local cleanup = require "lunode.test.cleanup"
 local crypto = require "lunode.crypto"
 local environments = require "lunode.openresty.environment"
 local http = require "lunode.http"
+local nginx = require "spec.support.nginx"
 local ports = require "lunode.test.ports"
-local process = require "lunode.test.process"
 local task = require "lunode.task"
 local tcp_server = require "lunode.tcp_server"
 local tmp = require "lunode.test.tmp"
 local udp = require "lunode.udp"
-local wait = require "lunode.test.wait"
 
-local CONFIG = [[
-load_module /usr/lib/nginx/modules/ndk_http_module.so;
-load_module /usr/lib/nginx/modules/ngx_http_lua_module.so;
-daemon off;
-master_process off;
-pid nginx.pid;
-events {}
-http {
-  access_log off;
-  client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
-  server {
-    listen 127.0.0.1:PORT;
-    location / {
-      content_by_lua_block {
-        local server = ngx.req.get_uri_args()
-        ngx.print(dofile("spec/openresty/cases.lua").transcript(tonumber(server.index), server))
-      }
-    }
-  }
-}]]
+local HANDLER = [[
+local server = ngx.req.get_uri_args()
+ngx.print(dofile("spec/openresty/cases.lua").transcript(tonumber(server.index), server))]]
 
 local function start_server(pem)
   local conns = {}
@@ -77,14 +59,7 @@ describe("as in nginx, a program", function()
   local url, pem
 
   setup(function()
-    local dir, port = tmp.dir(), ports.free()
-    pem, url = certificate.make "server", "http://127.0.0.1:" .. port
-    tmp.write(dir .. "/nginx.conf", (CONFIG:gsub("PORT", port)))
-    local nginx = process.start { "/usr/sbin/nginx", "-p", dir, "-e", "stderr", "-c", "nginx.conf" }
-    wait.till(function()
-      assert(nginx:is_alive(), nginx:stderr())
-      return tmp.read(dir .. "/nginx.pid")
-    end)
+    pem, url = certificate.make "server", nginx.start(HANDLER)
   end)
 
   for index, case in ipairs(cases) do
