@@ -3,6 +3,7 @@
 local callbacks = require "bench.turns.callbacks"
 local clusters = require "bench.turns.clusters"
 local fs = require "lunode.fs"
+local libraries = require "bench.turns.libraries"
 local process = require "lunode.test.process"
 local servers = require "bench.turns.server"
 local tmp = require "lunode.test.tmp"
@@ -234,6 +235,10 @@ return {
   { name = "idle", title = "the memory of an idle HTTP connection", peers = { "nginx with LuaJIT" },
     lives = 3, turns = 1, start = start_http,
     turn = function(server) return open_idle(server, 4000) end, measures_memory = true },
+  { name = "resty", title = "a GET of lua-resty-redis, from a pool", peers = { "nginx with LuaJIT" },
+    lives = 8, turns = 20, start = libraries.start, turn = libraries.get },
+  { name = "resty100", title = "a reply of 100 elements through lua-resty-redis", peers = { "nginx with LuaJIT" },
+    lives = 8, turns = 20, start = libraries.start, turn = libraries.list },
   { name = "read", title = "a read of a service", peers = { "Tarantool" },
     lives = 5, turns = 20, start = start_counters, turn = calls("get", 5000) },
   { name = "write", title = "a synced write of a service", peers = { "Tarantool" },

@@ -14,7 +14,7 @@ postgresql python3-aiosmtpd python3-cryptography python3-jwt python3-snappy pyth
 tinyproxy-bin xfsprogs zsh promtool|prometheus"
 fuzz_packages='clang libclang-rt-dev'
 package_packages='debhelper dpkg-dev fakeroot libcmocka-dev lintian lua-busted patchelf'
-bench_packages='curl dnsmasq-base erlang-base etcd-server haproxy libnginx-mod-http-lua lua5.4 lua-cjson lua-luv neovim nginx nodejs
+bench_packages='curl dnsmasq-base erlang-base etcd-server haproxy libnginx-mod-http-lua lua5.4 lua-cjson lua-luv lua-nginx-redis neovim nginx nodejs
 iproute2 libraft-dev libuv1-dev nats-server redis-server redis-tools tarantool'
 
 # Runs as root. No service that comes with a package may start, now or at the next boot: specs start their own.

@@ -186,7 +186,9 @@ local function defaults()
   local has_base = require("lunode.http").client("http://127.0.0.1:1/v1").base == "/v1"
   return (has_begin ~= is_accepted or has_begin == has_base) and "mixed" or has_begin and "old" or "safe"
 end
-local at_top = defaults()
+require("lunode.openresty").install()
+local has_floats = math.type(require("cjson").decode "7") == "float"
+local at_top = (defaults() == "old") == has_floats and defaults() or "mixed"
 label = function() return at_top .. " " .. defaults() end
 ]]
 

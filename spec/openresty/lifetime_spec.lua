@@ -87,6 +87,50 @@ describe_both("a socket of lunode.openresty", function(world)
     await_open(0)
   end)
 
+  test("is not pooled if the server's close or further bytes have arrived, unread", function(_, _, environment)
+    local peer
+    local server <close> = assert(world.tcp_server.listen("127.0.0.1", 0, {
+      on_connect = function(conn) peer = conn end,
+    }))
+    for _, case in ipairs { { "close", "closed" }, { "write", "connection in dubious state", "more" } } do
+      peer = nil
+      local socket = assert(environment.ngx.socket.connect(server:sock()))
+      local conn = socket.lease.socket.link.conn
+      conn:pause()
+      repeat world.task.sleep(0.001) until peer
+      peer[case[1]](peer, table.unpack(case, 3))
+      repeat world.task.sleep(0.001) until conn:pending()
+      assert.same({ nil, case[2] }, { socket:setkeepalive() })
+    end
+  end)
+
+  test("gives up its place in the pool when the server closes, and can still send", function(_, _, environment)
+    local server <close> = assert(world.tcp_server.listen("127.0.0.1", 0, {
+      on_connect = function(conn) conn:shutdown() end,
+    }))
+    local host, port = server:sock()
+    for _ = 1, 2 do
+      local socket = assert(environment.ngx.socket.connect(host, port, { pool_size = 1, backlog = 0 }))
+      assert.same({ nil, "closed", "" }, { socket:receive() })
+      assert.equal(1, socket:send "x")
+    end
+  end)
+
+  test("gives no buffered bytes to a second receiver, or after its task has ended", function(connect)
+    local function connect_with_input()
+      local socket = connect()
+      socket:send "abc"
+      assert.equal("a", socket:receive(1))
+      return socket
+    end
+    assert.same({ nil, "closed" }, { world.task.spawn(connect_with_input):join():receive(1) })
+    local socket = connect_with_input()
+    local receiver = world.task.spawn(socket.receive, socket, 9)
+    world.task.yield()
+    assert.same({ nil, "socket busy reading" }, { socket:receive(1) })
+    assert.equal("closed", select(2, receiver:join())) -- the second one has sent, so its reply would be misread
+  end)
+
   test("has no idle timeout once it is taken from the pool", function(connect, await_open)
     connect({ pool_size = 1 }):setkeepalive(1)
     await_open(0)

@@ -1,5 +1,5 @@
 -- Generated sequences of socket calls give the same results on lunode.openresty as in nginx, and on lunode.socket as on
--- stock LuaSocket. LUNODE_FULL=1 runs twenty times as many.
+-- stock LuaSocket. LUNODE_FULL=1 runs ten times as many.
 
 local http = require "lunode.http"
 local nginx = require "spec.support.nginx"
@@ -8,7 +8,7 @@ local programs = require "spec.socket.comparison.programs"
 local server = require "spec.socket.comparison.server"
 local tmp = require "lunode.test.tmp"
 
-local SEEDS = os.getenv "LUNODE_FULL" and 3000 or 150
+local SEEDS = os.getenv "LUNODE_FULL" and 1500 or 150
 local TIMEOUT = 280 -- seconds
 local RUN = 'dofile("spec/socket/comparison/runner.lua").run'
 

@@ -134,6 +134,31 @@ describe("lunode.socket behaves as LuaSocket when it", function()
 end)
 
 describe("lunode.socket.install", function()
+  it("replaces socket.unix with objects that let the loop run, also in a node", function()
+    local tmp = require "lunode.test.tmp"
+    local SCRIPT = [[require("lunode.socket").install()
+      local unix, task = require "socket.unix", require "lunode.task"
+      local function main()
+        local server <close> = assert(task.listen("unix:db.sock", 0, {}, function(stream) stream:write "hello\n" end))
+        for _, client in ipairs { unix(), unix.stream(), unix.tcp() } do
+          assert(not client:connect "missing.sock" and client:connect "db.sock")
+          io.write(client:receive(), " ")
+          client:close()
+        end
+        print(select(2, pcall(unix.dgram)):match "does not provide")
+        os.exit(0)
+      end
+    ]]
+    local NODE = 'return require("lunode.node").define { name = "n", start = function() task.spawn(main) end }'
+    for _, case in ipairs { { "task.run(main)" }, { NODE, "--listen=127.0.0.1:0" } } do
+      local dir = tmp.dir()
+      tmp.write(dir .. "/main.lua", SCRIPT .. case[1])
+      local code, out, err = require("spec.support.lunode").run { "run", "main.lua", case[2], cwd = dir }
+      assert.equal(0, code, err)
+      assert.matches("hello hello hello does not provide\n$", out)
+    end
+  end)
+
   it("refuses to replace a LuaSocket that is already loaded", function()
     assert.error_matches(socket.install, "LuaSocket is already loaded")
   end)

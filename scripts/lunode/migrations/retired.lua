@@ -65,7 +65,7 @@ function M.is_earlier()
 end
 
 ---Whether that script keeps the old defaults: `require_exp = false` and `allow_secrets = true` in `lunode.jwt`, no base
----path in `http.client`, and those of `open_store`. It is as slow as `is_earlier`.
+---path in `http.client`, and those of `open_store` and `keep_stock_cjson`. It is as slow as `is_earlier`.
 ---@return boolean
 function M.has_old_defaults()
   return ask ~= nil and select(2, ask()) == true
@@ -109,6 +109,18 @@ function M.rename(subject, given, level)
     end
   end
   return given
+end
+
+---Undoes the replacement of cjson by `openresty.install`. The code's stored keys have the floats that the system's
+---cjson decodes, and so do the results of the members that are not upgraded yet.
+---@param ngx table
+---@param preload table<string, function>
+function M.keep_stock_cjson(ngx, preload)
+  preload.cjson, preload["cjson.safe"] = nil, nil
+  local has_cjson, cjson = pcall(require, "cjson")
+  if has_cjson then
+    ngx.null = cjson.null
+  end
 end
 
 local function is_new_writer()

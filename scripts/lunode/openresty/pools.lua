@@ -11,11 +11,14 @@ local task = require "lunode.task"
 local M = {}
 
 local DEFAULT_SIZE = 30 -- as lua_socket_pool_size
+local NO_TIMEOUT = { idle_timeout = false }
 local MAX_IDLE = 1000 -- connections of all pools together
 
 ---@class lunode.openresty.idle
 ---@field socket lunode.socket.tcp
 ---@field uses integer
+---@field pools lunode.openresty.pools
+---@field pool lunode.openresty.pool
 
 ---@class lunode.openresty.pool
 ---@field name string
@@ -35,9 +38,10 @@ local pools_metatable = { __index = pools_methods, __name = "lunode.openresty.po
 ---@class lunode.openresty.lease
 ---@field pools lunode.openresty.pools
 ---@field pool lunode.openresty.pool
----@field socket lunode.socket.tcp?
+---@field socket lunode.socket.tcp|false
 ---@field uses integer  how often the connection has come from the pool
----@field permit lunode.task.semaphore?
+---@field permit lunode.task.semaphore|false
+---@field has_place boolean  it counts among the pool's leases
 ---@field is_closed boolean
 local lease_methods = {}
 local lease_metatable = { __index = lease_methods, __name = "lunode.openresty.lease" }
@@ -62,11 +66,17 @@ end
 local function take(self, pool, index)
   local idle = table.remove(pool.idle, index)
   local link = idle.socket.link
-  link.on_idle_input = nil
-  link.conn:set { idle_timeout = false }
+  link.on_idle_input, link.idle = nil, nil
+  link.conn:set(NO_TIMEOUT)
   self.idle_count = self.idle_count - 1
   forget_if_unused(self, pool)
   return idle
+end
+
+---@param link lunode.socket.link
+local function drop_idle(link)
+  local idle = link.idle --[[@as lunode.openresty.idle]]
+  take(idle.pools, idle.pool, assert(collections.index_of(idle.pool.idle, idle))).socket:close()
 end
 
 ---Closes the idle connections, and those that are returned later.
@@ -95,7 +105,10 @@ function pools_methods:lease(name, size, backlog)
     pool.backlog, pool.permits = backlog, task.semaphore(pool.size)
   end
   pool.leases = pool.leases + 1
-  local lease = setmetatable({ pools = self, pool = pool, uses = 0, is_closed = false }, lease_metatable)
+  local lease = setmetatable({
+    pools = self, pool = pool, socket = false, uses = 0, permit = false, has_place = true, is_closed = false,
+    list = false, prev = false, next = false, -- among the cleanups of its task
+  }, lease_metatable)
   scheduler.add_cleanup(holder, lease)
   return lease
 end
@@ -126,7 +139,20 @@ function lease_methods:acquire(seconds)
   return true
 end
 
----Closes its connection, and lets the next caller of the pool connect. Idempotent.
+---Lets the next caller of the pool connect, because this connection cannot return to it. Idempotent.
+function lease_methods:leave_pool()
+  if not self.has_place then
+    return
+  end
+  self.has_place = false
+  if self.permit then
+    self.permit:release()
+  end
+  self.pool.leases = self.pool.leases - 1
+  forget_if_unused(self.pools, self.pool)
+end
+
+---Closes its connection, and leaves the pool. Idempotent.
 function lease_methods:close()
   if self.is_closed then
     return
@@ -136,11 +162,7 @@ function lease_methods:close()
   if self.socket then
     self.socket:close()
   end
-  if self.permit then
-    self.permit:release()
-  end
-  self.pool.leases = self.pool.leases - 1
-  forget_if_unused(self.pools, self.pool)
+  self:leave_pool()
 end
 
 ---Ends the lease, and keeps its connection until it times out, or the server sends anything or closes it.
@@ -154,16 +176,14 @@ function lease_methods:keep(seconds, size)
     take(pools, pool, 1).socket:close()
   end
   if not pools.is_closed and pools.idle_count < MAX_IDLE then
-    local idle = { socket = self.socket, uses = self.uses }
+    local idle = { socket = self.socket, uses = self.uses, pools = pools, pool = pool }
     local link = self.socket.link --[[@as lunode.socket.link]]
-    self.socket = nil
-    table.insert(pool.idle, idle)
+    self.socket = false
+    pool.idle[#pool.idle + 1] = idle
     pools.idle_count = pools.idle_count + 1
     link.conn:set { idle_timeout = seconds }
     link.conn:resume()
-    function link.on_idle_input()
-      take(pools, pool, assert(collections.index_of(pool.idle, idle))).socket:close()
-    end
+    link.on_idle_input, link.idle = drop_idle, idle
   end
   self:close()
 end

@@ -83,7 +83,7 @@ end
 -- One flat table, because ssl.https copies the methods.
 local methods = {}
 for name, method in pairs(tcp.methods) do -- into another table: the order does not matter
-  methods[name] = name ~= "connect" and method or nil
+  methods[name] = method ~= tcp.methods.connect and method or nil
 end
 local metatable = { __index = methods, __name = "lunode.socket.tls", __close = methods.close }
 local collectable_metatable = collections.merge({ __gc = tcp.finalize }, metatable)

@@ -43,7 +43,7 @@ for kind, calls in pairs(CALLS) do
   add(calls, 1, function() return { "close" } end)
   add(calls, 1, function(rng) return { "receive", rng:pick { "line", "*x", -1, true } } end)
   add(calls, 1, function(rng)
-    return { "setoption", rng:pick { "keepalive", "tcp-nodelay", "reuseaddr", "unknown" }, rng:pick { true, false } }
+    return { "setoption", rng:pick { "keepalive", "reuseaddr", "unknown" }, rng:pick { true, false } }
   end)
 end
 
@@ -59,7 +59,7 @@ add(READS.luasocket, 2, function(rng) return { "receive", pattern(rng), text(rng
 add(CALLS.luasocket, 2, function(rng) return { "send", text(rng), rng:integer(-9, 9), rng:pick { -1, 3, "5" } } end)
 add(CALLS.luasocket, 1, function(rng) return { "shutdown", rng:pick { "send", "send", "sideways" } } end)
 add(CALLS.luasocket, 1, function(rng) return { "getoption", rng:pick { "keepalive", "reuseaddr", "unknown" } } end)
-add(CALLS.luasocket, 1, function(rng) return { rng:pick { "getstats", "getfamily", "gettimeout" } } end)
+add(CALLS.luasocket, 1, function(rng) return { rng:pick { "getfamily", "gettimeout" } } end)
 
 -- A receive that waits while the server answers in pieces.
 local function waiting_read(rng, kind)

@@ -43,6 +43,7 @@ local function command(run, actions)
   local words = { run.is_connected and run.connections or 0 }
   for i, action in ipairs(actions) do
     words[i + 1] = action[1] .. ":" .. hex(action[2] or "")
+    run.is_reset = run.is_reset or action[1] == "reset"
   end
   assert(run.control:send(table.concat(words, " ") .. "\n"))
 end
@@ -63,17 +64,20 @@ local CALLS = {}
 
 function CALLS.connect(run, socket, step)
   if run.is_connected and not run.is_cosocket then -- the kernel's answer depends on how often it was asked
-    socket:close()
+    CALLS.close(run, socket)
   end
   set_timeout(run, socket, LONG)
   local port = step.is_refused and run.server.refusing_port or run.server.port
   local ok, err = socket:connect(HOST, port, run.is_cosocket and { pool = run.name .. port } or nil)
   if ok and not (run.is_cosocket and socket:getreusedtimes() > 0) then
     run.connections = run.connections + 1
-  elseif not (ok or run.is_cosocket) then
+  end
+  if ok then
+    socket:setoption("tcp-nodelay", true) -- Differs: LuaSocket delays small sends by default.
+  elseif not run.is_cosocket then
     socket:close()
   end
-  run.is_connected, run.has_timed_out = ok, false
+  run.is_connected, run.has_timed_out, run.is_reset, run.has_failed_send = ok, false, false, false
   return ok, err
 end
 
@@ -82,15 +86,29 @@ function CALLS.close(run, socket)
   while not run.is_cosocket and socket:dirty() do
     socket:receive(1)
   end
-  run.is_connected, run.has_stats = false, false
+  run.is_connected, run.is_first = false, false
   return socket:close()
 end
 
-function CALLS.receiveuntil(_, socket, step)
+-- How much one call returns depends on how far each side reads ahead, so this repeats it up to the limit.
+function CALLS.receiveany(_, socket, step)
+  local received = ""
+  repeat
+    local data, err, partial = socket:receiveany(step[2] - #received)
+    if not data then
+      return received ~= "" and received or nil, err, partial
+    end
+    assert(data ~= "")
+    received = received .. data
+  until #received >= step[2]
+  return received
+end
+
+function CALLS.receiveuntil(run, socket, step)
   local read = socket:receiveuntil(step[2], step[3])
   local data, err, partial = read()
   if err == "timeout" then -- nginx's iterator holds the start of a separator, and loses it if another call follows
-    socket:close()
+    CALLS.close(run, socket)
   end
   return data, err, partial
 end
@@ -106,11 +124,26 @@ function CALLS.setkeepalive(run, socket)
   return nil
 end
 
-function CALLS.getstats(run, socket)
-  if run.has_stats and run.is_connected then -- LuaSocket adds up all connections of an object
-    local received, sent = socket:getstats()
-    return received, sent
+-- Differs: LuaSocket refuses an option before `connect`, and forgets it at `close`.
+function CALLS.setoption(run, socket, step)
+  if (run.is_cosocket or run.is_connected) and not run.has_failed_send then -- nginx keeps a dead descriptor
+    return socket:setoption(step[2], step[3])
   end
+end
+
+function CALLS.getoption(run, socket, step)
+  if run.is_connected and run.is_first then
+    return socket:getoption(step[2])
+  end
+end
+
+function CALLS.receive(run, socket, step)
+  if step[2] == 0 and not run.is_cosocket then -- Differs: LuaSocket waits for a byte that it does not need.
+    return nil
+  elseif step[2] == "*a" and run.is_reset and run.has_failed_send then
+    return nil -- Differs: once a send has reported a reset, both take the truncated input for a complete one.
+  end
+  return socket:receive(unpack(step, 2))
 end
 
 local function call(run, socket, step)
@@ -121,6 +154,7 @@ local function call(run, socket, step)
     data, err, partial = socket[step[1]](socket, unpack(step, 2))
   end
   run.has_timed_out = run.has_timed_out or err == "timeout"
+  run.has_failed_send = run.has_failed_send or step[1] == "send" and err ~= nil
   return data, err, partial
 end
 
@@ -159,7 +193,7 @@ function M.run(kind, new_socket, path)
     run.control:setoption("tcp-nodelay", true)
   end
   for index, steps in ipairs(input.programs) do
-    run.name, run.is_connected, run.has_stats = index .. ":", false, true
+    run.name, run.is_connected, run.is_first = index .. ":", false, true
     run_program(run, new_socket(), steps, lines)
     lines[#lines + 1] = ""
   end

@@ -326,7 +326,7 @@ function text_file.running(path)
   return script and script.chunks[path]
 end
 
-local FROM_LUNODE_SOCKET = { socket = true, ssl = true }
+local FROM_LUNODE_SOCKET = { socket = true, ["socket.unix"] = true, ssl = true }
 
 ---Whether the process finds a module without the Lua files of the project.
 ---@param name string
