@@ -239,9 +239,7 @@ void ln_overlay_begin(struct ln_overlay *o) {
 }
 
 void ln_overlay_changed(const struct ln_overlay *o, const struct ln_overlay_changes *to) {
-    for (size_t i = 0; o->ranges_saved && i < o->range_count; i++)
-        if (o->ranges[i].seq > o->mark)
-            to->range(to->arg, &o->ranges[i]);
+    ln_overlay_ranges_changed(o, to);
     for (size_t i = 0; i < o->undo_len; i++)
         to->row(to->arg, o->undo[i].node->key, o->undo[i].node->klen);
 }
@@ -494,7 +492,7 @@ void ln_overlay_clear(struct ln_overlay *o) {
     ln_overlay_table_clear(o);
     memset(o->spares, 0, sizeof o->spares);
     o->count = o->bytes = 0;
-    o->range_count = 0;
+    ln_overlay_ranges_clear(o);
     o->distrusts = false;
     o->version++;
     mark_here(o);
@@ -512,8 +510,8 @@ bool ln_overlay_reap(struct ln_overlay *o, size_t bytes) {
     if (o->larges || o->block || !ln_overlay_index_reap(o, left) || !ln_overlay_table_reap(o, left))
         return false;
     free(o->undo);
-    free(o->ranges);
-    free(o->saved_ranges);
+    free(o->ranges.nodes);
+    free(o->saved_ranges.nodes);
     ln_overlay_init(o);
     return true;
 }

@@ -98,6 +98,12 @@ struct ln_range {
     bool written; /* rows in it may have been written since; else none of them stands */
 };
 
+/* A search tree of ranges: see overlay_range.c. */
+struct ln_range_tree {
+    struct ln_range_node *nodes;
+    uint32_t used, cap, root, free;
+};
+
 struct ln_overlay {     /* all fields private but the first five */
     size_t count;       /* rows, tombstones and those that came and went included */
     size_t bytes;       /* of their keys and values */
@@ -119,8 +125,8 @@ struct ln_overlay {     /* all fields private but the first five */
     void *spares[LN_OVERLAY_SPARES]; /* lists; none lies behind the mark */
     struct ln_overlay_large *larges; /* values that have an allocation of their own */
     size_t large;                    /* how many */
-    struct ln_range *ranges, *saved_ranges;
-    size_t range_cap, saved_count, saved_cap;
+    struct ln_range_tree ranges, saved_ranges;
+    size_t saved_count;
     uint64_t range_seq;             /* of the last write that deleted a range */
     struct ln_overlay_packs *packs; /* NULL: nothing is packed. Borrowed */
     bool ranges_saved; /* saved_ranges are those of the mark, and ranges have changed since */
@@ -243,6 +249,9 @@ const struct ln_range *ln_overlay_covering(const struct ln_overlay *o, const voi
 /* The first deleted range that ends behind key, or NULL. As above. */
 const struct ln_range *ln_overlay_range_from(const struct ln_overlay *o, const void *key,
                                              size_t klen);
+
+/* The deleted range that follows r, or the first one if r is NULL; NULL at the end. As above. */
+const struct ln_range *ln_overlay_next_range(const struct ln_overlay *o, const struct ln_range *r);
 
 /* The order of memcmp, a prefix before what is longer: negative, 0 or positive. */
 int ln_key_compare(const void *a, size_t alen, const void *b, size_t blen);

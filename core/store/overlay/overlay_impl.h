@@ -121,6 +121,11 @@ static inline void ln_overlay_page_touch(struct ln_overlay *o, struct ln_overlay
 /* A row of that key was written. REQUIRES: after that. */
 void ln_overlay_ranges_written(struct ln_overlay *o, const void *key, size_t klen);
 
+/* Reports the ranges that were deleted since the mark, in no particular order. */
+void ln_overlay_ranges_changed(const struct ln_overlay *o, const struct ln_overlay_changes *to);
+
+void ln_overlay_ranges_clear(struct ln_overlay *o);
+
 /* Makes the ranges those of the mark. */
 void ln_overlay_ranges_restore(struct ln_overlay *o);
 

@@ -78,8 +78,8 @@ static const struct ln_overlay_node *node(const struct ln_overlay_pack *pack, un
 static bool is_covered(const struct ln_overlay *o, const struct ln_overlay_pack *pack) {
     const struct ln_overlay_node *first = node(pack, pack->at), *last = node(pack, pack->end - 1u);
     const struct ln_range *r = ln_overlay_range_from(o, first->key, first->klen);
-    const struct ln_range *end = o->ranges + o->range_count;
-    for (; r && r < end && ln_key_compare(r->from, r->from_len, last->key, last->klen) <= 0; r++)
+    for (; r && ln_key_compare(r->from, r->from_len, last->key, last->klen) <= 0;
+         r = ln_overlay_next_range(o, r))
         if (r->seq > pack->seq)
             return true;
     return false;

@@ -181,6 +181,31 @@ static void a_range_deleted_below_covers_nothing_that_is_here(void **state) {
     ln_overlay_free(&o);
 }
 
+static void scattered_ranges_are_listed_in_order(void **state) {
+    (void)state;
+    enum { COUNT = 5000, STRIDE = 1237 };
+    struct ln_overlay o;
+    char from[16], to[16];
+    ln_overlay_init(&o);
+    for (int i = 0; i < COUNT; i++) {
+        (void)snprintf(from, sizeof from, "%04d:", i * STRIDE % COUNT);
+        (void)snprintf(to, sizeof to, "%04d;", i * STRIDE % COUNT);
+        delete_range(&o, from, to);
+    }
+    ln_overlay_begin(&o);
+    delete_range(&o, "1000:a", "4000:a");
+    assert_int_equal(o.range_count, COUNT - 2998);
+    ln_overlay_rollback(&o);
+    int count = 0;
+    for (const struct ln_range *r = NULL; (r = ln_overlay_next_range(&o, r)); count++) {
+        (void)snprintf(from, sizeof from, "%04d:", count);
+        assert_int_equal(ln_key_compare(r->from, r->from_len, from, strlen(from)), 0);
+    }
+    assert_int_equal(count, COUNT);
+    assert_int_equal(o.range_count, COUNT);
+    ln_overlay_free(&o);
+}
+
 static void rollback_takes_deleted_ranges_back(void **state) {
     (void)state;
     struct ln_overlay o;
@@ -487,6 +512,7 @@ int main(void) {
         cmocka_unit_test(rollback_restores_what_the_mark_saw),
         cmocka_unit_test(a_deleted_range_covers_what_is_older_and_not_what_is_later),
         cmocka_unit_test(a_range_deleted_below_covers_nothing_that_is_here),
+        cmocka_unit_test(scattered_ranges_are_listed_in_order),
         cmocka_unit_test(rollback_takes_deleted_ranges_back),
         cmocka_unit_test(an_overlay_goes_in_pieces),
         cmocka_unit_test(a_value_may_be_copied_from_the_overlay_itself),
