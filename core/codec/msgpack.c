@@ -6,6 +6,7 @@
 #include "status.h"
 
 #include <assert.h>
+#include <endian.h>
 #include <errno.h>
 #include <math.h>
 #include <stdarg.h>
@@ -16,12 +17,7 @@
 
 /* ---- reading */
 
-static void take_number(struct ln_msgpack_token *token, const mpack_token_t *t) {
-    if (t->type == MPACK_TOKEN_FLOAT) {
-        token->type = LN_MSGPACK_FLOAT;
-        token->number = mpack_unpack_float(*t);
-        return;
-    }
+static void take_integer(struct ln_msgpack_token *token, const mpack_token_t *t) {
     uint64_t value =
         t->type == MPACK_TOKEN_SINT ? (uint64_t)mpack_unpack_sint(*t) : mpack_unpack_uint(*t);
     bool fits = t->type == MPACK_TOKEN_SINT || value <= INT64_MAX;
@@ -40,8 +36,7 @@ static void take(struct ln_msgpack_token *token, const mpack_token_t *t) {
     switch (t->type) {
     case MPACK_TOKEN_UINT:
     case MPACK_TOKEN_SINT:
-    case MPACK_TOKEN_FLOAT:
-        take_number(token, t);
+        take_integer(token, t);
         break;
     case MPACK_TOKEN_BOOLEAN:
         token->type = LN_MSGPACK_BOOLEAN;
@@ -58,9 +53,28 @@ static void take(struct ln_msgpack_token *token, const mpack_token_t *t) {
             token->ext_type = (int8_t)t->data.ext_type;
         break;
     case MPACK_TOKEN_NIL:
+    case MPACK_TOKEN_FLOAT: /* never: take_common reads every complete float */
     case MPACK_TOKEN_CHUNK: /* never: bytes that were announced are not given to libmpack */
         break;
     }
+}
+
+static double load_double(const unsigned char *at) {
+    uint64_t bits;
+    double number;
+    memcpy(&bits, at, sizeof bits);
+    bits = be64toh(bits);
+    memcpy(&number, &bits, sizeof number);
+    return number;
+}
+
+static double load_float(const unsigned char *at) {
+    uint32_t bits;
+    float number;
+    memcpy(&bits, at, sizeof bits);
+    bits = be32toh(bits);
+    memcpy(&number, &bits, sizeof number);
+    return number;
 }
 
 /* The common tokens, for which libmpack takes ten times as long. Returns the size, or 0. */
@@ -73,6 +87,12 @@ take_common(struct ln_msgpack_token *token, const unsigned char *at, size_t len)
     } else if (byte >= 0x80 && byte < 0xa0) {
         *token = (struct ln_msgpack_token){.type = byte < 0x90 ? LN_MSGPACK_MAP : LN_MSGPACK_ARRAY,
                                            .count = byte & 0x0fU};
+    } else if (byte == 0xcb && len > sizeof(double)) {
+        *token = (struct ln_msgpack_token){.type = LN_MSGPACK_FLOAT, .number = load_double(at + 1)};
+        width = sizeof(double);
+    } else if (byte == 0xca && len > sizeof(float)) {
+        *token = (struct ln_msgpack_token){.type = LN_MSGPACK_FLOAT, .number = load_float(at + 1)};
+        width = sizeof(float);
     } else if (byte == 0xd9 && len > 1) {
         *token = (struct ln_msgpack_token){.type = LN_MSGPACK_STR, .count = at[++width]};
     } else if (byte == 0xc0 || byte == 0xc2 || byte == 0xc3) {
@@ -105,8 +125,9 @@ __attribute__((noinline)) static int read_rare(const char *data, size_t len,
     return 1;
 }
 
-int ln_msgpack_read_token(const char *data, size_t len, struct ln_msgpack_token *token,
-                          size_t *consumed) {
+/* Inlined, so that the scanner does not decode the values that it only passes. */
+__attribute__((always_inline)) static inline int
+read_token(const char *data, size_t len, struct ln_msgpack_token *token, size_t *consumed) {
     if (len == 0)
         return 0;
     size_t size = take_common(token, (const unsigned char *)data, len);
@@ -114,6 +135,11 @@ int ln_msgpack_read_token(const char *data, size_t len, struct ln_msgpack_token 
         return read_rare(data, len, token, consumed);
     *consumed = size;
     return 1;
+}
+
+int ln_msgpack_read_token(const char *data, size_t len, struct ln_msgpack_token *token,
+                          size_t *consumed) {
+    return read_token(data, len, token, consumed);
 }
 
 /* ---- the scanner */
@@ -187,7 +213,7 @@ int ln_msgpack_scan(struct ln_msgpack_scanner *s, const char *data, size_t len, 
             return 0;
         if (s->pending == 0)
             break;
-        rc = ln_msgpack_read_token(data + s->scan, len - s->scan, &token, &used);
+        rc = read_token(data + s->scan, len - s->scan, &token, &used);
         if (rc < 0)
             return fail(s, "0x%02x begins no value", (unsigned char)data[s->scan]);
         if (rc == 0)
