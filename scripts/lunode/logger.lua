@@ -32,6 +32,9 @@ local NAMED = { ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t" }
 ---@param text string
 ---@return string
 function M.escape(text)
+  if text:find "^[ -~]*$" then -- nearly every message is printable ASCII
+    return text
+  end
   text = text:gsub("[%z\1-\31\127]", function(byte)
     return NAMED[byte] or escape_byte(byte)
   end)
