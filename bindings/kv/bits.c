@@ -1,6 +1,7 @@
 /* lunode.bits: bits in strings. Types in lunode.meta.lua. */
 #include "bits.h"
 #include "common.h"
+#include "utf8.h"
 
 #include <string.h>
 
@@ -60,6 +61,13 @@ static int bits_combine(lua_State *L) {
     return 1;
 }
 
+static int bits_is_utf8(lua_State *L) {
+    size_t len;
+    const char *text = luaL_checklstring(L, 1, &len);
+    lua_pushboolean(L, ln_utf8_prefix(text, len) == len);
+    return 1;
+}
+
 static int bits_invert(lua_State *L) {
     size_t len;
     const char *text = luaL_checklstring(L, 1, &len);
@@ -98,8 +106,13 @@ static int bits_write(lua_State *L) {
 }
 
 static const luaL_Reg bits_functions[] = {
-    {"count", bits_count},   {"find", bits_find},   {"combine", bits_combine},
-    {"invert", bits_invert}, {"write", bits_write}, {NULL, NULL},
+    {"count", bits_count},
+    {"find", bits_find},
+    {"combine", bits_combine},
+    {"invert", bits_invert},
+    {"write", bits_write},
+    {"is_utf8", bits_is_utf8},
+    {NULL, NULL},
 };
 
 int luaopen_lunode_bits(lua_State *L) {

@@ -18,7 +18,10 @@ local PROTOCOL_ERROR, INVALID_DATA, TOO_BIG = 1002, 1007, 1009
 ---@param key string  four bytes
 ---@return string
 local function mask(bytes, key)
-  return bits.combine("xor", bytes, key:rep(#bytes // 4) .. key:sub(1, #bytes % 4))
+  if #bytes > 1024 then -- `rep` copies once for each repetition
+    key = key:rep(64)
+  end
+  return bits.combine("xor", bytes, key:rep(#bytes // #key) .. key:sub(1, #bytes % #key))
 end
 
 ---@param opcode integer
@@ -94,7 +97,7 @@ local function read_payload(self, payload)
     end
     opcode, payload, self.fragments, self.size = fragments.opcode, table.concat(fragments), false, 0
   end
-  if opcode == TEXT and not utf8.len(payload) then
+  if opcode == TEXT and not bits.is_utf8(payload) then
     return false, "a text message is not UTF-8", INVALID_DATA
   end
   return opcode, payload

@@ -4,6 +4,7 @@
 -- Frames are decoded in the connection's callbacks, so pings and close frames are answered while no task receives, and
 -- an idle WebSocket needs no task of its own.
 
+local bits = require "lunode.bits"
 local frames = require "lunode.http.frames"
 local ignored = require "lunode.ignored"
 local json = require "lunode.json"
@@ -334,7 +335,7 @@ function methods:send(message, kind, excess)
     message = json.encode(message)
   elseif type(message) ~= "string" then
     error(("websocket:send: a message must be a string or a table (for JSON), got a %s"):format(type(message)), 2)
-  elseif kind ~= "binary" and not utf8.len(message) then
+  elseif kind ~= "binary" and not bits.is_utf8(message) then
     error('websocket:send: a text message must be UTF-8; send other bytes with the kind "binary"', 2)
   end
   local state = self[STATE]

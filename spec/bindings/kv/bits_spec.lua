@@ -48,6 +48,20 @@ describe("lunode.bits", function()
   end)
 end)
 
+describe("bits.is_utf8", function()
+  it("agrees with utf8.len, wherever a sequence lies among ASCII characters", function()
+    for _, sequence in ipairs { "", "é", "€", "\u{10FFFF}", "\x80", "\xC3", "\xC0\x80", "\xED\xA0\x80",
+      "\xF4\x90\x80\x80", "\xFF" } do
+      for before = 0, 17 do
+        for _, after in ipairs { 0, 1, 9 } do
+          local text = ("a"):rep(before) .. sequence .. ("z"):rep(after)
+          assert.equal(utf8.len(text) ~= nil, bits.is_utf8(text), text)
+        end
+      end
+    end
+  end)
+end)
+
 describe("lunode.lcs", function()
   it("gives the length and the runs, the last one first", function()
     local length, runs = lcs.of("ohmytext", "mynewtext")
