@@ -101,16 +101,18 @@ local function check_elements(self)
 end
 
 local function check_key(self, row, value)
-  local report, name = self.report, quote(keys.key(row))
+  local report, key = self.report, keys.key(row)
   local place = keys.place(row)
   local counted = self.counts[place]
   report.keys, counted.keys = report.keys + 1, counted.keys + 1
-  if slot.row(keys.kind(place), keys.key(row)) ~= row then
-    self.damage("key %s is stored under the wrong prefix", name)
+  if slot.row(keys.kind(place), key) ~= row then
+    self.damage("key %s is stored under the wrong prefix", quote(key))
   end
   local head = value:byte()
-  if not head or #value < keys.payload_start(value) - 1 or not keys.TYPE_NAMES[keys.type(value)] then
-    return self.damage("the value of key %s is malformed", name)
+  if head == keys.STRING then -- an inline string without an expiry time has no structure
+    return
+  elseif not head or #value < keys.payload_start(value) - 1 or not keys.TYPE_NAMES[keys.type(value)] then
+    return self.damage("the value of key %s is malformed", quote(key))
   end
   if keys.is_collection(value) then
     check_collection(self, row, value)

@@ -45,7 +45,8 @@ end
 -- Returns true if it was interrupted. Raises an error at a row that cannot be read.
 local function read_on(self, yield)
   local report = self.report
-  for row, value in self.store:scan(self.last) do
+  local snapshot <close> = assert(self.store:snapshot()) -- its scan does not copy the rows into a cache
+  for row, value in snapshot:scan(self.last) do
     self.last = row
     report.rows, report.bytes = report.rows + 1, report.bytes + #row + #value
     self:check_row(row, value)
