@@ -6,6 +6,8 @@
 #include <pthread.h>
 #include <string.h>
 
+#define TOO_LARGE "it expands to more than the limit" /* as in redis/rdb/input.lua */
+
 static const uint8_t *check_bytes(lua_State *L, int index, size_t *length) {
     return (const uint8_t *)luaL_checklstring(L, index, length);
 }
@@ -113,70 +115,179 @@ static bool decompress(const uint8_t *in, size_t length, uint8_t *out, size_t si
     return written == size;
 }
 
-static int rdb_decompress(lua_State *L) {
-    size_t length;
-    const uint8_t *in = check_bytes(L, 1, &length);
-    size_t size = (size_t)luaL_checkinteger(L, 2);
-    if (size / LZF_MAX_RATIO > length)
-        return 0;
-    luaL_Buffer buffer;
-    if (!decompress(in, length, (uint8_t *)luaL_buffinitsize(L, &buffer, size), size))
-        return 0;
-    luaL_pushresultsize(&buffer, size);
-    return 1;
+/* ---- strings */
+
+enum { STRING_TYPE = 0 }; /* begins the record of a string key */
+
+struct input {
+    const uint8_t *bytes;
+    size_t length, at;
+    double allowance;  /* how many more bytes decompression may yield */
+    const char *fault; /* why nothing was read; NULL if bytes are missing */
+    uint64_t needed;   /* then the length that `bytes` must have at least */
+};
+
+static bool fail(struct input *in, const char *fault) {
+    in->fault = fault;
+    return false;
 }
 
-/* ---- sequences of strings */
+/* Returns the next bytes, or NULL if there are fewer. */
+static const uint8_t *take(struct input *in, uint64_t count) {
+    in->needed = in->at + count;
+    if (in->needed > in->length)
+        return NULL;
+    in->at += count;
+    return in->bytes + in->at - count;
+}
 
-/* Pushes the string at `bytes` and returns its encoded size. Returns 0 if the string is compressed,
- * or if it is not followed by `after` more bytes. */
-static size_t push_string(lua_State *L, const uint8_t *bytes, size_t available, size_t after) {
-    uint8_t first = available > 0 ? bytes[0] : 0xFF;
-    if (first >= 0xC0 && first <= 0xC2) {
-        size_t width = (size_t)1 << (first & 3);
-        if (1 + width + after > available)
-            return 0;
-        push_decimal(L, load_little(bytes + 1, width), 8 * width);
-        return 1 + width;
+static bool take_length(struct input *in, uint64_t *length) {
+    const uint8_t *first = take(in, 1);
+    if (!first)
+        return false;
+    if (*first > 0x81)
+        return fail(in, "it is corrupt: a length is malformed");
+    size_t more = *first < 0x80 ? *first >> 6 : *first == 0x80 ? 4 : 8;
+    if (!take(in, more))
+        return false;
+    *length = *first < 0x80 ? load_big(first, 1 + more) & 0x3FFF : load_big(first + 1, more);
+    return *length >> 56 == 0 || fail(in, "it is corrupt: a length is out of range");
+}
+
+static bool push_compressed(lua_State *L, struct input *in) {
+    uint64_t length, size;
+    if (!take_length(in, &length) || !take_length(in, &size))
+        return false;
+    if ((double)size > in->allowance)
+        return fail(in, TOO_LARGE);
+    const uint8_t *compressed = take(in, length);
+    if (!compressed)
+        return false;
+    luaL_Buffer buffer;
+    if (size / LZF_MAX_RATIO > length ||
+        !decompress(compressed, length, (uint8_t *)luaL_buffinitsize(L, &buffer, size), size))
+        return fail(in, "it is corrupt: a compressed string is malformed");
+    luaL_pushresultsize(&buffer, size);
+    in->allowance -= (double)size;
+    return true;
+}
+
+static bool push_string(lua_State *L, struct input *in) {
+    enum { INTEGER = 0xC0, COMPRESSED = 0xC3 };
+    uint8_t first = in->at < in->length ? in->bytes[in->at] : 0;
+    uint64_t length;
+    const uint8_t *bytes;
+    if (first == COMPRESSED) {
+        in->at++;
+        return push_compressed(L, in);
     }
-    size_t head = first < 0x40 ? 1 : first < 0x80 ? 2 : 5;
-    if (first > 0x80 || head + after > available)
-        return 0;
-    size_t length = head == 5 ? load_big(bytes + 1, 4) : load_big(bytes, head) & 0x3FFF;
-    if (length > available - head - after)
-        return 0;
-    lua_pushlstring(L, (const char *)bytes + head, length);
-    return head + length;
+    if (first >= INTEGER && first < COMPRESSED) {
+        size_t width = (size_t)1 << (first - INTEGER);
+        bytes = take(in, 1 + width);
+        if (bytes)
+            push_decimal(L, load_little(bytes + 1, width), 8 * width);
+    } else {
+        bytes = take_length(in, &length) ? take(in, length) : NULL;
+        if (bytes)
+            lua_pushlstring(L, (const char *)bytes, length);
+    }
+    return bytes != NULL;
+}
+
+static bool push_score(lua_State *L, struct input *in) {
+    double score;
+    const uint8_t *bytes = take(in, sizeof score);
+    if (!bytes)
+        return false;
+    uint64_t bits = load_little(bytes, sizeof score);
+    memcpy(&score, &bits, sizeof score);
+    lua_pushnumber(L, score);
+    return true;
+}
+
+/* From the first three arguments: the text, a position in it, and the allowance. */
+static struct input check_input(lua_State *L) {
+    struct input in = {.at = (size_t)luaL_checkinteger(L, 2) - 1,
+                       .allowance = luaL_checknumber(L, 3)};
+    in.bytes = check_bytes(L, 1, &in.length);
+    luaL_argcheck(L, in.at <= in.length, 2, "out of range");
+    return in;
+}
+
+static void push_progress(lua_State *L, const struct input *in) {
+    lua_pushinteger(L, (lua_Integer)in->at + 1);
+    lua_pushnumber(L, in->allowance);
+}
+
+/* Pushes how many bytes from `start` on are needed to go on, or raises the input's fault. */
+static void push_needed(lua_State *L, const struct input *in, size_t start) {
+    if (in->fault) {
+        lua_pushstring(L, in->fault);
+        lua_error(L);
+    }
+    lua_pushinteger(L, (lua_Integer)(in->needed - start));
+}
+
+static int rdb_read_string(lua_State *L) {
+    struct input in = check_input(L);
+    size_t start = in.at;
+    if (!push_string(L, &in)) {
+        lua_pushnil(L);
+        push_needed(L, &in, start);
+        return 2;
+    }
+    push_progress(L, &in);
+    return 3;
 }
 
 static int rdb_read_strings(lua_State *L) {
-    size_t length;
-    const uint8_t *bytes = check_bytes(L, 1, &length);
-    size_t at = (size_t)luaL_checkinteger(L, 2) - 1;
-    luaL_argcheck(L, at <= length, 2, "out of range");
-    lua_Integer count = luaL_checkinteger(L, 3);
-    luaL_checktype(L, 4, LUA_TTABLE);
-    size_t after = lua_toboolean(L, 5) ? sizeof(double) : 0;
-    lua_Integer n = (lua_Integer)lua_rawlen(L, 4);
-    for (; count > 0; count--) {
-        size_t size = push_string(L, bytes + at, length - at, after);
-        if (size == 0)
-            break;
-        lua_rawseti(L, 4, ++n);
-        at += size;
-        if (after > 0) {
-            uint64_t bits = load_little(bytes + at, after);
-            double score;
-            memcpy(&score, &bits, sizeof score);
-            lua_pushnumber(L, score);
-            lua_rawseti(L, 4, ++n);
-            at += after;
-        }
+    enum { COUNT = 4, LIST, SCORED };
+    struct input in = check_input(L), next = in;
+    lua_Integer count = luaL_checkinteger(L, COUNT);
+    luaL_checktype(L, LIST, LUA_TTABLE);
+    bool scored = lua_toboolean(L, SCORED);
+    lua_Integer n = (lua_Integer)lua_rawlen(L, LIST);
+    for (; count > 0 && push_string(L, &next) && (!scored || push_score(L, &next)); count--) {
+        if (scored)
+            lua_insert(L, -2);
+        lua_rawseti(L, LIST, ++n);
+        if (scored)
+            lua_rawseti(L, LIST, ++n);
+        in = next;
     }
-    lua_pushinteger(L, (lua_Integer)at + 1);
+    push_progress(L, &in);
     lua_pushinteger(L, count);
-    return 2;
+    push_needed(L, &next, in.at);
+    return 4;
 }
+
+/* Whatever ends the run, also a fault, is left for the caller's next read. */
+static int rdb_read_plain_keys(lua_State *L) {
+    enum { MAX_BYTES = 4, MAX_KEYS = 100 };
+    struct input in = check_input(L), next = in;
+    lua_Integer room = luaL_checkinteger(L, MAX_BYTES);
+    int top = lua_gettop(L), count = 0;
+    luaL_checkstack(L, 2 * MAX_KEYS + LUA_MINSTACK, NULL);
+    while (count < 2 * MAX_KEYS && next.at < next.length && next.bytes[next.at++] == STRING_TYPE &&
+           push_string(L, &next) && push_string(L, &next)) {
+        room -= (lua_Integer)(lua_rawlen(L, -2) + lua_rawlen(L, -1));
+        if (room < 0)
+            break;
+        count += 2;
+        in = next;
+    }
+    if (count == 0)
+        return 0;
+    lua_settop(L, top + count);
+    lua_createtable(L, count, 0);
+    lua_replace(L, top);
+    for (int i = count; i > 0; i--)
+        lua_rawseti(L, top, i);
+    push_progress(L, &in);
+    return 3;
+}
+
+/* ---- writing */
 
 struct item {
     const char *bytes; /* NULL for a number; otherwise kept alive by the list */
@@ -232,6 +343,27 @@ static size_t encode_string(uint8_t *to, const struct item *item) {
 
 static int rdb_write_strings(lua_State *L) {
     return join(L, encode_string);
+}
+
+static int rdb_write_plain_keys(lua_State *L) {
+    luaL_checktype(L, 1, LUA_TTABLE);
+    const size_t skips[] = {(size_t)luaL_checkinteger(L, 2), (size_t)luaL_checkinteger(L, 3)};
+    size_t count = lua_rawlen(L, 1);
+    luaL_Buffer buffer;
+    luaL_buffinit(L, &buffer);
+    for (size_t i = 0; i < count; i++) {
+        size_t length = 0, skip = skips[i % 2];
+        int type = lua_rawgeti(L, 1, (lua_Integer)i + 1);
+        const char *bytes = type == LUA_TSTRING ? lua_tolstring(L, -1, &length) : NULL;
+        lua_pop(L, 1);
+        luaL_argcheck(L, bytes && skip <= length && length < UINT32_MAX, 1, "malformed");
+        if (i % 2 == 0)
+            luaL_addchar(&buffer, STRING_TYPE);
+        add_item(&buffer, encode_string,
+                 &(struct item){.bytes = bytes + skip, .length = length - skip});
+    }
+    luaL_pushresult(&buffer);
+    return 1;
 }
 
 static int rdb_write_framed(lua_State *L) {
@@ -486,9 +618,11 @@ static int rdb_write_stream_node(lua_State *L) {
 
 static const luaL_Reg rdb_bytes_functions[] = {
     {"crc64", rdb_crc64},
-    {"decompress", rdb_decompress},
+    {"read_string", rdb_read_string},
     {"read_strings", rdb_read_strings},
+    {"read_plain_keys", rdb_read_plain_keys},
     {"write_strings", rdb_write_strings},
+    {"write_plain_keys", rdb_write_plain_keys},
     {"write_framed", rdb_write_framed},
     {"frame", rdb_frame},
     {"read_listpack", rdb_read_listpack},

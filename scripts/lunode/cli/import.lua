@@ -103,8 +103,8 @@ end
 local function copy(job, target)
   check_source(job)
   local keys, began, reported = 0, loop.now(), loop.now()
-  local function on_key()
-    keys = keys + 1
+  local function on_keys(count)
+    keys = keys + count
     if loop.now() > reported + PROGRESS_INTERVAL then
       reported = loop.now()
       print(("%d keys so far"):format(keys))
@@ -114,12 +114,12 @@ local function copy(job, target)
     print(("%s in %.1f s"):format(files.count(keys, "key"), loop.now() - began))
   end
   if job.is_file then
-    source.read_file(job.from, writers.new(target):sink(on_key))
+    source.read_file(job.from, writers.new(target):sink(on_keys))
     target:finish()
     return on_copied()
   end
   local commands = live.run {
-    address = job.from, as = job.as, target = target, once = job.settings.once, stop = job.stop, on_key = on_key,
+    address = job.from, as = job.as, target = target, once = job.settings.once, stop = job.stop, on_keys = on_keys,
     on_copied = function()
       job.is_following = not job.settings.once
       on_copied()

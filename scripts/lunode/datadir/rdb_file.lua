@@ -17,6 +17,8 @@ local must = files.must
 local M = {}
 
 local BATCH_KEYS = 1000
+local PLAIN_KEYS = 32 -- of up to 32 KiB each
+local KEY_START, TEXT_START = 8, 2 -- in the row of such a key, and in its value
 local AT_ONCE = 1 << 20 -- bytes; see rdb_values.write
 local CHUNK = 256 << 10 -- bytes between two calls of on_progress
 
@@ -74,29 +76,83 @@ local function write_libraries(output, shards)
   return count
 end
 
----Calls `visit` for each key of the selected database that the shard serves. No scan is open during a call, because
----reading a small collection lends rows to the store.
+---Calls `visit` for each key of the selected database that the shard serves, also if it has expired.
 ---@param shard lunode.export.shard
----@param visit fun(key: string)
+---@param visit fun(row: string, value: string)  gets the key's meta row
 local function each_key(shard, visit)
-  local db, slot, hash, is_done = shard.db, 0, 0, false
-  while not is_done do
-    local batch = {}
-    is_done = true
-    db:walk(slot, hash, function(row)
-      local before = slot << 32 | hash
-      slot, hash = db:position(row)
-      if #batch >= BATCH_KEYS and slot << 32 | hash ~= before then -- keys with equal hashes stay in one batch
-        is_done = false
-        return true
+  local db, slots, count = shard.db, shard.slots, 0
+  local snapshot <close> = must(db.store:snapshot()) -- reading a small collection may lend rows to the store itself
+  ---@return string? next  the row from which to go on, after the elements of collections
+  local function visit_adjacent(from, to)
+    for row, value in snapshot:scan(from, to) do
+      local kind = row:byte(3)
+      if kind ~= keys.META then
+        return keys.seek(keys.position(row) + (kind < keys.META and 0 or 1), 0)
+      elseif not slots or slots[db:position(row)] then
+        visit(row, value)
       end
-      batch[#batch + 1] = (not shard.slots or shard.slots[slot]) and keys.key(row) or nil
-    end)
-    for _, key in ipairs(batch) do
-      visit(key)
+      count = count + 1
+      if count % BATCH_KEYS == 0 then
+        task.yield() -- frees the lent rows
+      end
     end
-    task.yield() -- frees the lent rows
   end
+  local from, to = keys.ranges(db.place) ---@type string?, string
+  while from do
+    from = visit_adjacent(from, to)
+  end
+end
+
+---@param output lunode.redis.rdb.output
+---@param db lunode.kv.db
+---@param key string
+---@param stored string  the value of its row
+---@return boolean is_written  false if it has expired
+local function write_key(output, db, key, stored)
+  local value = db:current(key, stored)
+  if not value then
+    return false
+  end
+  output:key(key, keys.expiry(value))
+  if keys.is_packed(value) and not keys.first_deadline(value) then -- rdb_values would read its row again
+    local type = keys.type(value)
+    local content = db.packed[type]:unpack(value, keys.payload_start(value))
+    output:collection(keys.TYPE_NAMES[type], keys.count(value))
+    output:framed_items(must(content, "the store has a damaged collection"), type == keys.ZSET)
+  else
+    rdb_values.write(output, db, key, value, AT_ONCE)
+  end
+  return true
+end
+
+---Writes the keys of the selected database. Adjacent strings that are one row and do not expire are encoded together.
+---@param output lunode.redis.rdb.output
+---@param shard lunode.export.shard
+---@param result lunode.export.result
+local function write_keys(output, shard, result)
+  local plain = {}
+  local function write_plain()
+    if plain[1] then
+      result.keys = result.keys + #plain // 2
+      output:plain_keys(plain, KEY_START - 1, TEXT_START - 1)
+      plain = {}
+    end
+  end
+  each_key(shard, function(row, value)
+    if value:byte() == keys.STRING then
+      plain[#plain + 1] = row
+      plain[#plain + 1] = value
+      if #plain >= 2 * PLAIN_KEYS then
+        write_plain()
+      end
+    else
+      write_plain()
+      if write_key(output, shard.db, keys.key(row), value) then
+        result.keys = result.keys + 1
+      end
+    end
+  end)
+  write_plain()
 end
 
 ---@param output lunode.redis.rdb.output
@@ -114,16 +170,8 @@ local function write_database(output, shards, number, result)
   end
   output:database(number, total, expiring)
   for _, shard in ipairs(shards) do
-    local db = shard.db
-    db:select(number)
-    each_key(shard, function(key)
-      local _, value = db:find(key)
-      if value then
-        output:key(key, keys.expiry(value))
-        rdb_values.write(output, db, key, value, AT_ONCE)
-        result.keys = result.keys + 1
-      end
-    end)
+    shard.db:select(number)
+    write_keys(output, shard, result)
   end
 end
 

@@ -67,10 +67,11 @@ end
 local function check_words(self, what, ...)
   local words = table.pack(...)
   for i = 1, words.n do
-    if math.type(words[i]) == "float" then
+    local kind = type(words[i])
+    if kind == "number" and math.type(words[i]) == "float" then
       words[i] = links.format_float(words[i])
-    elseif type(words[i]) ~= "string" and type(words[i]) ~= "number" then
-      error(("%s: argument %d is a %s; commands take strings and numbers"):format(what, i - 1, type(words[i])), 3)
+    elseif kind ~= "string" and kind ~= "number" then
+      error(("%s: argument %d is a %s; commands take strings and numbers"):format(what, i - 1, kind), 3)
     end
   end
   local name = sessions.keyword(words)

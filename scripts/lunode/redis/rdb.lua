@@ -21,6 +21,11 @@ local HINTS = { [SLOT_SIZES] = 3, [SIZES] = 2, [IDLE] = 1 }
 
 ---@alias lunode.redis.rdb.on_key fun(database: integer, key: string, expiry: integer?, value: lunode.redis.value)
 
+---Receives several short strings without an expiry time. Each key in `items` is followed by its value.
+---@alias lunode.redis.rdb.on_strings fun(database: integer, items: string[])
+
+local STRINGS_BYTES = 32 << 10 -- of one call of on_strings
+
 ---@param input lunode.redis.rdb.input
 ---@return integer version
 local function read_head(input)
@@ -45,9 +50,23 @@ local function check_sum(input)
 end
 
 ---@param input lunode.redis.rdb.input
-local function read_all(input, on_key, on_library, on_module)
+---@param database integer
+---@param on_strings lunode.redis.rdb.on_strings
+local function read_plain_keys(input, database, on_strings)
+  local items = input:plain_keys(STRINGS_BYTES)
+  while items do
+    on_strings(database, items)
+    items = input:plain_keys(STRINGS_BYTES)
+  end
+end
+
+---@param input lunode.redis.rdb.input
+local function read_all(input, on_key, on_library, on_module, on_strings)
   local version, database, expiry = read_head(input), 0, nil
   while true do
+    if on_strings and not expiry then
+      read_plain_keys(input, database, on_strings)
+    end
     local code = input:byte()
     if code < FIRST_OPCODE then
       local key = input:string()
@@ -96,11 +115,12 @@ end
 ---@param on_key lunode.redis.rdb.on_key
 ---@param on_library fun(code: string)
 ---@param on_module? fun(name: string)  called for module data that belongs to no key, which is skipped
+---@param on_strings? lunode.redis.rdb.on_strings  gets most string keys in place of `on_key`, which is faster
 ---@return string? rest  bytes after the dump
 ---@return string? err
-function M.read(more, on_key, on_library, on_module)
+function M.read(more, on_key, on_library, on_module, on_strings)
   local input = inputs.new("", more)
-  local ok, err = pcall(read_all, input, on_key, on_library, on_module or function() end)
+  local ok, err = pcall(read_all, input, on_key, on_library, on_module or function() end, on_strings)
   if not ok then
     return nil, tostring(err)
   end

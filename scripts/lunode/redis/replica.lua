@@ -104,10 +104,11 @@ end
 ---@param on_key function
 ---@param on_library function
 ---@param on_module? function
+---@param on_strings? function
 ---@return boolean? ok
 ---@return string? err
 ---@return boolean? is_absent  true if the dump has not even begun
-function methods:read_dump(on_key, on_library, on_module)
+function methods:read_dump(on_key, on_library, on_module, on_strings)
   local stream = self.stream
   local line, err = next_line(stream)
   local left = math.tointeger(line and line:match "^%$(%d+)$")
@@ -122,7 +123,7 @@ function methods:read_dump(on_key, on_library, on_module)
     local bytes, why = stream:read(math.min(left, 1 << 18))
     left = left - #(bytes or "")
     return bytes, why or "the connection has closed"
-  end, on_key, on_library, on_module)
+  end, on_key, on_library, on_module, on_strings)
   return rest and true, err
 end
 

@@ -133,6 +133,51 @@ describe("lunode import", function()
     same(node)
   end)
 
+  it("brings many short strings, among keys that expire, collections and long strings", function()
+    source:call("EVAL", [[
+      for i = 1, 900 do
+        local text = i % 3 == 0 and i or ("ab"):rep(i % 301 == 0 and 20000 or i % 40) .. i
+        redis.call("SELECT", i % 2 * 5)
+        redis.call(i % 17 == 0 and "SADD" or "SET", i % 5 == 0 and i or "key " .. i, text)
+        if i % 13 == 0 then redis.call("EXPIRE", "key " .. i, 1000) end
+      end]], 0)
+    source:call "SAVE"
+    local file, node = source:call("CONFIG", "GET", "dir")[2] .. "/dump.rdb", lunode.kv()
+    node:client():call("RPUSH", "key 2", "is replaced")
+    local code, out = lunode.run { "import", file, "--add", "--node", node.host .. ":" .. node.port }
+    assert.equal(0, code)
+    assert.matches("^914 keys in", out)
+    same(node)
+  end)
+
+  it("reads the same keys from a dump that arrives in pieces of any size", function()
+    source:call("MSET", "a", 1, "b", "", 70000, ("compressed"):rep(50), "c", ("x"):rep(20))
+    source:call "SAVE"
+    local dump = tmp.read(source:call("CONFIG", "GET", "dir")[2] .. "/dump.rdb")
+    local function read(size, is_batched)
+      local values, at = {}, 1
+      local function more()
+        at = at + size
+        return dump:sub(at - size, at - 1)
+      end
+      local function on_key(database, key, _, value)
+        values[database .. key] = value.text or value.items
+      end
+      local function on_strings(database, items)
+        for i = 1, #items, 2 do
+          values[database .. items[i]] = items[i + 1]
+        end
+      end
+      assert(rdb.read(more, on_key, function() end, nil, is_batched and on_strings or nil))
+      return values
+    end
+    local expected = read(#dump, false)
+    assert.equal(("compressed"):rep(50), expected["070000"])
+    for _, size in ipairs { 1, 7, 100, #dump } do
+      assert.same(expected, read(size, true))
+    end
+  end)
+
   it("refuses to import a server into itself, or to verify it against itself", function()
     local port = source:call("CONFIG", "GET", "port")[2]
     for _, flag in ipairs { "--verify", "--add" } do

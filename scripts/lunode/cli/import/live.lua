@@ -33,7 +33,7 @@ local NOT_THE_APPLICATION = { DEL = true, UNLINK = true, HDEL = true, PUBLISH = 
 ---@field target lunode.import.target
 ---@field once boolean  whether to end after catching up once
 ---@field stop lunode.task.event  resolved when the operator has stopped the application
----@field on_key fun()
+---@field on_keys fun(count: integer)
 ---@field on_copied fun()  called when the node has the keys of all dumps
 
 ---@class lunode.import.live
@@ -78,7 +78,7 @@ end
 ---@param shard lunode.import.shard
 function methods:replicate(shard)
   local writer, options = self.writer, self.options
-  local replica = source.read_server(shard.address, options.as, writer:sink(options.on_key))
+  local replica = source.read_server(shard.address, options.as, writer:sink(options.on_keys))
   shard.replica = replica
   options.target:flush()
   if shard == self.shards[#self.shards] then

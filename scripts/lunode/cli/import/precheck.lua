@@ -18,6 +18,7 @@ function M.run(read)
       end
     end,
     library = function() end,
+    strings = function() end,
   })
   local types = {}
   for i, name in ipairs(sorted.keys(counts)) do

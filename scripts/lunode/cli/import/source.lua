@@ -17,6 +17,7 @@ local DUMP_ATTEMPTS = 10 -- FLUSHALL, for example, makes a server discard the du
 ---@field key fun(database: integer, key: string, expiry: integer?, value: lunode.redis.value)
 ---@field library fun(code: string)
 ---@field module? fun(name: string)  called for a module's data that belongs to no key
+---@field strings? lunode.redis.rdb.on_strings
 
 ---Reads a dump file.
 ---@param path string
@@ -29,7 +30,7 @@ function M.read_file(path, sink)
   local rest, err = rdb.read(function()
     task.yield() -- so that signals are handled
     return file:read(1 << 18)
-  end, sink.key, sink.library, sink.module)
+  end, sink.key, sink.library, sink.module, sink.strings)
   if not rest then
     error(err, 0)
   elseif rest ~= "" or file:read(1) then
@@ -50,7 +51,7 @@ function M.read_server(address, as, sink)
     if not link then
       error(why, 0)
     end
-    local ok, err, is_absent = link:read_dump(sink.key, sink.library, sink.module)
+    local ok, err, is_absent = link:read_dump(sink.key, sink.library, sink.module, sink.strings)
     if ok then
       return link
     end

@@ -8,6 +8,7 @@ local task = require "lunode.task"
 local M = {}
 
 local BATCH_COMMANDS, BATCH_BYTES = 500, 1 << 20
+local MSET_WORDS, MSET_BYTES = 500, 64 << 10
 local TIMEOUT = 60 -- seconds
 
 ---Receives a reply in place of the default check, which fails the import if the reply is an error.
@@ -17,6 +18,8 @@ local TIMEOUT = 60 -- seconds
 ---@field had_keys boolean  whether the node had keys before the import
 ---@field private client lunode.redis.client
 ---@field private queue { database: integer, command: lunode.redis.command, on_reply: lunode.import.on_reply? }[]
+---@field private mset table?       the entry of the queue that takes further strings
+---@field private is_cluster boolean  if so, it may refuse an MSET of several slots
 ---@field private bytes integer     the approximate size of the queue
 ---@field private sending lunode.task.semaphore
 ---@field private database integer  the one that is selected
@@ -52,16 +55,47 @@ function methods:now()
   return math.ceil((self.epoch + loop.clock()) * 1000)
 end
 
+---@param words lunode.redis.command
+---@return integer bytes  approximately
+local function size_of(words)
+  local bytes = 0
+  for i = 1, #words do
+    local word = words[i]
+    bytes = bytes + (type(word) == "string" and #word or 8)
+  end
+  return bytes
+end
+
 ---Queues a command. Does not wait, so that no other task's command comes in between; call `throttle` afterwards.
 ---@param database integer
 ---@param command lunode.redis.command
 ---@param on_reply? lunode.import.on_reply
 function methods:add(database, command, on_reply)
-  local entry = { database = database, command = command, on_reply = on_reply, bytes = 0 }
-  for _, word in ipairs(command) do
-    entry.bytes = entry.bytes + (type(word) == "string" and #word or 8)
-  end
+  local entry = { database = database, command = command, on_reply = on_reply, bytes = size_of(command) }
   self.queue[#self.queue + 1], self.bytes = entry, self.bytes + entry.bytes
+end
+
+---As `add` of a SET for each key. A standalone node gets one MSET for many calls, so the keys may be set before
+---commands that were queued earlier. REQUIRES: no queued command names one of the keys.
+---@param database integer
+---@param items string[]  each key is followed by its value
+function methods:add_strings(database, items)
+  if self.is_cluster then
+    for i = 1, #items, 2 do
+      self:add(database, { "SET", items[i], items[i + 1] })
+    end
+    return
+  end
+  local entry = self.mset
+  if not entry or entry.database ~= database or #entry.command > MSET_WORDS or entry.bytes > MSET_BYTES then
+    self:add(database, { "MSET" })
+    entry = self.queue[#self.queue]
+    self.mset = entry
+  end
+  table.move(items, 1, #items, #entry.command + 1, entry.command)
+  local bytes = size_of(items)
+  entry.bytes = entry.bytes + bytes
+  self.bytes = self.bytes + bytes
 end
 
 -- Sends the entries from `first` on that fit into one batch. Returns the index after the last one.
@@ -108,7 +142,7 @@ end
 function methods:flush()
   local _ <close> = self.sending:acquire()
   local queue, index = self.queue, 1
-  self.queue, self.bytes = {}, 0
+  self.queue, self.bytes, self.mset = {}, 0, nil
   while not self.failure and queue[index] do
     local ok, result = pcall(self.send_batch, self, queue, index)
     if ok then
@@ -168,10 +202,11 @@ function M.connect(address, as)
   local self = setmetatable({
     client = redis.connect(address, { timeout = TIMEOUT, user = as.user, password = as.password, tls = as.tls }),
     queue = {}, bytes = 0, sending = task.semaphore(1), database = 0, usable = { [0] = true }, failure = nil,
-    epoch = 0, evicted = nil, had_keys = false,
+    epoch = 0, evicted = nil, had_keys = false, is_cluster = false, mset = nil,
   }, metatable)
   local ok, err = pcall(function()
     self.had_keys, self.evicted = self:databases()[1] ~= nil, self:evictions()
+    self.is_cluster = self:call("INFO", "cluster"):find "cluster_enabled:1" ~= nil
     local time = self:call "TIME"
     self.epoch = time[1] + time[2] / 1e6 - loop.clock()
   end)

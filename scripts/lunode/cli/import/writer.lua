@@ -80,13 +80,18 @@ function methods:library(code)
 end
 
 ---Returns a sink that writes a dump.
----@param on_key fun()  called after each key
+---@param on_keys fun(count: integer)  called after keys were queued
 ---@return lunode.import.sink
-function methods:sink(on_key)
+function methods:sink(on_keys)
   return {
     key = function(...)
       self:key(...)
-      on_key()
+      on_keys(1)
+    end,
+    strings = function(database, items)
+      self.target:add_strings(database, items)
+      self.target:throttle()
+      on_keys(#items // 2)
     end,
     library = function(code)
       self:library(code)

@@ -293,6 +293,17 @@ function methods:find(key)
   return row, value
 end
 
+---Like `find`, for a caller that has read the key's row itself.
+---@param key string
+---@param stored string  the row's value
+---@return string? value  nil if it has expired
+function methods:current(key, stored)
+  if byte(stored) & MAY_CHANGE == 0 then
+    return stored
+  end
+  return current(self, key, make_row(self.kind, key), stored)
+end
+
 ---Like `find`, but returns only the first 256 bytes of an inline string's value: garbage collection makes a copy in
 ---Lua's heap cost about 1 µs per KB.
 ---@param key any  a string or a view

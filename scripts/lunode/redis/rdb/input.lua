@@ -10,9 +10,6 @@ local byte, sub, unpack = string.byte, string.sub, string.unpack
 
 local M = {}
 
-local INTEGERS = { [0xC0] = "<i1", [0xC1] = "<i2", [0xC2] = "<i4" }
-local COMPRESSED = 0xC3
-
 ---@alias lunode.redis.rdb.more fun(): string?, string?  returns the next bytes, not empty; or nil, and perhaps why
 
 ---@class lunode.redis.rdb.input
@@ -35,20 +32,27 @@ function M.is_fault(err)
   return (codes.cause(err, "rdb_corrupt") or codes.cause(err, "rdb_truncated")) ~= nil
 end
 
+---Receives bytes until `n` of them are not taken yet.
+---@private
+---@param n integer
+function methods:receive(n)
+  local chunks, have = { sub(self.text, self.at) }, #self.text - self.at + 1
+  while have < n do
+    local chunk, err = self.more()
+    if not chunk then
+      error(err or ("it ends in the middle, after %d bytes"):format(self.passed + self.at - 1 + have), 0)
+    end
+    chunks[#chunks + 1], have = chunk, have + #chunk
+  end
+  self.passed, self.sum = self.passed + self.at - 1, self:checksum()
+  self.text, self.at = table.concat(chunks), 1
+end
+
 ---@param n integer
 ---@return string
 function methods:take(n)
   if n > #self.text - self.at + 1 then
-    local chunks, have = { sub(self.text, self.at) }, #self.text - self.at + 1
-    while have < n do
-      local chunk, err = self.more()
-      if not chunk then
-        error(err or ("it ends in the middle, after %d bytes"):format(self.passed + self.at - 1 + have), 0)
-      end
-      chunks[#chunks + 1], have = chunk, have + #chunk
-    end
-    self.passed, self.sum = self.passed + self.at - 1, self:checksum()
-    self.text, self.at = table.concat(chunks), 1
+    self:receive(n)
   end
   self.at = self.at + n
   return sub(self.text, self.at - n, self.at - 1)
@@ -99,10 +103,9 @@ function methods:fixed(format)
 end
 
 ---Reads a number that is encoded as a length. From 2^63 on, the result is negative.
----@param first? integer  its first byte, if that was taken already
 ---@return integer
-function methods:number(first)
-  first = first or self:byte()
+function methods:number()
+  local first = self:byte()
   if first < 0x40 then
     return first
   elseif first < 0x80 then
@@ -114,10 +117,9 @@ function methods:number(first)
 end
 
 ---Reads a length or a count.
----@param first? integer
 ---@return integer
-function methods:length(first)
-  local length = self:number(first)
+function methods:length()
+  local length = self:number()
   if length >> 56 ~= 0 then
     error("it is corrupt: a length is out of range", 0)
   end
@@ -126,15 +128,14 @@ end
 
 ---@return string
 function methods:string()
-  local first = self:byte()
-  if INTEGERS[first] then
-    return tostring(self:fixed(INTEGERS[first]))
-  elseif first ~= COMPRESSED then
-    return self:take(self:length(first))
+  while true do
+    local text, at, allowance = bytes.read_string(self.text, self.at, self.allowance)
+    if text then
+      self.at, self.allowance = at, allowance
+      return text
+    end
+    self:receive(at)
   end
-  local compressed, size = self:length(), self:length()
-  self:expand(size)
-  return bytes.decompress(self:take(compressed), size) or error("it is corrupt: a compressed string is malformed", 0)
 end
 
 ---Reads several strings.
@@ -144,13 +145,24 @@ end
 function methods:strings(count, scored)
   local list = {}
   while true do
-    self.at, count = bytes.read_strings(self.text, self.at, count, list, scored)
+    local needed
+    self.at, self.allowance, count, needed = bytes.read_strings(self.text, self.at, self.allowance, count, list, scored)
     if count == 0 then
       return list
     end
-    list[#list + 1], count = self:string(), count - 1
-    list[#list + 1] = scored and self:fixed "<d" or nil
+    self:receive(needed)
   end
+end
+
+---Reads the next records of a dump, as far as they are string keys and have been received.
+---@param max_bytes integer
+---@return string[]? items  each key is followed by its value; nil if there is none
+function methods:plain_keys(max_bytes)
+  local items, at, allowance = bytes.read_plain_keys(self.text, self.at, self.allowance, max_bytes)
+  if items then
+    self.at, self.allowance = at, allowance
+  end
+  return items
 end
 
 ---@param text string  the first bytes

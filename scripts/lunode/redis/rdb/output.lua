@@ -97,6 +97,14 @@ function methods:key(key, expiry)
   self.name = encode(key)
 end
 
+---Writes string keys without an expiry time. The arguments are those of lunode.rdb_bytes.write_plain_keys.
+---@param items string[]
+---@param key_skip integer
+---@param value_skip integer
+function methods:plain_keys(items, key_skip, value_skip)
+  self.emit(bytes.write_plain_keys(items, key_skip, value_skip))
+end
+
 -- ---------------------------------------------------------------- values
 
 ---@param text string
