@@ -1,5 +1,6 @@
 -- Turns the costs that bench/turns has measured into tables, and writes those into the documentation.
 
+local servers = require "bench.turns.server"
 local tmp = require "lunode.test.tmp"
 
 local M = {}
@@ -16,7 +17,7 @@ local M = {}
 -- Student's t for 95 %, by degrees of freedom. The last one also stands for all higher ones.
 local STUDENT = { 12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26, 2.23, 2.20, 2.18, 2.16, 2.14, 2.13 }
 
-local BEGIN, END = "<!-- begin: bench/run turns writes this -->\n", "<!-- end -->\n"
+local BEGIN, END = "<!-- begin: bench/run %s writes this -->\n", "<!-- end -->\n"
 
 local RATIO_TITLES = { peer = "to the peer", other = "to the other build", twin = "to itself" }
 
@@ -105,11 +106,23 @@ function M.lines(row, result, divisors)
   return text
 end
 
-local function replace(path, text)
-  local page = assert(tmp.read(path))
-  local _, from = page:find(BEGIN, 1, true)
+---@param program string  a binary of lunode
+---@return string sentence  that names its version
+function M.origin(program)
+  local first_line = servers.run { program, "--version" }:match "[^\n]*"
+  local version = first_line:gsub(", commit .*", "")
+  return ("Measured with `%s`.\n"):format(version)
+end
+
+---Replaces the part of a page that a benchmark writes.
+---@param path string
+---@param benchmark string  its name in bench/run
+---@param text string
+function M.replace(path, benchmark, text)
+  local page, begin = assert(tmp.read(path)), BEGIN:format(benchmark)
+  local _, from = page:find(begin, 1, true)
   local to = from and page:find(END, from, true)
-  assert(to, ("%s needs these two lines around its table:\n%s%s"):format(path, BEGIN, END))
+  assert(to, ("%s needs these two lines around its table:\n%s%s"):format(path, begin, END))
   tmp.write(path, page:sub(1, from) .. "\n" .. text .. "\n" .. page:sub(to))
 end
 
@@ -153,8 +166,8 @@ function M.publish(rows, results)
       origins = origins .. "\n" .. result.origin
     end
   end
-  replace("docs/performance.md", full .. origins)
-  replace("README.md", readme_table(rows, results))
+  M.replace("docs/performance.md", "turns", full .. origins)
+  M.replace("README.md", "turns", readme_table(rows, results))
 end
 
 return M

@@ -129,12 +129,6 @@ local function live_as_scripts(row, programs)
   return life
 end
 
-local function origin_of(program)
-  local first_line = servers.run { program, "--version" }:match "[^\n]*"
-  local version = first_line:gsub(", commit .*", "")
-  return ("Measured with `%s`.\n"):format(version)
-end
-
 ---@return bench.turns.result
 local function measure(row, given)
   local programs = { own = given["--binary"], twin = given["--binary"], other = given["--beside"] or nil }
@@ -145,7 +139,7 @@ local function measure(row, given)
     local _ <close> = setmetatable({}, { __close = cleanup.end_test }) -- ends the processes, and removes their files
     lives[i] = live(row, programs)
   end
-  return { origin = origin_of(given["--binary"]), lives = lives }
+  return { origin = figures.origin(given["--binary"]), lives = lives }
 end
 
 local function path_of(row, dir)

@@ -111,6 +111,15 @@ local function cpu_of_ended_children()
   return (user + system) / TICKS
 end
 
+---As `M.run`.
+---@param words table
+---@return number seconds  of the program's CPU time
+function M.cost(words)
+  local before = cpu_of_ended_children()
+  M.run(words)
+  return cpu_of_ended_children() - before
+end
+
 ---Asks the processes to stop, which makes lunode flush.
 function methods:terminate()
   for _, child in ipairs(self.processes) do

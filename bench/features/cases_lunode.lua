@@ -1,0 +1,94 @@
+-- cases_lunode.lua CASE: prints the CPU seconds of one operation. It writes to the working directory.
+
+local logger = require "lunode.logger"
+local msgpack = require "lunode.msgpack"
+local store = require "lunode.store"
+local task = require "lunode.task"
+
+---@param count integer
+---@param operation fun(i: integer)
+---@return number seconds  of one call
+local function time(count, operation)
+  local began = os.clock()
+  for i = 1, count do
+    operation(i)
+  end
+  return (os.clock() - began) / count
+end
+
+local cases = {} ---@type table<string, fun(): number>
+
+function cases.floats()
+  local list = {}
+  for i = 1, 1000 do
+    list[i] = i / 7
+  end
+  local text = msgpack.encode(list)
+  return time(3000, function() assert(msgpack.decode(text)) end)
+end
+
+function cases.channel()
+  local channel, count = task.channel(1), 100000
+  task.spawn(function()
+    for i = 1, count do
+      channel:send(i)
+    end
+  end)
+  return 100 * time(count, function() channel:receive() end)
+end
+
+function cases.spawn()
+  local function body() end
+  return 100 * time(50000, function() task.spawn(body):join() end)
+end
+
+function cases.log()
+  return time(20000, function(i) logger.info("request %d of %s for /orders/17 took %d ms", i, "10.0.0.1", 12) end)
+end
+
+function cases.scan()
+  local db, count = assert(store.open "data"), 200000
+  for i = 1, count do
+    db:put(("key:%010d"):format(i), ("%d."):format(i * 2654435761):rep(7))
+  end
+  assert(db:commit())
+  db:close()
+  db = assert(store.open "data")
+  local rows = 0
+  local seconds = time(1, function()
+    for _ in db:scan "" do
+      rows = rows + 1
+    end
+  end)
+  db:close()
+  assert(rows == count)
+  return 100 * seconds / count
+end
+
+---@param commits integer
+---@param count integer  of ranges in each
+---@return number
+local function delete_ranges(commits, count)
+  local db = assert(store.open "data")
+  local seconds = time(commits, function()
+    for i = 1, count do
+      local user = ("user%07d"):format(i * 7919 % count)
+      db:delete_range(user .. ":", user .. ";")
+    end
+    assert(db:commit())
+  end)
+  db:close()
+  return seconds / count
+end
+
+function cases.ranges()
+  return delete_ranges(1, 40000)
+end
+
+function cases.few_ranges()
+  return delete_ranges(10, 4000)
+end
+
+task.run(function()
+  print(cases[arg[1]]())
+end)

@@ -1,0 +1,27 @@
+-- web_lunode.lua ADDRESS DIR UPSTREAM: the routes that `bench/run features` measures.
+
+local file = require "lunode.file"
+local http = require "lunode.http"
+
+local large = arg[2] .. "/large"
+local upstream = http.client("http://" .. arg[3], { max_connections = 64 })
+
+assert(http.listen(arg[1], {
+  ["GET /hello"] = function()
+    return "hello\n"
+  end,
+  ["GET /large"] = function()
+    return assert(file.read(large)), 200, { ["Content-Type"] = "text/plain" }
+  end,
+  ["GET /proxy"] = function()
+    local response = assert(upstream:get "/small")
+    return response.body, response.status, { ["Content-Type"] = response.headers["content-type"] }
+  end,
+  ["GET /socket"] = function(request)
+    return request:websocket(function(socket)
+      for message, kind in socket:messages() do
+        socket:send(message, kind --[[@as "text"|"binary"]])
+      end
+    end)
+  end,
+}))
