@@ -113,6 +113,19 @@ describe("world:spawn", function()
       end)
       assert.is_false(has_returned)
     end)
+
+    sim_it("runs the faults that the body has only planned", { seeds = 3 }, function(world)
+      has_returned = false
+      world:node("server", shout)
+      world:explore { duration = 1 }
+      world:spawn(function()
+        for _ = 1, 20 do
+          pcall(task.with_timeout, 0.1, ask, "server:7000", "hi")
+          task.sleep(0.1)
+        end
+        has_returned = true
+      end)
+    end)
   end)
 end)
 

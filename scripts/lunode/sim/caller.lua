@@ -137,7 +137,7 @@ function methods:spawn(fn, ...)
   local node = client.node
   if not node.spawned then
     node.spawned = {}
-    table.insert(self.listeners.last, 1, function() join_all(node.spawned) end) -- the others judge the finished run
+    self:on("returned", function() join_all(node.spawned) end)
   end
   table.insert(node.spawned, client)
   return client

@@ -35,7 +35,8 @@ local EVENTS = {
   "tick", -- now and then while the world runs
   "step", -- after each event of the agenda
   "idle", -- time has passed without an event
-  "last", -- the test's body has returned, and `after_each` follows
+  "returned", -- the test's body has returned; its clients may still run the world
+  "last", -- they have returned too, and `after_each` follows
   "finish", -- place: the test, which is defined at that place, has passed so far
 }
 
