@@ -131,6 +131,19 @@ describe_both("a socket of lunode.openresty", function(world)
     assert.equal("closed", select(2, receiver:join())) -- the second one has sent, so its reply would be misread
   end)
 
+  test("keeps a new connection from the task that waited on the one before", function(connect)
+    for _, pattern in ipairs { 1, "*a" } do
+      local socket = connect()
+      local host, port = socket.lease.socket:getpeername()
+      local receiver = world.task.spawn(socket.receive, socket, pattern)
+      world.task.yield()
+      assert(socket:connect(host, port))
+      socket:send "x"
+      assert.same({ nil, "closed", "" }, { receiver:join() })
+      assert.equal("x", socket:receive(1))
+    end
+  end)
+
   test("has no idle timeout once it is taken from the pool", function(connect, await_open)
     connect({ pool_size = 1 }):setkeepalive(1)
     await_open(0)

@@ -14,16 +14,18 @@ local DEFAULT_SIZE = 30 -- as lua_socket_pool_size
 local NO_TIMEOUT = { idle_timeout = false }
 local MAX_IDLE = 1000 -- connections of all pools together
 
----@class lunode.openresty.idle
----@field socket lunode.socket.tcp
----@field uses integer
----@field pools lunode.openresty.pools
+---Only its pool refers to a connection, or the cosocket that has leased it. So its finalizer finds a dropped cosocket.
+---@class lunode.openresty.connection
+---@field socket lunode.socket.tcp|false  while it is idle
+---@field uses integer  how often it has come from the pool
 ---@field pool lunode.openresty.pool
+---@field lease lunode.openresty.lease|false
 
 ---@class lunode.openresty.pool
+---@field pools lunode.openresty.pools
 ---@field name string
 ---@field size integer?  the limit of `idle`; set by the first caller who gives one, or at the first `keep`
----@field idle lunode.openresty.idle[]  the newest last
+---@field idle lunode.openresty.connection[]  the newest last
 ---@field leases integer  including those that wait for a permit
 ---@field backlog integer?  how many may wait
 ---@field permits lunode.task.semaphore?  only with a backlog
@@ -31,15 +33,14 @@ local MAX_IDLE = 1000 -- connections of all pools together
 ---@class lunode.openresty.pools
 ---@field by_name table<string, lunode.openresty.pool>  only those with a lease or an idle connection
 ---@field idle_count integer
+---@field idle_options { idle_timeout: number|false }  for `conn:set`; reused
 ---@field is_closed boolean
 local pools_methods = {}
 local pools_metatable = { __index = pools_methods, __name = "lunode.openresty.pools" }
 
 ---@class lunode.openresty.lease
----@field pools lunode.openresty.pools
 ---@field pool lunode.openresty.pool
 ---@field socket lunode.socket.tcp|false
----@field uses integer  how often the connection has come from the pool
 ---@field permit lunode.task.semaphore|false
 ---@field has_place boolean  it counts among the pool's leases
 ---@field is_closed boolean
@@ -48,7 +49,7 @@ local lease_metatable = { __index = lease_methods, __name = "lunode.openresty.le
 
 ---@return lunode.openresty.pools
 function M.new()
-  return setmetatable({ by_name = {}, idle_count = 0, is_closed = false }, pools_metatable)
+  return setmetatable({ by_name = {}, idle_count = 0, idle_options = {}, is_closed = false }, pools_metatable)
 end
 
 ---@param self lunode.openresty.pools
@@ -62,7 +63,7 @@ end
 ---@param self lunode.openresty.pools
 ---@param pool lunode.openresty.pool
 ---@param index integer
----@return lunode.openresty.idle
+---@return lunode.openresty.connection
 local function take(self, pool, index)
   local idle = table.remove(pool.idle, index)
   local link = idle.socket.link
@@ -75,8 +76,8 @@ end
 
 ---@param link lunode.socket.link
 local function drop_idle(link)
-  local idle = link.idle --[[@as lunode.openresty.idle]]
-  take(idle.pools, idle.pool, assert(collections.index_of(idle.pool.idle, idle))).socket:close()
+  local idle = link.idle --[[@as lunode.openresty.connection]]
+  take(idle.pool.pools, idle.pool, assert(collections.index_of(idle.pool.idle, idle))).socket:close()
 end
 
 ---Closes the idle connections, and those that are returned later.
@@ -97,8 +98,11 @@ end
 ---@return lunode.openresty.lease
 function pools_methods:lease(name, size, backlog)
   local holder = scheduler.runner "tcp:connect"
-  local pool = self.by_name[name] or { name = name, idle = {}, leases = 0 }
-  self.by_name[name] = pool
+  local pool = self.by_name[name]
+  if not pool then
+    pool = { pools = self, name = name, idle = {}, leases = 0 }
+    self.by_name[name] = pool
+  end
   pool.size = pool.size or size
   if backlog and not pool.permits then
     pool.size = pool.size or DEFAULT_SIZE
@@ -106,7 +110,7 @@ function pools_methods:lease(name, size, backlog)
   end
   pool.leases = pool.leases + 1
   local lease = setmetatable({
-    pools = self, pool = pool, socket = false, uses = 0, permit = false, has_place = true, is_closed = false,
+    pool = pool, socket = false, permit = false, has_place = true, is_closed = false,
     list = false, prev = false, next = false, -- among the cleanups of its task
   }, lease_metatable)
   scheduler.add_cleanup(holder, lease)
@@ -115,7 +119,7 @@ end
 
 ---Waits for its turn if the pool has a backlog, and then takes the newest idle connection, if there is one.
 ---@param seconds number
----@return true? ok
+---@return lunode.openresty.connection|false|nil  false: there is none; nil: it has failed
 ---@return string? err
 function lease_methods:acquire(seconds)
   local pool = self.pool
@@ -132,11 +136,14 @@ function lease_methods:acquire(seconds)
     end
     self.permit = permit
   end
-  if pool.idle[1] then
-    local idle = take(self.pools, pool, #pool.idle)
-    self.socket, self.uses = idle.socket, idle.uses + 1
+  local count = #pool.idle
+  if count == 0 then
+    return false
   end
-  return true
+  local connection = take(pool.pools, pool, count)
+  self.socket = connection.socket
+  connection.socket, connection.lease, connection.uses = false, self, connection.uses + 1
+  return connection
 end
 
 ---Lets the next caller of the pool connect, because this connection cannot return to it. Idempotent.
@@ -148,8 +155,9 @@ function lease_methods:leave_pool()
   if self.permit then
     self.permit:release()
   end
-  self.pool.leases = self.pool.leases - 1
-  forget_if_unused(self.pools, self.pool)
+  local pool = self.pool
+  pool.leases = pool.leases - 1
+  forget_if_unused(pool.pools, pool)
 end
 
 ---Closes its connection, and leaves the pool. Idempotent.
@@ -167,23 +175,25 @@ end
 
 ---Ends the lease, and keeps its connection until it times out, or the server sends anything or closes it.
 ---REQUIRES: the connection is open, and no task waits on it.
+---@param connection lunode.openresty.connection
 ---@param seconds number|false
 ---@param size integer?
-function lease_methods:keep(seconds, size)
-  local pools, pool = self.pools, self.pool
+function lease_methods:keep(connection, seconds, size)
+  local pool = self.pool
+  local pools = pool.pools
   pool.size = pool.size or size or DEFAULT_SIZE
   if #pool.idle >= pool.size then
     take(pools, pool, 1).socket:close()
   end
   if not pools.is_closed and pools.idle_count < MAX_IDLE then
-    local idle = { socket = self.socket, uses = self.uses, pools = pools, pool = pool }
     local link = self.socket.link --[[@as lunode.socket.link]]
-    self.socket = false
-    pool.idle[#pool.idle + 1] = idle
+    connection.socket, connection.lease, self.socket = self.socket, false, false
+    pool.idle[#pool.idle + 1] = connection
     pools.idle_count = pools.idle_count + 1
-    link.conn:set { idle_timeout = seconds }
+    pools.idle_options.idle_timeout = seconds
+    link.conn:set(pools.idle_options)
     link.conn:resume()
-    link.on_idle_input, link.idle = drop_idle, idle
+    link.on_idle_input, link.idle = drop_idle, connection
   end
   self:close()
 end

@@ -11,30 +11,33 @@ local values = require "lunode.openresty.values"
 local M = {}
 
 local flatten, match = socket_bytes.flatten, socket_bytes.match
+local await_input, try_send = luasocket.await_input, luasocket.try_send
 
 local DEFAULT_TIMEOUT = 60 -- seconds, also of an idle connection
+local DEFAULT_TIMEOUTS = { connect = DEFAULT_TIMEOUT, send = DEFAULT_TIMEOUT, receive = DEFAULT_TIMEOUT }
 local NO_OPTIONS = {}
 local BUSY = { connect = "socket busy connecting", receive = "socket busy reading", send = "socket busy writing" }
 
 ---@class lunode.openresty.tcp
 ---@field pools lunode.openresty.pools
 ---@field lease lunode.openresty.lease|false  the latest one
+---@field connection lunode.openresty.connection|false
+---@field link lunode.socket.link|false  while it is connected, and no call has failed or timed out; for the shortcuts
 ---@field input lunode.socket.buffer|false  the connection's buffer while the latest receive has succeeded, so that the
 ---  next one may take its result without any other check
----@field connect_timeout number  seconds
----@field send_timeout number
----@field receive_timeout number
+---@field timeouts table<"connect"|"send"|"receive", number>  seconds; shared among sockets, so it is never changed
 ---@field has_timed_out boolean  the latest receive has, so its reply may still arrive
 ---@field failed "send"|"receive"|false  the side of the connection that has ended
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.openresty.tcp" }
+local connection_metatable = { __name = "lunode.openresty.connection" }
 
 ---@param pools lunode.openresty.pools
 ---@return lunode.openresty.tcp
 function M.new(pools)
   return setmetatable({
-    pools = pools, lease = false, input = false, has_timed_out = false, failed = false,
-    connect_timeout = DEFAULT_TIMEOUT, send_timeout = DEFAULT_TIMEOUT, receive_timeout = DEFAULT_TIMEOUT,
+    pools = pools, lease = false, connection = false, link = false, input = false, timeouts = DEFAULT_TIMEOUTS,
+    has_timed_out = false, failed = false,
   }, metatable)
 end
 
@@ -49,14 +52,18 @@ local function seconds_of(milliseconds)
 end
 
 function methods:settimeouts(connect, send, receive)
-  self.connect_timeout = seconds_of(connect)
-  self.send_timeout = seconds_of(send)
-  self.receive_timeout = seconds_of(receive)
+  self.timeouts = { connect = seconds_of(connect), send = seconds_of(send), receive = seconds_of(receive) }
 end
 
+-- A program usually gives the same timeout for each request.
+local recent_milliseconds, recent_timeouts = 0, DEFAULT_TIMEOUTS
+
 function methods:settimeout(milliseconds)
-  local seconds = seconds_of(milliseconds)
-  self.connect_timeout, self.send_timeout, self.receive_timeout = seconds, seconds, seconds
+  if milliseconds ~= recent_milliseconds then
+    local seconds = seconds_of(milliseconds)
+    recent_milliseconds, recent_timeouts = milliseconds, { connect = seconds, send = seconds, receive = seconds }
+  end
+  self.timeouts = recent_timeouts
 end
 
 ---@param self lunode.openresty.tcp
@@ -94,7 +101,12 @@ end
 ---@param err string  in LuaSocket's words
 ---@return string
 local function end_side(self, link, operation, err)
+  local socket = open_socket(self)
+  if not (socket and socket.link == link) then -- another task has closed it
+    return err
+  end
   local lease, is_first = self.lease --[[@as lunode.openresty.lease]], not self.failed
+  self.link = false
   local is_lost = link.code == "ECONNRESET" or link.code == "EPIPE"
   if is_first and (is_lost or link.ended or not link.failure) then
     self.failed = operation
@@ -130,14 +142,14 @@ end
 
 -- ---------------------------------------------------------------- connecting
 
----@param options table
+---@param value any
 ---@param name string
 ---@param minimum integer
----@return integer?
-local function count_option(options, name, minimum)
-  local count = options[name] and math.tointeger(options[name])
-  if options[name] and not (count and count >= minimum) then
-    error(('bad "%s" option value: %s'):format(name, tostring(options[name])), 3)
+---@return integer
+local function check_count(value, name, minimum)
+  local count = math.tointeger(value)
+  if not (count and count >= minimum) then
+    error(('bad "%s" option value: %s'):format(name, tostring(value)), 3)
   end
   return count
 end
@@ -146,22 +158,30 @@ end
 ---@param host string
 ---@param port integer?
 ---@param seconds number
+---@return lunode.openresty.connection?
+---@return string? err
 local function establish(lease, host, port, seconds)
-  local ok, err = lease:acquire(seconds)
-  if not ok or lease.socket then
-    return ok, err
+  local connection, acquire_err = lease:acquire(seconds)
+  if connection ~= false then
+    return connection, acquire_err
   end
-  lease.socket = luasocket.new()
-  lease.socket.is_cosocket = true
-  lease.socket:settimeout(seconds)
-  return lease.socket:connect(host:match "^%[(.*)%]$" or host, port --[[@as integer]])
+  local socket = luasocket.new()
+  lease.socket, socket.is_cosocket = socket, true
+  socket:settimeout(seconds)
+  local ok, err = socket:connect(host:match "^%[(.*)%]$" or host, port --[[@as integer]])
+  if not ok then
+    return nil, err
+  end
+  return setmetatable({ socket = false, uses = 0, pool = lease.pool, lease = lease }, connection_metatable)
 end
 
-function methods:connect(host, port, options)
+---@param host any
+---@param port any
+---@return string? name  of the default pool
+---@return integer|string|nil port_or_err
+local function check_address(host, port)
   if type(host) ~= "string" then
-    error(("bad argument #1 to 'connect' (string expected, got %s)"):format(type(host)), 2)
-  elseif type(port) == "table" then
-    port, options = nil, port
+    error(("bad argument #1 to 'connect' (string expected, got %s)"):format(type(host)), 3)
   end
   local number = port and math.tointeger(tonumber(port))
   if port and not (number and number >= 0 and number <= 65535) then
@@ -169,21 +189,41 @@ function methods:connect(host, port, options)
   elseif not port and not host:find "^unix:" then
     return nil, "missing the port number"
   end
+  return number and host .. ":" .. number or host, number
+end
+
+-- The arguments and the results of the latest successful check_address.
+local recent_host, recent_port, recent_name, recent_number = {}, nil, "", nil ---@type any, any, string, any
+
+function methods:connect(host, port, options)
+  if type(port) == "table" then
+    port, options = nil, port
+  end
+  if host ~= recent_host or port ~= recent_port then
+    local name, number_or_err = check_address(host, port)
+    if not name then
+      return nil, number_or_err
+    end
+    recent_host, recent_port, recent_name, recent_number = host, port, name, number_or_err
+  end
   options = options or NO_OPTIONS
-  local name = options.pool and values.text_of(options.pool) or number and host .. ":" .. number or host
-  local size, backlog = count_option(options, "pool_size", 1), count_option(options, "backlog", 0)
+  local name, number = options.pool and values.text_of(options.pool) or recent_name, recent_number
+  local size = options.pool_size and check_count(options.pool_size, "pool_size", 1)
+  local backlog = options.backlog and check_count(options.backlog, "backlog", 0)
   if self.lease then
     self.lease:close()
+    self.link, self.input, self.has_timed_out, self.failed = false, false, false, false
   end
   local lease = self.pools:lease(name, size, backlog)
-  self.lease, self.input, self.has_timed_out, self.failed = lease, false, false, false
-  local is_done, ok, err = pcall(establish, lease, host, number, self.connect_timeout)
-  if is_done and ok then
+  self.lease = lease
+  local is_done, connection, err = pcall(establish, lease, host, number, self.timeouts.connect)
+  if is_done and connection then
+    self.connection, self.link = connection, lease.socket.link
     return 1
   end
   lease:close()
   if not is_done then
-    error(ok, 0)
+    error(connection, 0)
   end
   return nil, err:lower()
 end
@@ -207,12 +247,14 @@ function methods:sslhandshake(_, server_name, verifies)
     return true
   end
   socket = assert(luasocket.take(socket))
-  lease.socket, self.input, link.verified_name = socket, false, verifies and options.server_name or nil
-  local conn, err = call(self, socket, self.connect_timeout, luasocket.handshake, options)
+  self.link, self.input = false, false
+  lease.socket, link.verified_name = socket, verifies and options.server_name or nil
+  local conn, err = call(self, socket, self.timeouts.connect, luasocket.handshake, options)
   if not conn then
     lease:close()
     return nil, err
   end
+  self.link = link
   return true
 end
 
@@ -236,12 +278,18 @@ end
 -- ---------------------------------------------------------------- sending and receiving
 
 function methods:send(data)
+  if self.link and not self.link.failure then
+    data = flatten(data)
+    if try_send(self.link, data) then
+      return #data
+    end
+  end
   local socket, refusal = socket_for(self, "send")
   if not socket then
     return nil, refusal
   end
   local link = socket.link --[[@as lunode.socket.link]]
-  local sent, err = call(self, socket, self.send_timeout, luasocket.methods.send, flatten(data))
+  local sent, err = call(self, socket, self.timeouts.send, luasocket.methods.send, flatten(data))
   if not sent then
     return nil, end_side(self, link, "send", err --[[@as string]])
   end
@@ -250,21 +298,24 @@ end
 
 ---Calls `fn(socket, first, second)`, which receives.
 ---@param self lunode.openresty.tcp
+---@param seconds number
 ---@param fn function
 ---@return string? data, string? err, string? partial
-local function receive_with(self, fn, first, second)
+local function receive_with(self, seconds, fn, first, second)
   local socket, refusal = socket_for(self, "receive")
   if not socket then
     return nil, refusal
   end
   local link = socket.link --[[@as lunode.socket.link]]
   self.input = false
-  local data, err, partial = call(self, socket, self.receive_timeout, fn, first, second)
+  local data, err, partial = call(self, socket, seconds, fn, first, second)
   self.has_timed_out = err == "timeout"
   if data then
-    self.input = link.buffer
+    self.link, self.input = not self.failed and link, link.buffer
     return data
-  elseif err ~= "timeout" then
+  end
+  self.link = false
+  if err ~= "timeout" then
     err = end_side(self, link, "receive", err --[[@as string]])
   end
   return nil, err, partial
@@ -278,7 +329,24 @@ function methods:receive(pattern)
   elseif pattern == 0 and socket_for(self, "receive") then -- it must not count as the arrival of a late reply
     return ""
   end
-  return receive_with(self, luasocket.methods.receive, pattern)
+  local link, seconds = self.link, self.timeouts.receive
+  local needs_input = pattern == nil or pattern == "*l" or type(pattern) == "number" and pattern >= 1
+  if link and needs_input and not (link.failure or link.waiting.receive) then
+    local lease = self.lease --[[@as lunode.openresty.lease]]
+    self.input = false
+    if await_input(link, seconds) then
+      seconds = 0
+    end
+    if lease.is_closed then -- another task has closed the socket, and may have connected it again
+      return nil, "closed", ""
+    end
+    data = match(link.buffer, pattern)
+    if data then
+      self.input = link.buffer
+      return data
+    end
+  end
+  return receive_with(self, seconds, luasocket.methods.receive, pattern)
 end
 
 ---@param buffer lunode.socket.buffer
@@ -293,7 +361,7 @@ function methods:receiveany(limit)
   if not (limit and limit > 0) and socket_for(self, "receive") then
     error("bad argument #1 to 'receiveany' (bad max argument)", 2)
   end
-  return receive_with(self, luasocket.read, take_any, limit)
+  return receive_with(self, self.timeouts.receive, luasocket.read, take_any, limit)
 end
 
 ---@class lunode.openresty.search
@@ -346,7 +414,7 @@ function methods:receiveuntil(separator, options)
       return nil, nil, nil
     end
     search.limit = limit
-    local data, err, partial = receive_with(self, luasocket.read, take_until, search)
+    local data, err, partial = receive_with(self, self.timeouts.receive, luasocket.read, take_until, search)
     search.is_found = search.is_found and limit < math.huge
     return data, err, partial
   end
@@ -358,14 +426,15 @@ function methods:getreusedtimes()
   if not open_socket(self) then
     return nil, "closed"
   end
-  return self.lease.uses
+  return self.connection and self.connection.uses or 0
 end
 
 ---@param milliseconds number?  for which the connection may be idle; 0: no limit
 ---@param size integer?
 function methods:setkeepalive(milliseconds, size)
-  local socket, seconds = open_socket(self), milliseconds ~= 0 and seconds_of(milliseconds)
-  size = size and count_option({ pool_size = size }, "pool_size", 1)
+  local socket = open_socket(self)
+  local seconds = not milliseconds and DEFAULT_TIMEOUT or milliseconds ~= 0 and seconds_of(milliseconds)
+  size = size and check_count(size, "pool_size", 1)
   if not socket or self.failed then
     return nil, "closed"
   end
@@ -384,8 +453,9 @@ function methods:setkeepalive(milliseconds, size)
     lease:close()
     return nil, pending == "end" and "closed" or "connection in dubious state"
   end
-  self.input, socket.input = false, false
-  lease:keep(seconds, size)
+  local connection = self.connection --[[@as lunode.openresty.connection]]
+  self.connection, self.link, self.input, socket.input = false, false, false, false
+  lease:keep(connection, seconds, size)
   return 1
 end
 
@@ -402,13 +472,13 @@ end
 metatable.__close = methods.close
 
 -- A task that runs for long may drop many sockets.
-function metatable:__gc()
+function connection_metatable:__gc()
   local lease = self.lease
   if lease and not lease.is_closed then
     loop.defer(function() lease:close() end)
   end
 end
 
-M.seconds_of, M.finalize = seconds_of, metatable.__gc
+M.seconds_of, M.finalize = seconds_of, connection_metatable.__gc
 
 return M
