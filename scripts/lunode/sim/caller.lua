@@ -92,8 +92,9 @@ function client_methods:join(seconds)
   if not is_over() then
     world:drive(world.now + seconds, is_over)
   end
-  if self.results then
-    return table.unpack(self.results, 1, self.results.n)
+  local results = self.results
+  if results then
+    return table.unpack(results, 1, results.n)
   elseif is_lost(self) then
     error(("the node %s has gone down before the client at %s returned"):format(NODE, self.place), 0)
   elseif self.has_failed then
@@ -103,14 +104,6 @@ function client_methods:join(seconds)
   local head = ("the client at %s did not return"):format(self.place)
   local text = ("%s within %g s after the faults"):format(head, seconds)
   error(world.verdicts:add { kind = "eventually", text = text, head = head, breach = {} }, 0)
-end
-
-local function join_all(clients)
-  for _, client in ipairs(clients) do
-    if not client.is_joined then
-      client:join()
-    end
-  end
 end
 
 ---Runs `fn(...)` in a task of the node "caller", runs the world until it returns, and returns its results. An error in
@@ -134,12 +127,11 @@ end
 ---@return lunode.sim.client
 function methods:spawn(fn, ...)
   local client = start(self, "spawn", fn, ...)
-  local node = client.node
-  if not node.spawned then
-    node.spawned = {}
-    self:on("returned", function() join_all(node.spawned) end)
-  end
-  table.insert(node.spawned, client)
+  self:on("returned", function()
+    if not client.is_joined then
+      client:join()
+    end
+  end)
   return client
 end
 

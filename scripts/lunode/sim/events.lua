@@ -49,7 +49,7 @@ function M.new()
   return listeners
 end
 
----Calls the listeners of "step", "idle" or "last".
+---Calls the listeners of "step", "idle", "returned" or "last", also those that are added meanwhile.
 ---@param listeners (fun(): boolean?)[]
 function M.run(listeners)
   local i = 1

@@ -135,6 +135,7 @@ function methods:declare(socket, protocol, environment)
   self.log.view = self.log.view or { __index = function(record, key) return field_of(self, record, key) end }
   self.sources[protocol] = self.sources[protocol] or { protocol = protocol, environment = environment }
   if socket.queue then
+    ---@cast socket lunode.sim.listener
     socket.protocol = self.sources[protocol]
   else
     M.attach(socket --[[@as lunode.sim.socket]], self.sources[protocol])

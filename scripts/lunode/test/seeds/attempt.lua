@@ -208,7 +208,7 @@ function M.run(self, seed, keep, records, attach)
   report_assertions(result.world, true)
   ok = ok and try(self.fn, result.world)
   report_assertions(result.world, false)
-  ok = ok and try(world.emit, world, "returned")
+  ok = ok and try(events.run, world.listeners.returned)
   local has_not_run = omissions.has_only_planned(world) -- that check has the better message
   ok = ok and (has_not_run or try(events.run, world.listeners.last))
   ok = try(harness.run_hooks, "after_each") and ok
