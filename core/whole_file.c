@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/random.h>
+#include <sys/sendfile.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -62,6 +63,16 @@ int ln_whole_file_read_at(int fd, off_t offset, size_t max, struct ln_buffer *ou
         return -errno;
     ln_buffer_commit(out, (size_t)n);
     return LN_OK;
+}
+
+/* readahead would not wait for the disk, and may read less than it is asked for. */
+size_t ln_whole_file_cache(int fd, off_t offset, size_t max) {
+    int sink = open("/dev/null", O_WRONLY | O_CLOEXEC);
+    if (sink < 0)
+        return 0;
+    ssize_t n = sendfile(sink, fd, &offset, max);
+    (void)close(sink);
+    return n > 0 ? (size_t)n : 0;
 }
 
 int ln_whole_file_read(const char *path, size_t max, struct ln_buffer *out) {

@@ -17,6 +17,10 @@ int ln_whole_file_open(const char *path, off_t *size);
 /* Appends up to max bytes from the offset to out, and none at the end of the file. */
 int ln_whole_file_read_at(int fd, off_t offset, size_t max, struct ln_buffer *out);
 
+/* Brings up to max bytes from the offset into the page cache, without copying them. Returns their
+ * number, which is 0 at the end of the file, after an error, and if sendfile cannot read it. */
+size_t ln_whole_file_cache(int fd, off_t offset, size_t max);
+
 /* As a mode: an existing file keeps its mode, and a new file gets 0644 less the umask. */
 #define LN_WHOLE_FILE_KEEP_MODE ((mode_t)(-1))
 

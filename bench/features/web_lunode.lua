@@ -11,7 +11,7 @@ assert(http.listen(arg[1], {
     return "hello\n"
   end,
   ["GET /large"] = function()
-    return assert(file.read(large)), 200, { ["Content-Type"] = "text/plain" }
+    return assert(file.open(large)), 200, { ["Content-Type"] = "text/plain" }
   end,
   ["GET /proxy"] = function()
     local response = assert(upstream:get "/small")

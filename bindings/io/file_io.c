@@ -1,4 +1,6 @@
 /* lunode.file_io: reads and writes files off the loop. Types in lunode.meta.lua. */
+#include "file_io.h"
+
 #include "blocking.h"
 #include "whole_file.h"
 
@@ -9,18 +11,16 @@
 #include <string.h>
 #include <unistd.h>
 
-#define HANDLE_TYPE "lunode.file_handle"
-
-enum operation { READ, WRITE, APPEND, OPEN, READ_AT };
+enum operation { READ, WRITE, APPEND, OPEN, READ_AT, CACHE };
 
 struct job {
     struct ln_blocking base;
     enum operation operation;
     mode_t mode;
-    size_t max;
-    int fd;       /* the result of OPEN, or the file of READ_AT */
+    size_t max;   /* after CACHE, the bytes that are cached */
+    int fd;       /* the result of OPEN, or the file of READ_AT and CACHE */
     bool has_fd;  /* the job owns fd */
-    off_t offset; /* where READ_AT reads; after OPEN, the size of the file */
+    off_t offset; /* where those read; after OPEN, the size of the file */
     struct ln_buffer data;
     int rc;
     char path[];
@@ -53,6 +53,9 @@ static void run_job(struct ln_work *work) {
         if (job->has_fd)
             job->rc = ln_whole_file_read_at(job->fd, job->offset, job->max, &job->data);
         break;
+    case CACHE:
+        job->max = job->has_fd ? ln_whole_file_cache(job->fd, job->offset, job->max) : 0;
+        break;
     }
 }
 
@@ -75,7 +78,7 @@ static int push_failure(lua_State *L, struct job *job) {
 static int push_handle(lua_State *L, struct job *job) {
     int *handle = lua_newuserdatauv(L, sizeof *handle, 0);
     *handle = -1;
-    luaL_setmetatable(L, HANDLE_TYPE);
+    luaL_setmetatable(L, LN_FILE_HANDLE_TYPE);
     *handle = job->fd;
     job->has_fd = false;
     lua_pushinteger(L, job->offset);
@@ -90,6 +93,8 @@ static int push_results(lua_State *L, struct ln_blocking *base) {
         return push_handle(L, job);
     if (job->operation == WRITE || job->operation == APPEND)
         lua_pushboolean(L, 1);
+    else if (job->operation == CACHE)
+        lua_pushinteger(L, (lua_Integer)job->max);
     else
         lua_pushlstring(L, ln_buffer_data(&job->data), ln_buffer_len(&job->data));
     return 1;
@@ -107,7 +112,8 @@ static int submit(lua_State *L, struct job given, const char *data, size_t len) 
             (struct ln_blocking){.work = {.run = run_job, .drop = free_job}, .push = push_results};
         memcpy(job->path, path, path_len + 1);
     }
-    if (job && job->operation == READ_AT) { /* the handle may be closed while the job runs */
+    if (job && (job->operation == READ_AT || job->operation == CACHE)) {
+        /* The handle may be closed while the job runs. */
         job->fd = fcntl(given.fd, F_DUPFD_CLOEXEC, 0);
         job->has_fd = job->fd >= 0;
         job->rc = job->has_fd ? LN_OK : -errno;
@@ -194,21 +200,30 @@ static int file_open(lua_State *L) {
     return submit(L, (struct job){.operation = OPEN}, "", 0);
 }
 
-static int file_read_at(lua_State *L) {
+static int submit_part(lua_State *L, enum operation operation) {
     check_path(L);
-    const int *handle = luaL_checkudata(L, 2, HANDLE_TYPE);
+    const int *handle = luaL_checkudata(L, 2, LN_FILE_HANDLE_TYPE);
     lua_Integer offset = luaL_checkinteger(L, 3);
     lua_Integer max = luaL_checkinteger(L, 4);
     luaL_argcheck(L, max > 0, 4, "a positive number of bytes expected");
     luaL_checktype(L, 5, LUA_TFUNCTION);
     lua_settop(L, 5);
     return submit(
-        L, (struct job){.operation = READ_AT, .fd = *handle, .offset = offset, .max = (size_t)max},
+        L,
+        (struct job){.operation = operation, .fd = *handle, .offset = offset, .max = (size_t)max},
         "", 0);
 }
 
+static int file_read_at(lua_State *L) {
+    return submit_part(L, READ_AT);
+}
+
+static int file_cache(lua_State *L) {
+    return submit_part(L, CACHE);
+}
+
 static int handle_close(lua_State *L) {
-    int *handle = luaL_checkudata(L, 1, HANDLE_TYPE);
+    int *handle = luaL_checkudata(L, 1, LN_FILE_HANDLE_TYPE);
     if (*handle >= 0)
         (void)close(*handle);
     *handle = -1;
@@ -217,13 +232,13 @@ static int handle_close(lua_State *L) {
 
 static const luaL_Reg handle_methods[] = {{"close", handle_close}, {NULL, NULL}};
 
-static const luaL_Reg functions[] = {{"read", file_read},       {"read_now", file_read_now},
-                                     {"resolve", file_resolve}, {"write", file_write},
-                                     {"append", file_append},   {"open", file_open},
-                                     {"read_at", file_read_at}, {NULL, NULL}};
+static const luaL_Reg functions[] = {
+    {"read", file_read},       {"read_now", file_read_now}, {"resolve", file_resolve},
+    {"write", file_write},     {"append", file_append},     {"open", file_open},
+    {"read_at", file_read_at}, {"cache", file_cache},       {NULL, NULL}};
 
 int luaopen_lunode_file_io(lua_State *L) {
-    ln_new_type(L, HANDLE_TYPE, handle_methods, handle_close);
+    ln_new_type(L, LN_FILE_HANDLE_TYPE, handle_methods, handle_close);
     ln_blocking_module(L, functions);
     return 1;
 }

@@ -139,9 +139,9 @@ end
 ---An open file, as `file.open` returns it. It keeps its contents if `file.write` replaces the path.
 ---@class lunode.file.reader
 ---@field size integer  bytes, when it was opened
----@field private path string
----@field private source lunode.file_io.handle|string|false  an open file, or the contents; false once it is closed
----@field private offset integer
+---@field package path string
+---@field package source lunode.file_io.handle|string|false  an open file, or the contents; false once it is closed
+---@field package offset integer
 local reader_methods = {}
 local reader_metatable = { __index = reader_methods, __name = "lunode.file.reader" }
 
@@ -191,6 +191,42 @@ function reader_methods:read()
   end
   self.offset = offset + #chunk
   return chunk ~= "" and chunk or nil
+end
+
+---@param value any
+---@return boolean
+function M.is_reader(value)
+  return getmetatable(value) == reader_metatable
+end
+
+---@param reader lunode.file.reader
+---@return integer bytes  of its `size` that have not been read
+function M.remaining(reader)
+  if not reader.source then
+    error(("the file %s is closed; do not close a file that a handler returns"):format(reader.path), 0)
+  end
+  return math.max(reader.size - reader.offset, 0)
+end
+
+---Brings the next part of a file into the page cache, and offers it to `take`. If that returns true, it counts as read.
+---@param reader lunode.file.reader
+---@param max integer  bytes
+---@param take fun(handle: lunode.file_io.handle, offset: integer, count: integer): boolean
+---@return integer? count  nil if nothing was taken; `read` then returns the part, or the error
+function M.pass_cached(reader, max, take)
+  local source, offset = reader.source, reader.offset
+  if type(source) ~= "userdata" then
+    return nil
+  end
+  ---@cast source lunode.file_io.handle
+  local count = await(nil, function(callback)
+    file_io.cache(reader.path, source, offset, max, callback)
+  end)
+  if not count or count == 0 or not take(source, offset, count) then
+    return nil
+  end
+  reader.offset = offset + count
+  return count
 end
 
 ---Iterates over the rest of the file: `for chunk in reader:chunks() do`. Raises an error if a read fails. The reader is

@@ -5,6 +5,7 @@
 
 local compress = require "lunode.compress"
 local exchanges = require "lunode.http.exchange"
+local file = require "lunode.file"
 local loop = require "lunode.loop"
 local requests = require "lunode.http.request"
 local wire = require "lunode.http.wire"
@@ -76,6 +77,16 @@ local function compressing(exchange, produce)
   end
 end
 
+---@param reader lunode.file.reader
+---@return function produce
+local function writing_chunks(reader)
+  return function(write)
+    for chunk in reader:chunks() do
+      write(chunk)
+    end
+  end
+end
+
 -- A client that is offered ranges may resume a download, and would append plain bytes to compressed ones.
 ---@param given table<string, string>  the response's headers, by lower-case name
 local function may_transform(status, given)
@@ -128,7 +139,8 @@ function methods:apply(request, route, cached, body, status, headers)
     self.has_strong_etags[path_of(route)] = not is_weak
   end
   local bytes, kind
-  if not streams then
+  local reader = file.is_reader(body) and body
+  if not (streams or reader) then
     bytes, kind = wire.encode_body(body, "http")
   end
   local own = wire.copy_headers(headers)
@@ -141,6 +153,8 @@ function methods:apply(request, route, cached, body, status, headers)
     is_worthwhile, content_type = true, content_type or "text/plain"
   elseif streams then
     is_worthwhile = not given["content-length"]
+  elseif reader then
+    is_worthwhile = file.remaining(reader) >= MIN_BYTES
   end
   if not (is_worthwhile and is_text(content_type or "") and may_transform(status, given)) then
     return bytes or body, status, own
@@ -158,11 +172,17 @@ function methods:apply(request, route, cached, body, status, headers)
   if (status or 200) == 200 and READS[request.method] and may_have_missed and has_etag(cached, etag) then
     status = 304
   end
+  if reader and (status == 304 or request.method == "HEAD") then
+    reader:close()
+  end
   if status == 304 then
     own["Content-Length"] = nil -- that of the uncompressed body
     return nil, status, own
   end
   own["Content-Encoding"] = "gzip"
+  if reader then
+    own["Content-Length"], body = nil, writing_chunks(reader)
+  end
   return bytes and compress.gzip(bytes, FASTEST) or compressing(requests.exchange(request), body), status, own
 end
 
