@@ -56,7 +56,7 @@ return require("lunode.node").define {
       end
     end
 
-    task.spawn(function()
+    task.supervise(function()
       for second = 1, math.huge do
         task.sleep(1)
         local is_moving = has_changed

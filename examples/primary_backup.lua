@@ -81,7 +81,7 @@ local function start(self)
     end,
   }
 
-  task.spawn(function()
+  task.supervise(function()
     while s.role == "primary" and not s.alone do
       pcall(confirm, s.version, s.value) -- a heartbeat
       task.sleep(SILENCE / 4)

@@ -107,6 +107,20 @@ for kind, script in pairs {
   end)
 end
 
+it("a plain script is ready while it serves inside task.run, but not if its listen fails in a task", function()
+  start(HEAD .. "task.run(function() listen() task.sleep(60) end)")
+  assert.equal("READY=1;", told)
+  local lunode = require "spec.support.lunode"
+  local tmp = require "lunode.test.tmp"
+  local script = tmp.write(tmp.dir() .. "/app.lua", HEAD .. [[
+    require("lunode.supervisor").notify = print
+    task.spawn(function()
+      local first <close> = assert(http.listen("127.0.0.1:0", {}))
+      assert(http.listen(first:address(), {}))
+    end)]])
+  assert.same({ 1, "" }, { table.unpack({ lunode.run { "run", script } }, 1, 2) })
+end)
+
 for kind, script in pairs { ["a service"] = SERVICE, ["a custom node"] = CUSTOM } do
   describe(kind, function()
     it("keeps no hold of replaced or refused code", function()

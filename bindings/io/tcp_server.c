@@ -188,6 +188,7 @@ static int server_listen(lua_State *L) {
     luaL_setmetatable(L, SERVER_TYPE);
     ln_conn_check_options(L, 3, LN_SERVER, &box->options);
     lua_setiuservalue(L, -2, CALLBACKS);
+    ln_process_note_open(L, p, -1, 0);
     box->ref = ln_process_pin(L, box->process, -1);
 
     struct ln_tcp_server_options options = {.backlog = box->options.backlog,

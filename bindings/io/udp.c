@@ -95,6 +95,7 @@ static int udp_bind(lua_State *L) {
     luaL_setmetatable(L, SOCKET_TYPE);
     lua_insert(L, -2);
     lua_setiuservalue(L, -2, ON_MESSAGE);
+    ln_process_note_open(L, p, -1, 0);
     box->ref = ln_process_pin(L, box->process, -1);
 
     struct ln_addr addrs[LN_ADDR_MAX];

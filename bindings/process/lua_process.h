@@ -19,6 +19,7 @@ enum {
     LN_ERROR_HANDLER = 1,
     LN_DEFERRED,
     LN_RUNNING,
+    LN_OPEN_HOOK,
     LN_RESOLVER,
     LN_PROCESS_VALUES = LN_RESOLVER
 };
@@ -28,6 +29,8 @@ struct ln_process {
     lua_State *main;                    /* runs the callbacks */
     const struct ln_sim_ops *simulated; /* NULL: real */
     bool dead;              /* simulated: it has ended, and nothing is called any more */
+    bool has_open_hook;     /* see ln_process_note_open */
+    bool is_serving;        /* the callback that is running serves a client */
     struct ln_gate barrier; /* of all its connections */
     struct ln_job job;
     lua_Integer deferred;               /* functions in the list LN_DEFERRED */
@@ -76,6 +79,11 @@ void ln_process_unpin(lua_State *L, struct ln_process *p, int *ref);
 void ln_process_push_pinned(lua_State *L, struct ln_process *p, int ref);
 bool ln_process_call(struct ln_process *p, lua_CFunction fn, void *arg, int nargs);
 void ln_process_report(lua_State *L, struct ln_process *p, bool is_request);
+
+/* Tells the function of loop.on_open that a script opens the object at one index, with the callback
+ * or the list of callbacks at another. That value is replaced by the function's result. An index is
+ * 0 if there is no such value. Raises what the function raises. */
+void ln_process_note_open(lua_State *L, struct ln_process *p, int object, int callbacks);
 
 /* As ln_process_call, for a callback that may be serving a client: see ln_report. */
 bool ln_process_serve(struct ln_process *p, lua_CFunction fn, void *arg, int nargs,

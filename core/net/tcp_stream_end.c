@@ -6,7 +6,7 @@
  * orderly or a socket error     and has been offered all input            on_close, after an error
  *
  * An owner that waits for something else, as a blocking pop does, must still learn that the peer
- * has left. on_hangup reports that. Without it, the wait in ENDED has a limit. */
+ * has left. on_hangup reports that. Without it, the wait after a socket error has a limit. */
 #include "tcp_stream_end.h"
 
 #include "tcp_stream_impl.h"
@@ -30,67 +30,41 @@ bool ln_stream_owes_nothing(const struct ln_stream *s) {
            (s->input == LN_INPUT_ENDED && !s->end.is_due && !has_input(s));
 }
 
-static void call_on_end(struct ln_stream *s) {
-    if (!s->end.is_due)
-        return;
-    s->end.is_due = false;
-    if (s->events->on_end)
-        s->events->on_end(s);
-    else
-        ln_stream_close(s, LN_OK);
-}
-
 static void finish(struct ln_stream *s) {
+    bool is_due = s->end.is_due;
     s->input = LN_INPUT_DELIVERED;
+    s->end.is_due = false;
     ln_timer_stop(&s->end.limit);
-    call_on_end(s);
+    if (is_due && s->events->on_end)
+        s->events->on_end(s);
+    else if (is_due)
+        ln_stream_close(s, LN_OK);
     if (s->failure != LN_OK || s->fin_sent)
         ln_stream_abort(s, s->failure);
-    else if (s->end.closes)
-        ln_stream_close(s, LN_OK);
-    else if (s->end.shuts_down)
-        (void)ln_stream_shutdown(s);
 }
 
 /* An owner that waits for room on a failed socket would wait for ever. */
 static bool has_limit(const struct ln_stream *s) {
-    bool lacks_room = s->failure != LN_OK && s->full;
-    return !s->end.is_noticed || lacks_room;
+    return s->failure != LN_OK && (!s->end.is_noticed || s->full);
 }
 
 static void on_limit(struct ln_timer *timer) {
     struct ln_stream *s = LN_OWNER(struct ln_stream, end.limit, timer);
     if (s->state != LN_STREAM_OPEN || ln_stream_takes_input(s) || !has_limit(s))
         return;
-    if (s->failure != LN_OK) {
-        if (has_input(s) || s->paused) /* on_end would claim that all input was read */
-            s->end.is_due = false;
-        finish(s);
-    } else if (!s->paused) {
-        s->end.is_early = true;
-        call_on_end(s);
-        s->end.is_early = false;
-        ln_stream_watch(s);
-    }
-}
-
-static void start_limit(struct ln_stream *s, int64_t wait, ln_timer_fn fn) {
-    int rc = ln_timer_start(s->loop, &s->end.limit, wait, 0, fn);
-    if (rc != LN_OK)
-        ln_stream_abort(s, rc);
-}
-
-static void on_delay(struct ln_timer *timer) {
-    struct ln_stream *s = LN_OWNER(struct ln_stream, end.limit, timer);
-    start_limit(s, KEPT_INPUT_WAIT - LAST_MESSAGE_WAIT, on_limit);
-    if (s->state == LN_STREAM_OPEN && s->end.events && !s->end.is_noticed)
-        s->end.events->on_delay(s);
+    if (has_input(s) || s->paused) /* on_end would claim that all input was read */
+        s->end.is_due = false;
+    finish(s);
 }
 
 void ln_stream_limit_end(struct ln_stream *s) {
     bool is_waiting = s->state == LN_STREAM_OPEN && !ln_stream_takes_input(s);
-    if (is_waiting && has_limit(s) && !ln_timer_active(&s->end.limit))
-        start_limit(s, LAST_MESSAGE_WAIT, has_input(s) ? on_delay : on_limit);
+    if (!is_waiting || !has_limit(s) || ln_timer_active(&s->end.limit))
+        return;
+    int64_t wait = has_input(s) ? KEPT_INPUT_WAIT : LAST_MESSAGE_WAIT;
+    int rc = ln_timer_start(s->loop, &s->end.limit, wait, 0, on_limit);
+    if (rc != LN_OK)
+        ln_stream_abort(s, rc);
 }
 
 static void wait_for_owner(struct ln_stream *s) {

@@ -13,8 +13,6 @@ struct ln_stream_end_events {
     /* Runs once if the peer has left and the owner holds up the end. Returns whether the owner has
      * taken notice, in which case the end waits for it without a limit. */
     bool (*on_hangup)(struct ln_stream *s);
-    /* The owner has not taken notice, and kept input makes the end wait for seconds. */
-    void (*on_delay)(struct ln_stream *s);
     /* The socket has failed with a full queue, so that queue will never drain. Returns whether
      * the owner wants on_writable each time. Otherwise the end has a limit despite on_hangup. */
     bool (*on_discard)(struct ln_stream *s);

@@ -14,7 +14,7 @@ return require("lunode.node").define { name = "broadcast", settings = { interval
   self:serve { broadcast = function(_, message) learn(message, true) end, read = function() return all end }
 
   for _, id in ipairs(self.members) do
-    task.spawn(function()
+    task.supervise(function()
       local confirmed = 0
       while id ~= self.id do
         task.sleep(self.settings.interval)

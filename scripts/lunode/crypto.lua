@@ -265,7 +265,7 @@ local function run(password, hash)
   elseif queued >= MAX_QUEUED then
     return nil, ("%d passwords are waiting to be hashed; try again later"):format(MAX_QUEUED), "EAGAIN"
   end
-  local done = task.event()
+  local done = task.completion()
   password_io.run(password, hash, function(result)
     queued = queued - 1
     done:resolve(result)

@@ -28,7 +28,7 @@ function M.lookup(name, options)
   end
   local timeout = rpc_options.check(options, OPTIONS, "dns.lookup").timeout
   scheduler.runner "dns.lookup"
-  local done = task.event()
+  local done = task.completion()
   local lookup <close>, addresses, err, code = dns_io.lookup(name, timeout, function(...)
     done:resolve(...)
   end)

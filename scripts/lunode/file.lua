@@ -37,7 +37,7 @@ local function await(callback, fn)
   if callback then
     return fn(callback)
   end
-  local done = task.event()
+  local done = task.completion()
   fn(function(...)
     done:resolve(...)
   end)

@@ -101,14 +101,16 @@ local started = loop.time()
 
 local CODE_COLUMNS = {
   { name = "Member", unit = "text" }, { name = "Running", unit = "code" }, { name = "Deploy", unit = "text" },
-  { name = "Reason", unit = "text" },
+  { name = "Reason", unit = "text" }, { name = "Failure", unit = "text" },
 }
 
 local function code_table(about, own)
   local rows, members = {}, about.cluster and about.cluster.members
-    or { { id = about.name, code = own.running, deploy = own.deploy, ["deploy-reason"] = own.reason } }
+    or { { id = about.name, code = own.running, deploy = own.deploy, ["deploy-reason"] = own.reason,
+      failure = own.failure } }
   for i, member in ipairs(members) do
-    rows[i] = { member.id, member.code or "", member.deploy or "", logger.escape(member["deploy-reason"] or "") }
+    rows[i] = { member.id, member.code or "", member.deploy or "", logger.escape(member["deploy-reason"] or ""),
+      logger.escape(member.failure or "") }
   end
   return { title = "Code", columns = CODE_COLUMNS, rows = rows }
 end

@@ -61,7 +61,7 @@ local metatable = { __index = methods, __name = "lunode.process.program" }
 
 local function wake(self)
   local changed = self.changed
-  self.changed = task.event()
+  self.changed = task.completion()
   changed:resolve(true)
 end
 
@@ -154,7 +154,7 @@ local function feed(self, input)
     elseif self.handle:write(chunk) then
       return task.yield() -- a fast program must not keep the loop from its other work
     end
-    self.input_taken = task.event()
+    self.input_taken = task.completion()
     self.input_taken:wait()
   end
   local ok, err = pcall(input, write)
@@ -218,7 +218,8 @@ function M.start(command)
   local self = setmetatable({
     code = nil, signal = nil, errors = "", timed_out = false, handle = nil, pieces = {}, first = 1, last = 0,
     waiting = 0, paused = false, given_up = false, output_over = false, errors_over = false,
-    changed = task.event(), ended = task.event(), timer = nil, feeder = nil, input_taken = nil, input_failure = nil,
+    changed = task.completion(), ended = task.completion(), timer = nil, feeder = nil,
+    input_taken = nil, input_failure = nil,
   }, metatable)
   local input = not is_streamed and given.input or nil
   local handle, err, code = program.start(words, env, given.dir, input, function(what, value)

@@ -8,6 +8,7 @@
 
 local addresses = require "lunode.rpc.options"
 local clients = require "lunode.redis.client"
+local groups = require "lunode.task.group"
 local urls = require "lunode.redis.url"
 
 local M = {}
@@ -37,7 +38,7 @@ function M.connect(address, options)
   end
   options = addresses.check(options, clients.OPTIONS, "redis.connect")
   options.persistent = true
-  return clients.new(where, options)
+  return groups.own(clients.new(where, options))
 end
 
 return M

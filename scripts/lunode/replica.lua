@@ -290,7 +290,7 @@ function methods:recover()
     end
     count = count + 1
   end
-  self.timer = self.timer or loop.timer(1, function(timer)
+  self.timer = self.timer or loop.unowned_timer(1, function(timer)
     timer:set_slack(self.sync == "always" and 1 or 0)
     if self.sync ~= "no" then -- "always": what was appended before that was set
       self:sync_log()
@@ -354,7 +354,7 @@ end
 
 -- Whoever was told EAGAIN by the log asks again in a moment.
 function methods:try_again()
-  self.retry = self.retry or loop.timer(RETRY, function(timer)
+  self.retry = self.retry or loop.unowned_timer(RETRY, function(timer)
     timer:close()
     self.retry = nil
     self.on_room()
@@ -524,7 +524,7 @@ end
 
 function methods:flush_store()
   if self.is_in_transaction then -- a flush would store the transaction's first writes without the others
-    loop.defer(function()
+    loop.unowned_defer(function()
       if not self.closed then
         self:flush_store()
       end

@@ -41,7 +41,7 @@ end
 ---@return lunode.timer
 function M.timer(seconds, fn)
   local due = loop.clock() + seconds
-  return loop.timer(seconds, function(timer)
+  return loop.unowned_timer(seconds, function(timer)
     local late = loop.clock() - due
     due = math.huge
     if late > HELD_UP then

@@ -50,7 +50,7 @@ end
 function methods:stop()
   self.is_released = true
   self:send ""
-  self.timer = loop.timer(EXIT_TIMEOUT, function() self:kill() end)
+  self.timer = loop.unowned_timer(EXIT_TIMEOUT, function() self:kill() end)
 end
 
 local function on_message(self, message)
@@ -100,7 +100,7 @@ end
 -- Its last output is read in this iteration. The pipes may never end, because a descendant can hold them.
 local function on_exit(self, why)
   self.handle:kill "KILL"
-  loop.defer(function()
+  loop.unowned_defer(function()
     self.handle:close_pipes()
     flush_line(self)
     if self.timer then

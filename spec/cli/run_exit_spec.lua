@@ -45,6 +45,7 @@ describe("a plain script", function()
   for name, text in pairs {
     ["a task"] = "task.spawn(boom)",
     ["a timer"] = "loop.timer(0, boom)",
+    ["a task that a timer has started"] = "loop.timer(0, function() task.spawn(boom) end)",
     ["a deferred function"] = "loop.defer(boom)",
     ["a call of loop.report"] = 'loop.report "boom"',
     ["a handler of loop.on_error"] = "loop.on_error(boom) loop.defer(error)",
@@ -86,6 +87,14 @@ describe("a plain script", function()
         local peer <close> = rpc.peer(server:address())
         assert(not peer:call "boom")
         server:close()
+      end)]],
+    ["a task that a server's callback has started"] = listening "on_read = function(c) task.spawn(boom) c:close() end",
+    ["a timer that a handler has set"] = 'visit(assert(task.listen("127.0.0.1", 0, nil, function() '
+      .. "loop.timer(0, function() loop.defer(boom) end) end)))",
+    ["supervised work"] = [[local runs = 0
+      task.supervise(function()
+        runs = runs + 1
+        if runs == 1 then loop.timer(0, boom) task.sleep(60) elseif runs == 2 then boom() end
       end)]],
     ["a task that is joined later"] = [[local failing = task.spawn(boom)
       task.spawn(function() task.yield() assert(not pcall(failing.join, failing)) end)]],

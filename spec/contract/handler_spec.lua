@@ -79,29 +79,39 @@ local function contract(world)
     ["in a pipeline, with a read timeout"] = { input = "1\nwait\n2\n0\n", output = "1\nwoken\n2\n0\n", timeout = 0.2 },
     ["before replies that fill the queue"] = { input = "wait\n0\n0\n", output = "woken\n0\n0\n", high = 1 },
   } do
-    -- Behind other messages, on_end takes five seconds, which only virtual time can afford.
-    for _, callback in ipairs { "on_hangup", (world.simulated or name == "alone") and "on_end" or nil } do
-      it(("learns from %s that its client has left, and still replies: %s"):format(callback, name), function()
-        local left, ends = task.event(), 0
-        local client, got, seen = serve(function(conn, line)
-          return line == "wait" and left:wait() or echo(conn, line)
-        end, { read_timeout = case.timeout, high = case.high, low = case.high, [callback] = function(conn)
-          ends = ends + 1
-          left:resolve "woken"
-          if callback == "on_end" then conn:close() end
-        end })
-        client:write(case.input)
-        client:shutdown()
-        kit.till(world, function() return seen.code end, "the end")
-        gets(got, case.output)
-        assert.same({ "closed", 1 }, { seen.code, ends })
-      end)
-    end
+    it("learns from on_hangup that its client has left, and still replies: " .. name, function()
+      local left, ends = task.event(), 0
+      local client, got, seen = serve(function(conn, line)
+        return line == "wait" and left:wait() or echo(conn, line)
+      end, { read_timeout = case.timeout, high = case.high, low = case.high, on_hangup = function()
+        ends = ends + 1
+        left:resolve "woken"
+      end })
+      client:write(case.input)
+      client:shutdown()
+      kit.till(world, function() return seen.code end, "the end")
+      gets(got, case.output)
+      assert.same({ "closed", 1 }, { seen.code, ends })
+    end)
   end
+
+  it("is interrupted at a wait for news, and then handles the other messages without replies", function()
+    local lines = {}
+    local client, got, seen = serve(function(conn, line)
+      table.insert(lines, line)
+      return line == "wait" and task.event():wait() or echo(conn, line)
+    end)
+    client:write "1\nwait\n2\n"
+    client:shutdown()
+    kit.till(world, function() return seen.code end, "the end")
+    gets(got, "1\n")
+    assert.same({ "1", "wait", "2" }, lines)
+  end)
 
   -- Each message is the number of seconds for which its handler waits.
   for _, case in ipairs(world.simulated and {
     { "shutdown", "0 4 4 0", "0 4 4 0 end closed" },
+    { "shutdown", "7 7", "7 7 end closed" },
     { "abort", "0 4 4 0", "0 4 4 0 end EPIPE" },
     { "reset", "4 4 1", "4 4 ECONNRESET 1" },
     { "reset", "6 0", "ECONNRESET 6" },
@@ -197,7 +207,7 @@ local function contract(world)
   end)
 
   it("finishes after its connection has closed", function()
-    local go, state = task.event(), nil
+    local go, state = task.completion(), nil
     local client, _, seen = serve(function()
       state = "waiting"
       go:wait()
@@ -214,7 +224,7 @@ local function contract(world)
 
   it("drops only the error objects that on_error would have answered after its connection has closed", function()
     local function is_reported(err, on_error, batch)
-      local go, handling, reported = task.event(), nil, false
+      local go, handling, reported = task.completion(), nil, false
       local previous = world.loop.on_error(function() reported = true end)
       local client, _, seen = serve(function()
         handling = task.current()

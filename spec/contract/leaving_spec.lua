@@ -100,23 +100,6 @@ local function contract(world)
       assert.equal(1, calls)
     end)
   end
-
-  it("logs that a script needs on_hangup if its on_end is delayed", function()
-    local logger, gate, count = world.require "lunode.logger", task.event(), 0
-    local sink = logger.sink
-    local _ <close> = setmetatable({}, { __close = function() logger.sink = sink end })
-    function logger.sink(_, text)
-      count = count + (text:find "end the wait in on_hangup" and 1 or 0)
-    end
-    local client, server = kit.pair(world, {}, {
-      decoder = "line", on_message = task.handler(function() gate:wait() end), on_end = function(conn) conn:close() end,
-    })
-    client:write "pop\nping\n"
-    client:close()
-    kit.till(world, function() return count > 0 end)
-    gate:resolve()
-    kit.till(world, function() return not server:is_open() end)
-  end)
 end
 
 local real, simulated = kit.both()

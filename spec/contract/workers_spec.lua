@@ -58,43 +58,16 @@ local function contract(world, has_virtual_time)
     assert.equal(2, pool:call("sleep", { 0 }))
   end)
 
-  with_pool("is replaced after a crash, a timeout or a cancellation, and repeats no call", {}, function(pool)
+  with_pool("is replaced after a crash, and repeats no call", {}, function(pool)
     local function is_new()
       return pool:call "count" == 1 and pool:call("swap_global", { true }) == nil
     end
     assert.is_true(is_new())
     assert.equal("ECONNRESET unknown", outcome(pool:call "exit"))
     assert.is_true(is_new())
-    assert.equal("ETIMEDOUT unknown", outcome(pool:call("sleep", { 1000 }, { timeout = 0.05 })))
-    assert.is_true(is_new())
-    begin(pool, "sleep", { 1000 }):cancel()
-    assert.is_true(is_new())
   end)
 
-  with_pool("reports an unknown outcome if a running call is interrupted", {}, function(pool)
-    pool:call "count"
-    local running, queued = begin(pool, "sleep", { 1000 }), begin(pool, "count")
-    queued:cancel()
-    running:cancel()
-    assert.equal("cancelled", (select(2, queued:join())))
-    assert.matches("^cancelled; the outcome of sleep in worker .* is unknown", (select(2, running:join())))
-    pool:call "count"
-    local _, message = task.with_timeout(0.05, function()
-      local _, err = pcall(pool.call, pool, "sleep", { 1000 })
-      assert.is_false(err.definite)
-      error(err)
-    end)
-    assert.matches("^timed out; the outcome of sleep", message)
-  end)
-
-  with_pool("that was killed does not count as a crash, too", {}, function(pool)
-    pool:call "count"
-    begin(pool, "sleep", { 1000 }):cancel()
-    pool:call "count"
-    assert.matches("was killed after a cancellation", world.require("lunode.logger").recent()[1].text)
-  end)
-
-  with_pool("with let_finish completes a call that was cancelled", { let_finish = true }, function(pool)
+  with_pool("completes a call that was cancelled", {}, function(pool)
     pool:call "count"
     local running = begin(pool, "sleep", { 0.01 })
     running:cancel()
@@ -106,24 +79,6 @@ local function contract(world, has_virtual_time)
     local started = world.loop.now()
     for _ = 1, 4 do pool:call "exit" end
     assert.is_true(world.loop.now() - started >= 0.05 + 0.1 + 0.2)
-  end)
-
-  with_pool("serves beside a busy one", { count = 2 }, function(pool)
-    local _ <close> = begin(pool, "sleep", { 1000 })
-    assert.equal(1, pool:call "count")
-  end)
-
-  with_pool("has a bounded queue, whose calls have not run", { queue = 2, queue_bytes = 100 }, function(pool)
-    pool:call "count"
-    local running = begin(pool, "sleep", { 1000 })
-    assert.equal("ETIMEDOUT definite", outcome(pool:call("count", {}, { timeout = 0 })))
-    local large = begin(pool, "count", { ("x"):rep(100) })
-    assert.matches("%(queue_bytes%) %(EBUSY%)", tostring(select(2, pool:call "count")))
-    large:cancel()
-    local first, second = begin(pool, "count"), begin(pool, "count")
-    assert.matches("%(queue%) %(EBUSY%)", tostring(select(2, pool:call "count")))
-    running:cancel()
-    assert.same({ 1, 2 }, { first:join(), second:join() })
   end)
 
   with_pool("limits the size of values", { max_message = 100 }, function(pool)
@@ -153,6 +108,40 @@ local function contract(world, has_virtual_time)
     return
   end
 
+  with_pool("reports an unknown outcome if a running call is interrupted", {}, function(pool)
+    pool:call "count"
+    local running, queued = begin(pool, "sleep", { 5 }), begin(pool, "count")
+    queued:cancel()
+    running:cancel()
+    assert.equal("cancelled", (select(2, queued:join())))
+    assert.matches("^cancelled; the outcome of sleep in worker .* is unknown", (select(2, running:join())))
+    pool:call "count"
+    local _, message = task.with_timeout(0.05, function()
+      local _, err = pcall(pool.call, pool, "sleep", { 5 })
+      assert.is_false(err.definite)
+      error(err)
+    end)
+    assert.matches("^timed out; the outcome of sleep", message)
+  end)
+
+  with_pool("serves beside a busy one", { count = 2 }, function(pool)
+    local _ <close> = begin(pool, "sleep", { 5 })
+    assert.equal(1, pool:call "count")
+  end)
+
+  with_pool("has a bounded queue, whose calls have not run", { queue = 2, queue_bytes = 100 }, function(pool)
+    pool:call "count"
+    local running = begin(pool, "sleep", { 5 })
+    assert.equal("ETIMEDOUT definite", outcome(pool:call("count", {}, { timeout = 0 })))
+    local large = begin(pool, "count", { ("x"):rep(100) })
+    assert.matches("%(queue_bytes%) %(EBUSY%)", tostring(select(2, pool:call "count")))
+    large:cancel()
+    local first, second = begin(pool, "count"), begin(pool, "count")
+    assert.matches("%(queue%) %(EBUSY%)", tostring(select(2, pool:call "count")))
+    running:cancel()
+    assert.same({ 3, 4 }, { first:join(), second:join() })
+  end)
+
   for _, module in ipairs { MODULE, "absent" } do
     with_pool("has no timeout after the end of a call of " .. module, {}, function(pool, reported)
       local logger = world.require "lunode.logger"
@@ -168,7 +157,7 @@ local function contract(world, has_virtual_time)
     pool:call("sleep", { 1 })
     local running, missed = begin(pool, "sleep", { 1 }), begin(pool, "sleep", { 1 }, { timeout = 1.5 })
     local late, short = begin(pool, "sleep", { 1 }, { timeout = 2.2 }), begin(pool, "count", {}, { timeout = 2.2 })
-    assert.same({ 2, "ETIMEDOUT unknown", "ETIMEDOUT definite", 1 },
+    assert.same({ 2, "ETIMEDOUT unknown", "ETIMEDOUT definite", 4 },
       { running:join(), outcome(missed:join()), outcome(late:join()), short:join() })
   end)
 
@@ -178,15 +167,7 @@ local function contract(world, has_virtual_time)
     for _, call in ipairs(burst) do assert(call:join()) end
   end)
 
-  with_pool("is replaced without a backoff after cancellations", {}, function(pool)
-    for _ = 1, 10 do
-      pool:call "count"
-      begin(pool, "sleep", { 1000 }):cancel()
-    end
-    assert.equal(1, pool:call("count", {}, { timeout = 0.5 }))
-  end)
-
-  with_pool("with let_finish is killed after the pool's timeout", { let_finish = true, timeout = 4 }, function(pool)
+  with_pool("is killed after the pool's timeout", { timeout = 4 }, function(pool)
     pool:call "count"
     assert.equal("ETIMEDOUT unknown", outcome(pool:call("sleep", { 3 }, { timeout = 1 })))
     assert.equal(3, pool:call "count")

@@ -289,12 +289,12 @@ describe("an HTTP server", function()
     assert.is_truthy(curl("-i", address):find "Connection: close\r\n.*the last one$")
   end)
 
-  it("ends a handler whose client has left", function()
+  it("ends a handler inside while_connected whose client has left", function()
     local begun, ended = task.event(), task.event()
     local address = serve {
       ["GET /"] = function()
         begun:resolve()
-        local ok, err = pcall(task.sleep, 50)
+        local ok, err = pcall(task.while_connected, task.sleep, 50)
         ended:resolve(not ok)
         error(err, 0)
       end,

@@ -247,7 +247,7 @@ end)
 
 describe("install", function()
   local SCRIPT = [[
-require("lunode.openresty").install { grace = 3 }
+require("lunode.openresty").install()
 local function report()
   ngx.log(ngx.WARN, #require("resty.random").bytes(2), nil, require("socket.core").tcp(), ngx.now() % 1 > 0)
   ngx.log(ngx.DEBUG, "hidden")
@@ -258,7 +258,6 @@ end
     local log = world:get("n1"):output() .. world:get("n1"):output "log"
     assert.matches("warn: 2nillunode.socket.tcp: %S+true\n", log)
     assert.not_matches("hidden", log)
-    assert.equal(3, world:get("n1"):require("lunode.socket.tcp").grace)
   end
 
   sim_it("prepares a plain script", { seeds = 1 }, function(world)

@@ -96,11 +96,7 @@ it("an RPC handler may have a field of its own named dequeued", function()
 end)
 
 describe("with a timeout of 5 s and one slot, the other calls succeed in order", function()
-  local CLIENTS = {
-    workers = function(require)
-      local pool = require("lunode.workers").start("job", { count = 1, timeout = 5 })
-      return function(seconds) return pool:call("sleep", { seconds }) end
-    end,
+  local CLIENTS = { -- a worker's call would keep its slot
     RPC = function(require)
       local peer = require("lunode.rpc").peer("n1:80", { timeout = 5 })
       return function(seconds) return peer:call("sleep", { seconds }) end

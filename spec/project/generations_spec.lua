@@ -49,16 +49,6 @@ local KINDS = {
     local host, port = listen {}
     return function() return task.connect(host, port, { decoder = "line" }) end
   ]] },
-  { "LuaSocket's sockets", [[
-    local host, port = listen {}
-    require("lunode.socket").install { collect = true } -- for one of them only
-    assert(require("lunode.socket").tcp():connect(host, port))
-    require("lunode.socket").install { collect = false }
-    return function()
-      local socket = require("lunode.socket").tcp()
-      return socket:connect(host, port) and socket
-    end
-  ]] },
   { "HTTP clients", [[
     local server = assert(http.listen("127.0.0.1:0", { ["GET /"] = function() return "hello" end }))
     return function()

@@ -348,7 +348,7 @@ describe("cancellation", function()
       slow = function(ctx)
         local _ <close> = setmetatable({}, { __close = function() ended:resolve(ctx.cancelled) end })
         started:resolve()
-        task.sleep(60)
+        task.event():wait()
       end,
     }
     local raw = kit.raw(address)

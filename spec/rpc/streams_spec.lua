@@ -256,7 +256,7 @@ describe("a stream", function()
   end)
 
   it("closes the connection of one that sends more than it may", function()
-    local server, address = kit.serve { hold = function(ctx) ctx:receive() task.sleep(30) end }
+    local server, address = kit.serve { hold = function(ctx) ctx:receive() task.event():wait() end }
     local raw = kit.raw(address)
     raw.send(msgpack.array { 0, 1, "$/open", msgpack.array { "hold", 1000, msgpack.array {} } })
     wait.till(function() return raw.got[1] end) -- the credit

@@ -35,7 +35,7 @@ end]]
 
 -- It expects that no socket call raises.
 CLIENTS["a LuaSocket library's pool"] = [[
-require("lunode.socket").install { grace = 0.5 }
+require("lunode.socket").install()
 local socket, idle, used = require "socket.core", {}, 0
 local function query(request, step)
   step()

@@ -109,9 +109,6 @@ describe_both("a lunode.socket TCP object", function(world)
     local done = task.event()
     local server <close> = assert(task.listen("127.0.0.1", 0, {}, function() done:wait() end))
     local weak = setmetatable({}, { __mode = "v" })
-    local tcp = require "lunode.socket.tcp"
-    tcp.collects = true
-    local _ <close> = setmetatable({}, { __close = function() tcp.collects = false end })
     task.spawn(function()
       local client = socket.tcp()
       weak[1] = client
@@ -155,13 +152,12 @@ describe_both("a lunode.socket TCP object", function(world)
   end)
 end)
 
-describe("with the option grace, an interrupted task", function()
+describe("an interrupted task", function()
   -- The server echoes each line after as many seconds as the line says.
   local function simulate(body)
     local world = require("lunode.sim").new()
     local node = world:node("n", function()
       local socket, task = require "lunode.socket", require "lunode.task"
-      socket.install { grace = 5 }
       socket.install()
       local server = assert(task.listen("127.0.0.1", 0, {}, function(stream)
         for line in function() return stream:read_line() end do
@@ -177,25 +173,37 @@ describe("with the option grace, an interrupted task", function()
           local reply, err = client:receive()
           print(("%.0f %s"):format(world.now, reply or err))
         end
-        print(task.with_timeout(1, body, query, client, socket, server))
+        print(task.with_timeout(1, body, query, client, socket, server, task, require "lunode.rpc"))
       end)
     end)
     world:run(100)
     return node:output()
   end
 
-  it("finishes its requests until the period ends, and is unwound at its next wait", function()
-    local expected = "2 2\n5 3\n6 closed\n6 closed\nnil\ttimed out\tETIMEDOUT\n"
-    assert.equal(expected, simulate(function(query, _, socket, server)
-      for seconds = 2, 5 do query(seconds) end
+  it("sees a lost connection, after which its library can clean up, and is unwound at its next wait", function()
+    assert.equal("1 closed\n1 closed\nnil\ttimed out\tETIMEDOUT\n", simulate(function(query, _, socket, server)
+      query(2)
+      query(3)
       socket.tcp():connect(server:sock())
+      print "not reached"
     end))
   end)
 
-  it("keeps the socket's own timeout", function()
-    assert.equal("3 timeout\n\n", simulate(function(query, client)
-      client:settimeout(3)
-      query(4)
+  it("whose receive has timed out leaves its late reply to no other task", function()
+    assert.equal("0 timeout\n0 closed\n\n", simulate(function(query, client, _, _, task)
+      client:settimeout(0.1)
+      query(0.2)
+      task.spawn(query, 0):join()
+    end))
+  end)
+
+  it("leaves it to no later request of the same task either", function()
+    assert.equal("0 timeout\n0 closed\n\n", simulate(function(query, client, _, _, _, rpc)
+      client:settimeout(0.1)
+      local server <close> = assert(rpc.serve("127.0.0.1:0", { ask = function() query(0.2) end }))
+      local peer <close> = rpc.peer(server:address())
+      peer:call "ask"
+      peer:call "ask"
     end))
   end)
 
@@ -209,7 +217,7 @@ describe("with the option grace, an interrupted task", function()
     end)
     local tmp = require "lunode.test.tmp"
     local _, files = require("lunode.service").simulate(world, tmp.write(tmp.dir() .. "/s.lua", [[
-      require("lunode.socket").install { grace = 60 }
+      require("lunode.socket").install()
       return require("lunode.service").define { name = "s", read = { none = function() end }, serve = function()
         require("lunode.task").spawn(function() print(require("socket.core").connect("feed", 80):receive()) end)
       end }]]), 1)
@@ -220,9 +228,9 @@ describe("with the option grace, an interrupted task", function()
     assert.equal(1, select(2, world:get("n1"):output():gsub("news", "")))
   end)
 
-  it("refuses a grace that is no duration", function()
+  it("names the upgrade step of a removed option", function()
     local socket = require "lunode.socket"
-    assert.error_matches(function() socket.install { grace = -1 } end, "option 'grace'.*non%-negative")
+    assert.error_matches(function() socket.install { grace = 5 } end, "grace was removed; remove it")
   end)
 end)
 
@@ -249,7 +257,7 @@ describe("a real process", function()
   end
 
   it("closes dropped connections before they pile up, and warns once", function()
-    local most, err = run [[socket.install { collect = true } task.spawn(function()
+    local most, err = run [[task.spawn(function()
       for _ = 1, 300 do
         local client = socket.tcp()
         assert(client:connect("127.0.0.1", arg[1]))
@@ -261,26 +269,14 @@ describe("a real process", function()
     assert.matches("^[^\n]*the garbage collector has closed a connection[^\n]*\n$", err)
   end)
 
-  it("closes a dropped object that is older than that option, or wrapped by LuaSec", function()
+  it("closes a dropped object also if LuaSec has wrapped it", function()
     for _, wrapped in ipairs { "client", 'require("ssl").wrap(client, { mode = "client" })' } do
-      local _, err = run(([[local client = socket.tcp() socket.install { collect = true } task.spawn(function()
+      local _, err = run(([[local client = socket.tcp() task.spawn(function()
         assert(client:connect("127.0.0.1", arg[1]))
         client = assert(%s) and nil
         collectgarbage()
       end)]]):format(wrapped))
       assert.matches("the garbage collector has closed a connection", err)
     end
-  end)
-
-  it("keeps a dropped connection without that option, because it may hold a lock", function()
-    assert.same({ 2, "" }, { run [[
-      task.run(function() assert(socket.tcp():connect("127.0.0.1", arg[1])) end)
-      task.spawn(function()
-        collectgarbage()
-        task.sleep(0.01)
-        local client = socket.tcp()
-        assert(client:connect("127.0.0.1", arg[1]) and client:receive())
-        os.exit()
-      end)]] })
   end)
 end)

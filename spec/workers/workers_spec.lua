@@ -120,8 +120,8 @@ describe("the programs of a worker end", function()
     os.execute "echo $$ > executed; exec sleep 1000"
   end }]]
   local MAIN = [[local pool = require("lunode.workers").start("jobs", { timeout = 1000 })
-    local call = require("lunode.task").spawn(pool.call, pool, "run")
-    require("lunode.loop").signal("USR1", function() call:cancel() end)]]
+    require("lunode.task").spawn(pool.call, pool, "run")
+    require("lunode.loop").signal("USR1", function() pool.workers[1].process:kill() end)]] -- as its timeout would
 
   for cause, signal in pairs { ["when it is killed"] = "USR1", ["when its parent dies"] = "USR2" } do
     it(cause, function()

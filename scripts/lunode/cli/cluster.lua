@@ -276,6 +276,16 @@ local function ask(given, ...)
   return reply, err, code
 end
 
+-- Such a member still serves, so nothing waits for it.
+local function has_failed_work(status)
+  for _, member in ipairs(status.members) do
+    if (member.failure or "") ~= "" then
+      return true
+    end
+  end
+  return false
+end
+
 -- What keeps the cluster, or a member, from being well; nil: nothing.
 local function trouble(status, id)
   if status.voters == 0 then
@@ -323,7 +333,7 @@ function verbs.status(_, given)
     if status then
       list[#list + 1], status.shard = status, nodes.group
       table.move(status.members, 1, #status.members, #members + 1, members)
-      code = trouble(status) and 1 or code
+      code = (trouble(status) or has_failed_work(status)) and 1 or code
     else
       code = files.complain(nodes.group and ("group %s: %s"):format(nodes.group, err) or err)
     end

@@ -86,6 +86,7 @@ function M.get(nodes, ask, data)
       state = answer and "unhealthy" or "unreachable"
     end
     members[i] = { id = id, state = state, problem = problem, code = answer and answer.code }
+    members[i].failure = answer and answer.failure
     members[i].rollback = answer and not is_behind and answer.previous or nil
     if answer and answer.suspicion and not problem then
       members[i].warning = ("%s may be cut off: %s"):format(id, answer.suspicion)

@@ -181,6 +181,9 @@ function M.render(status, all)
   lines[#lines + 1] = status.advice or code_advice(status.members, all or status.members)
   for _, member in ipairs(status.members) do
     lines[#lines + 1] = (member.problem or "") ~= "" and ("problem of %s: %s"):format(member.id, member.problem) or nil
+    if (member.failure or "") ~= "" then
+      lines[#lines + 1] = ("problem of %s: %s"):format(member.id, logger.escape(member.failure))
+    end
     lines[#lines + 1] = (member.warning or "") ~= "" and "warning: " .. member.warning or nil
   end
   for _, line in ipairs(status.disagreeing or {}) do

@@ -82,7 +82,7 @@ local function keep(_, self, ttl)
   end
   self.ends = 0
   if self.on_lost then
-    task.spawn(self.on_lost, err)
+    task.spawn_unowned(self.on_lost, err)
   end
 end
 
@@ -93,7 +93,8 @@ end
 function M.new(client, ttl, on_lost)
   local id = loop.random(1, math.maxinteger)
   local self = setmetatable({
-    id = id, client = client, request = { ID = ("%d"):format(id) }, on_lost = on_lost, granted = task.event(), ends = 0,
+    id = id, client = client, request = { ID = ("%d"):format(id) }, on_lost = on_lost, granted = task.completion(),
+    ends = 0,
     keeper = nil,
   }, metatable)
   self.keeper = client:start(keep, self, ttl)
@@ -122,7 +123,7 @@ function methods:on_granted(fn)
     error(("lease:on_granted: outside a task, a callback function is required, got %s"):format(tostring(fn)), 2)
   end
   fn = self.client.own and self.client.own(fn) or fn
-  task.spawn(function()
+  task.spawn_unowned(function()
     if not self:on_granted() then
       fn(self)
     end

@@ -67,7 +67,7 @@ local function compressing(exchange, produce)
       writers = writers - 1
       if not is_flush_due then
         is_flush_due = true
-        loop.defer(flush)
+        loop.unowned_defer(flush)
         exchange:drain() -- the flushes cannot wait for a slow client
       end
       return true

@@ -251,7 +251,7 @@ function M.new(reader, limits, is_client, protocol)
   self = {
     socket = socket, stream = stream, decoder = frames.decoder(not is_client, limits.max_message), limits = limits,
     is_client = is_client, inbox = {}, read = 0, written = 0, unread = 0, receiver = false, heard = true,
-    timer = loop.timer(limits.ping_interval, function() on_timer(self) end),
+    timer = loop.unowned_timer(limits.ping_interval, function() on_timer(self) end),
   }
   rawset(socket, STATE, self)
   local high = math.min(limits.max_queue // 4, 256 << 10)

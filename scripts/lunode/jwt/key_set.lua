@@ -140,7 +140,7 @@ end
 -- The fetch has its own task, so that it continues when an impatient client leaves.
 ---@return lunode.task
 local function start_fetch(self)
-  self.provider.fetch = self.provider.fetch or task.spawn(fetch, self)
+  self.provider.fetch = self.provider.fetch or task.spawn_unowned(fetch, self)
   return self.provider.fetch
 end
 

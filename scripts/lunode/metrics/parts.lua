@@ -81,6 +81,7 @@ end
 ---@field rollback_obstacle string?  why a rollback to that release would be refused
 ---@field deploy "pending"|"rejected"|"stuck"|"mixed"|nil  the state of other code, or of the running code's data
 ---@field reason string?  for that state
+---@field failure string?  of background work that has stopped, or makes no progress
 ---@field is_unequal boolean?  it is "mixed", and the members have compared their states and found a difference
 
 ---@param writer lunode.metrics.writer
@@ -91,6 +92,8 @@ function M.code(writer, report)
     writer:put("lunode_deploy", "gauge", "Whether a deploy is in this state on this member",
       report.deploy == state and 1 or 0, { state = state })
   end
+  writer:put("lunode_background_failed", "gauge", "Whether background work of the script has failed",
+    report.failure and 1 or 0)
 end
 
 return M

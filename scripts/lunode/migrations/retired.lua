@@ -26,7 +26,7 @@ M.EDITION = 1
 ---@class lunode.migrations.retirement
 ---@field step string  the upgrade step, which ends the error message
 ---@field meaning string  what it does in earlier code
----@field successor string?  of a key in a table: `rename` moves its value there
+---@field successor string?  of a key in a table: `rename` moves its value there (default: it drops it)
 
 ---By the subject of the error message. That of a key is "FUNCTION: KEY".
 ---@type table<string, lunode.migrations.retirement>
@@ -37,6 +37,16 @@ M.NAMES = {
     step = "anyone on the network could replace the keys, so use https, or set allow_http = true",
     meaning = "`allow_http = true`",
   },
+  ["replicate: cancel_timers"] = {
+    step = "remove it: all that `leader_task` starts ends with it", meaning = "nothing",
+  },
+  ["replicate: cancel_reads"] = {
+    step = "remove it, and keep the data in `state` or `self.state`, or repeat a read that fails with ECANCELED",
+    meaning = "nothing",
+  },
+  ["install: grace"] = { step = "remove it: an interrupted call returns \"closed\"", meaning = "nothing" },
+  ["install: collect"] = { step = "remove it: dropped sockets are always collected", meaning = "nothing" },
+  ["workers.start: let_finish"] = { step = "remove it: a running call always continues", meaning = "nothing" },
   ["member:figures"] = { step = "call `member:metrics`", meaning = "`member:metrics`" },
 }
 
@@ -91,7 +101,8 @@ function M.check(name, level)
   end
 end
 
----Replaces the retired keys of a table by their successors, and raises an error unless the running code may use them.
+---Removes the retired keys of a table, or replaces them by their successors. Raises an error unless the running code
+---may use them.
 ---@generic T
 ---@param subject string  the function that has received the table
 ---@param given T  is not changed
@@ -101,10 +112,13 @@ function M.rename(subject, given, level)
   for _, name in ipairs(type(given) == "table" and sorted.keys(M.NAMES) or {}) do
     local owner, key = name:match "^(.*): (.*)$"
     local successor = M.NAMES[name].successor
-    if successor and owner == subject and given[key] ~= nil then
+    if owner == subject and given[key] ~= nil then
       M.check(name, level + 1)
       local copy = setmetatable(collections.merge({}, given), getmetatable(given))
-      copy[successor], copy[key] = given[key], nil
+      copy[key] = nil
+      if successor then
+        copy[successor] = given[key]
+      end
       given = copy
     end
   end

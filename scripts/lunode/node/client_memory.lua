@@ -137,7 +137,7 @@ local function throttle(self)
   end
   self.threshold = is_over and total + STEP or M.WAIT_ABOVE
   if is_over then
-    self.timer = self.timer or loop.timer(INTERVAL, function() throttle(self) end, INTERVAL)
+    self.timer = self.timer or loop.unowned_timer(INTERVAL, function() throttle(self) end, INTERVAL)
   elseif self.timer then
     self.timer:close()
     self.timer, self.progress = nil, setmetatable({}, WEAK_KEYS)

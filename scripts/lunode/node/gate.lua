@@ -338,7 +338,7 @@ end
 function methods:wake()
   stop_timer(self)
   local driver = self:driver()
-  self.timer = not self.closed and loop.timer(0, function()
+  self.timer = not self.closed and loop.unowned_timer(0, function()
     tick(self)
   end, driver and driver:heartbeat() or STANDALONE_INTERVAL) or nil
 end

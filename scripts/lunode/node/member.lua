@@ -86,7 +86,7 @@ M.CHANGES = { ADD = true, PROMOTE = true, DEMOTE = true, REMOVE = true, TRANSFER
 ---@param address any
 ---@return any
 function M.administer(administered, verb, id, address)
-  local done = task.event()
+  local done = task.completion()
   if verb == "STATUS" then
     administered:status(function(status)
       done:resolve(status or nil, not status and "LOADING this member is reading its log" or nil)

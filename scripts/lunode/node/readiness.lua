@@ -17,7 +17,7 @@ local TIMEOUT = 0.9 -- seconds; Kubernetes waits one second for a probe by defau
 ---@return boolean current
 ---@return string? reason
 function M.confirm(driver, seconds, on_end)
-  local done = task.event()
+  local done = task.completion()
   driver:read_index(function(ok, err)
     done:resolve { ok = ok == true, reason = err and err.message }
     if on_end then

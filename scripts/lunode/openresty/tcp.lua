@@ -475,7 +475,7 @@ metatable.__close = methods.close
 function connection_metatable:__gc()
   local lease = self.lease
   if lease and not lease.is_closed then
-    loop.defer(function() lease:close() end)
+    loop.unowned_defer(function() lease:close() end)
   end
 end
 

@@ -4,6 +4,7 @@ local flatten = require("lunode.socket_bytes").flatten
 local dns = require "lunode.dns"
 local list = require "lunode.task.list"
 local scheduler = require "lunode.task.scheduler"
+local sync = require "lunode.task.sync"
 local task = require "lunode.task"
 local tcp = require "lunode.openresty.tcp"
 local udp = require "lunode.udp"
@@ -86,7 +87,7 @@ function methods:receive(limit)
   if not lease or lease.is_closed then
     return nil, "closed"
   end
-  local data = lease.inbox:receive(self.timeout)
+  local data = sync.receive_input(lease.inbox, self.timeout)
   if not data then
     return nil, lease.is_closed and "closed" or "timeout"
   end

@@ -122,13 +122,13 @@ local function change_here(admin, change, fn)
   if change.kind == "transfer" then
     control.transfer(change.id, finish)
   elseif change.kind == "release" and release.generation == change.generation and release.name == change.id then
-    loop.defer(function() fn(true) end) -- each member of a deploy asks
+    loop.unowned_defer(function() fn(true) end) -- each member of a deploy asks
   elseif change.kind == "rebuild" then
     admin.repair:begin_rebuild(change.id, change.address, fn)
   elseif change.kind == "remove" or change.kind == "demote" then
     admin.departure:change(change, fn)
   elseif change.kind == "add" and configs.is_wildcard(change.address) then
-    loop.defer(function()
+    loop.unowned_defer(function()
       fn(false, ("%s is a wildcard address; give the address at which the other members reach %s")
         :format(change.address, change.id), true)
     end)
@@ -200,7 +200,7 @@ function methods:change(wanted, fn)
   end
   local core = self.control.core
   if not (core and core.leader) then
-    return loop.defer(function()
+    return loop.unowned_defer(function()
       fn "CLUSTERDOWN The cluster is down: there is no leader now, and nothing was changed"
     end)
   elseif core.role == "leader" then
@@ -214,7 +214,7 @@ end
 ---@param fn fun(report: any[]?, refusal: string?)  once, later; see verification.lua for the report
 function methods:verify(run, fn)
   if not self.repair then
-    return loop.defer(function() fn(nil, "CLUSTERDOWN there is no leader") end)
+    return loop.unowned_defer(function() fn(nil, "CLUSTERDOWN there is no leader") end)
   end
   self.repair.integrity:verify(type(run) == "string" and run or nil, fn)
 end
@@ -247,7 +247,7 @@ local function try_successors(self, tried, deadline, fn)
     logger.warn("leadership could not be transferred to %s: %s", best, err.message)
     try_successors(self, tried, deadline, fn)
   end
-  timer = loop.timer(TRANSFER_POLL, function()
+  timer = loop.unowned_timer(TRANSFER_POLL, function()
     if control.core.role == "leader" and not (control.core.transferee and self.transport:is_ready(best)) then
       finish(nil, { message = "it has stopped, or does not answer" })
     end
@@ -342,6 +342,7 @@ local function member_row(admin, id, answers, leader, commit, map)
     "deploy-reason", tostring(code.reason or ""), "compared", own and tostring(own.compared or "") or "",
     "differs", (own and own.differs or code.is_unequal) and "yes" or "no", "rollback", tostring(code.rollback or ""),
     "rollback-obstacle", tostring(code.rollback_obstacle or ""), "slow", own and own.slow and "yes" or "no",
+    "failure", tostring(code.failure or ""),
   }
 end
 
@@ -379,7 +380,7 @@ end
 function methods:status(fn, map)
   local core = self.control.core
   if not core then
-    return loop.defer(fn)
+    return loop.unowned_defer(fn)
   end
   local answers, waits = { [core.id] = own_status(self) }, 1
   local function one_less()
@@ -397,7 +398,7 @@ function methods:status(fn, map)
       end, "status")
     end
   end
-  loop.defer(one_less)
+  loop.unowned_defer(one_less)
 end
 
 return M

@@ -118,7 +118,7 @@ local function write_and_sync(self, change, fn)
   if ok then
     return self.metadata:sync(fn)
   end
-  loop.defer(function()
+  loop.unowned_defer(function()
     fn(err)
   end)
 end

@@ -94,7 +94,7 @@ local call_metatable = {
 local function await_turn(self, call)
   local give_up = loop.clock() + self.timeout
   if not try_to_enter(self, call) then
-    call.admitted = task.event()
+    call.admitted = task.completion()
     list.append(self.waiting, call)
     if not call.admitted:wait(self.timeout) then
       return false
@@ -102,7 +102,7 @@ local function await_turn(self, call)
   end
   -- An earlier call may still wait for the connection, and would then be sent after MULTI.
   if call.counter == "own_calls" and self.is_exclusive and self.other_calls > 0 then
-    self.drained = self.drained or task.event()
+    self.drained = self.drained or task.completion()
     return self.drained:wait(math.max(0, give_up - loop.clock()))
   end
   return true

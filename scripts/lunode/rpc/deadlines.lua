@@ -38,7 +38,7 @@ local function arm(self, deadline)
   if self.timer then
     self.timer:again(delay)
   else
-    self.timer = loop.timer(delay, function()
+    self.timer = loop.unowned_timer(delay, function()
       self:look()
     end)
   end

@@ -49,7 +49,7 @@ function M.is_too_early(self, size)
   if not self.awaits_limit or size <= M.SMALL then
     return false
   end
-  self.silence = self.silence or loop.timer(SILENCE, function()
+  self.silence = self.silence or loop.unowned_timer(SILENCE, function()
     end_waiting(self)
   end)
   return true

@@ -52,7 +52,7 @@ function M.watch(self)
   self.looked = self.heard
   local stats = self.conn:stats()
   self.bytes_read, self.bytes_written, self.delivered = stats.bytes_read, stats.bytes_written, stats.bytes_written
-  self.timer = loop.timer(interval(self), function()
+  self.timer = loop.unowned_timer(interval(self), function()
     on_tick(self)
   end, interval(self))
 end

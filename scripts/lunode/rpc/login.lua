@@ -42,9 +42,9 @@ function M.sign_in(peer, as, options)
   while not (peer.connection and session.connection == peer.connection and not peer.connection.closed) do
     local attempt = session.attempt
     if not attempt then
-      attempt = task.event()
+      attempt = task.completion()
       session.attempt = attempt
-      task.spawn(function() -- the caller may be cancelled while others wait
+      task.spawn_unowned(function() -- the caller may be cancelled while others wait
         local err = authenticate(peer, as, options)
         session.attempt, session.connection = nil, not err and peer.connection
         attempt:resolve(err)

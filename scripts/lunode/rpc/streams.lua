@@ -73,7 +73,7 @@ function M.new(connection, id, caller, window, timeout)
     ended = false,
     discards = false,
     failure = false,
-    outcome = sync.event(),
+    outcome = sync.completion(),
     moves = 0,
     call = false,
   }, metatable)

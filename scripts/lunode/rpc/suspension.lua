@@ -3,7 +3,7 @@
 --
 -- A client that leaves drops its queued calls, which would have run if they had not waited. So the end of its
 -- connection is postponed too, and its notifications get the time that it has stayed for them. Its requests end at
--- their first wait, because a blocking pop must not take a job for it.
+-- a wait for news, because a blocking pop must not take a job for it.
 
 local handlers = require "lunode.rpc.handlers"
 local loop = require "lunode.loop"
@@ -63,7 +63,7 @@ local function end_in_turn(self, conn, fn)
   if is_suspended then
     table.insert(self.ends, { stay = stay, finish = finish })
   else
-    loop.timer(self.resumes_at + stay - now, finish)
+    loop.unowned_timer(self.resumes_at + stay - now, finish)
     handlers.start_queued(connection)
   end
 end
@@ -86,7 +86,7 @@ local function resume(self)
     self.queued_at[connection] = connection.queue.first.queued_at
   end
   for _, one in ipairs(ends) do
-    loop.timer(one.stay, one.finish)
+    loop.unowned_timer(one.stay, one.finish)
   end
   for _, connection in ipairs(waiting) do
     handlers.start_queued(connection)
@@ -129,7 +129,7 @@ end
 ---@param seconds number  at most
 function methods:begin(seconds)
   self.gate.limit, self.resumes_at = 0, loop.clock() + seconds
-  self.timer = self.timer or loop.timer(POLL, function() poll(self) end, POLL)
+  self.timer = self.timer or loop.unowned_timer(POLL, function() poll(self) end, POLL)
 end
 
 ---Starts the calls that wait, in a later callback.

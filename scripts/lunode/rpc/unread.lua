@@ -17,7 +17,7 @@ function M.watch(self)
     return
   end
   local seconds, sent = self.options.handler_timeout, delivered(self.conn)
-  self.unread = loop.timer(seconds, function()
+  self.unread = loop.unowned_timer(seconds, function()
     local stats = self.conn:stats()
     if not (self.paused and self.full) then
       M.stop(self)

@@ -126,16 +126,7 @@ function M.accept(host, port, options, on_stream)
   return listen(host, port, all, read_limit, decoding, on_stream)
 end
 
--- Marks the task only when it fails, because another field would double the table of every connection's task.
-local AS_REQUEST = setmetatable({}, { __close = function(_, err)
-  local task = scheduler.current()
-  if err ~= nil and task then
-    task.is_request = true
-  end
-end })
-
 local function serve(handler, stream)
-  local _ <close> = AS_REQUEST
   local open <close> = stream -- luacheck: ignore 211
   handler(stream)
 end

@@ -18,6 +18,7 @@ local CASES = {
   ["etcd client:watch"] = 'etcd():watch("k", { on_reset = fn, on_events = fn })',
   ["etcd lease:on_granted"] = "etcd():lease(5):on_granted(fn)",
   ["etcd lease:revoke"] = "etcd():lease(5):on_granted(function(lease) lease:revoke(fn) end)",
+  ["file file.append"] = 'file.append("appended", "", { callback = fn })',
   ["file file.read"] = 'file.read("absent", { callback = fn })',
   ["file file.write"] = 'file.write("written", "", { callback = fn })',
   ["http client:get"] = 'http.client(URL):get("/", { callback = fn })',
@@ -47,6 +48,7 @@ local CASES = {
   ["rpc rpc.peer"] = 'rpc.peer("other:3", { on_state = fn }):call("x", {})',
   ["rpc rpc.serve"] = 'rpc.serve(at(port), { x = fn }) rpc.peer(at(port)):call("x", {})',
   ["store handle:flush"] = 'store.open("store" .. port):flush(fn)',
+  ["task condition:wait"] = "task.condition():wait(fn, 1)",
   ["task stream:on_hangup"] = 'local stream = task.connect("other", 1) stream:on_hangup(fn) stream:shutdown() '
     .. "task.sleep(1)",
   ["task task.handler"] = 'tcp_server.listen(HOST, port, { decoder = "line", on_message = task.handler(fn) }) '
@@ -54,6 +56,8 @@ local CASES = {
   ["task task.listen"] = "task.listen(HOST, port, {}, fn) send(port)",
   ["task task.shield"] = "task.shield(1, fn)",
   ["task task.spawn"] = "task.spawn(fn)",
+  ["task task.supervise"] = "task.supervise(fn)",
+  ["task task.while_connected"] = "task.while_connected(fn)",
   ["task task.with_deadline"] = "task.with_deadline(loop.now() + 1, fn)",
   ["task task.with_timeout"] = "task.with_timeout(1, fn)",
   ["tcp_client tcp_client.connect"] = 'tcp_client.connect("other", 1, { on_connect = fn })',
@@ -77,6 +81,8 @@ local OTHERS = {
   ["node store:transaction"] = AT_ONCE, ["store handle:transaction"] = AT_ONCE,
   ["logger logger.sink"] = OF_PROCESS, ["loop loop.on_error"] = OF_PROCESS, ["metrics metrics.collect"] = OF_PROCESS,
   ["metrics metrics.gauge"] = OF_PROCESS,
+  ["process process.run"] = "its `input` is called only until the program ends",
+  ["process process.start"] = "its `input` is called only until the program ends",
   ["tcp_client conn:start_tls"] = "its callback runs as the current version",
 }
 
@@ -106,7 +112,7 @@ return lunode "node".define { name = "test", start = function(self)
     wall_clock.at(loop.time() + 20, function() state.has_rung = true end)
   end
   local is_term = %s
-  raft = self:replicate { state = {}, apply = function() end, cancel_timers = true, leader_task = function()
+  raft = self:replicate { state = {}, apply = function() end, leader_task = function()
     if is_term and not state.has_opened then open_all() task.sleep(1000) end
   end }
   state.raft = raft
@@ -198,8 +204,8 @@ describe("each function of the reference that takes a callback", function()
     assert.same({ "" }, { survivors(true, function(_, cluster) assert(cluster:reload()) end) })
   end)
 
-  it("starts nothing that outlasts a version, except for a pending timer of wall_clock.at", function()
-    assert.same({ "", true }, { survivors(false, function(_, cluster) assert(cluster:reload()) end) })
+  it("starts nothing that outlasts a version", function()
+    assert.same({ "" }, { survivors(false, function(_, cluster) assert(cluster:reload()) end) })
   end)
 end)
 
@@ -208,27 +214,22 @@ describe("a timer of wall_clock.at in leader_task", function()
     local loop, wall_clock = require "lunode.loop", require "lunode.wall_clock"
     return require("lunode.node").define { name = "test", start = function(self)
       local state = self.state
-      state.runs, state.log = state.runs or 0, state.log or ""
-      require("lunode.logger").warn = function(...) state.log = state.log .. string.format(...) end
+      state.runs = state.runs or 0
       local function every_second()
         wall_clock.at(math.floor(loop.time()) + 1, function()
           require("lunode.task").spawn(function() state.runs = state.runs + 1 end)
           every_second()
         end)
       end
-      state.raft = self:replicate { state = {}, apply = function() end, cancel_timers = %s, leader_task = function()
+      state.raft = self:replicate { state = {}, apply = function() end, leader_task = function()
         %s
       end }
     end }]]
   local world, cluster
 
-  local function write(option, body)
-    return tmp.write(tmp.dir() .. "/node.lua", JOBS:format(option, body))
-  end
-
-  local function start(option, body)
+  local function start(body)
     world = sim.new { seed = 1 }
-    cluster = world:cluster(write(option, body), 2)
+    cluster = world:cluster(tmp.write(tmp.dir() .. "/node.lua", JOBS:format(body)), 2)
     world:run(4)
   end
 
@@ -254,59 +255,12 @@ describe("a timer of wall_clock.at in leader_task", function()
     return total_runs() - before
   end
 
-  it("stays by default, so jobs that a flag guards continue after reloads", function()
-    start(nil, "if not state.is_set then state.is_set = true every_second() every_second() end")
-    for _ = 1, 2 do
-      assert(cluster:reload())
-      assert.equal(10, runs_in(5))
-    end
-  end)
-
-  it("fires by default on a member that has lost the leadership", function()
-    start(nil, "if not state.is_set then state.is_set = true "
-      .. "wall_clock.at(loop.time() + 20, function() state.runs = 1 end) end")
-    local state = cluster:get(leader()).state
-    transfer()
-    world:run(20)
-    assert.equal(1, state.runs)
-  end)
-
-  it("stays by default, as does a timer that the callback of a log has set", function()
-    start(nil, 'if not state.is_set then state.is_set = true require("lunode.log").open "log":sync(function() '
-      .. "loop.timer(20, function() state.runs = 1 end) end) end")
-    local state = cluster:get(leader()).state
-    transfer()
-    world:run(20)
-    assert.equal(1, state.runs)
-  end)
-
-  it("stays by default, as does a timer that the callback of a listener has set", function()
-    start(nil, 'if not state.is_set then state.is_set = true require("lunode.udp").bind("127.0.0.1", 9, { '
-      .. 'on_message = function() loop.timer(20, function() state.runs = 1 end) end }):send("x", "127.0.0.1", 9) end')
-    local state = cluster:get(leader()).state
-    transfer()
-    world:run(20)
-    assert.equal(1, state.runs)
-  end)
-
-  it("ends with the task if `cancel_timers` is true, so a job that each run sets is not repeated", function()
-    start(true, "every_second()")
+  it("ends with the task, so a job that each run sets is not repeated", function()
+    start("every_second()")
     assert(cluster:reload())
     world:run(1)
     assert.equal(5, runs_in(5))
     transfer()
     assert.equal(5, runs_in(5))
-  end)
-
-  it("is logged once with its line, unless the machine has the option, which a reload can add", function()
-    start(nil, "every_second() every_second()")
-    local state = cluster:get(leader()).state
-    assert.equal(1, select(2, state.log:gsub("node.lua:7: [^\n]-cancel_timers = true", "")))
-    for _, option in ipairs { false, true } do
-      state.log = ""
-      assert(cluster:reload(write(option, "every_second()")))
-      world:run(1)
-      assert.not_matches("cancel_timers", state.log)
-    end
   end)
 end)

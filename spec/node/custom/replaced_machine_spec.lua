@@ -82,20 +82,11 @@ describe("a read of replaced code", function()
       assert.same({ 1, 1, 6, 6 }, watch(nil, through_state, (script:gsub("self:serve", "error 'a typo' %0"))))
     end)
 
-    it("fails if the machine has other data too, or with `cancel_reads = true`", function()
+    it("fails if the machine has other data too", function()
       local mixed = SCRIPT:format "{} local unit = { 1 } self.state.unit = unit"
       mixed = mixed:gsub("tostring%(data", "tostring(unit[1] * data")
       assert.same({ 1, 1, "ECANCELED", "ECANCELED" }, watch(nil, mixed))
-      local cancelling = script:gsub("forward =", "cancel_reads = true, %0")
-      assert.same({ 1, 1, "ECANCELED", "ECANCELED" }, watch(nil, cancelling))
     end)
-  end)
-
-  it("succeeds with `cancel_reads = false`, for a handler that finds the new variables in self.state", function()
-    local script = SCRIPT:format("{} self.state.data = data"):gsub("ok and data", "ok and self.state.data")
-    script = script:gsub("forward =", "cancel_reads = false, %0")
-    assert.same({ 1, 1, 6, 6 }, watch(nil, script))
-    assert.same({ 1, 1, 6, 6 }, watch(nil, script, (script:gsub("self:serve", "error 'a typo' %0"))))
   end)
 
   it("succeeds if it was in flight at the reload, and the variables lack only later commands", function()

@@ -53,13 +53,17 @@ describe("a service's Redis client", function()
   end)
 end)
 
-sim_it("an RPC client that is reset while it is not read has its handlers cancelled", { seeds = 1 }, function(world)
+sim_it("an RPC client that is reset while it is not read has its waits interrupted", { seeds = 1 }, function(world)
   local server
   world:node("server", function()
-    local methods = { wait = function() require("lunode.task").sleep(60) end }
+    local methods = { wait = function() require("lunode.task").event():wait() end }
     server = assert(require("lunode.rpc").serve("0.0.0.0:7000", methods, { concurrency = 1, queue = 2 }))
   end)
-  send(world, "server", 7000, msgpack.encode { 2, "wait", { 1 } }:rep(10))
+  local requests = {}
+  for id = 1, 10 do
+    requests[id] = msgpack.encode { 0, id, "wait", { 1 } }
+  end
+  send(world, "server", 7000, table.concat(requests))
   assert.equal(1, server:stats().active)
   reset(world, "server")
   assert.same({ 0, 0 }, { server:stats().active, server:stats().connections })

@@ -24,7 +24,7 @@ local function send_all()
   while unsent[1] do
     local told, err, code = supervisor.notify(unsent[1])
     if code == "EAGAIN" then
-      loop.timer(RETRY, retry)
+      loop.unowned_timer(RETRY, retry)
       break
     end
     local text = table.remove(unsent, 1)

@@ -49,11 +49,11 @@ local function poll(control, condition, fn)
     if control.closed then
       return
     elseif not condition() and loop.now() < deadline then
-      return loop.timer(POLL, check)
+      return loop.unowned_timer(POLL, check)
     end
     fn(condition())
   end
-  loop.timer(POLL, check) -- the requests of this iteration are not counted yet
+  loop.unowned_timer(POLL, check) -- the requests of this iteration are not counted yet
 end
 
 ---The leader is about to remove this member, or has failed to.
@@ -149,7 +149,7 @@ function methods:change(change, fn)
     local is_last = is_valid and core.role == "leader" and is_last_healthy(self, id)
     local refusal = is_last and LAST_HEALTHY:format(id) or lack_of_majority(self, change)
     if refusal then
-      return loop.defer(function()
+      return loop.unowned_defer(function()
         finish(nil, { message = refusal, definite = true, passing = true })
       end)
     end

@@ -79,7 +79,7 @@ function methods:start(interval)
   for _, id in ipairs(self.founders.ids) do
     self.disks[id] = id == self.control.id and self.storage.disk or self.storage:disk_of(id)
   end
-  self.timer = loop.timer(interval, function()
+  self.timer = loop.unowned_timer(interval, function()
     local missing = self:missing()
     local text = table.concat(missing, ", ")
     for _, id in ipairs(missing) do -- a frame is lost if the other side's connection is not ready

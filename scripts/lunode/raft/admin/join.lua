@@ -112,7 +112,7 @@ end
 
 local function ask_later(self)
   if not self.control.closed then
-    self.timer = loop.timer(AGAIN * (0.75 + loop.random(0, 500) / 1000), function()
+    self.timer = loop.unowned_timer(AGAIN * (0.75 + loop.random(0, 500) / 1000), function()
       self.timer = nil
       self:ask()
     end)
@@ -259,7 +259,7 @@ local function survey(self, labels, faults)
     if pending == 0 then
       decide()
     elseif next(by_group) then
-      self.timer = self.timer or loop.timer(SURVEY, decide)
+      self.timer = self.timer or loop.unowned_timer(SURVEY, decide)
     end
   end)
 end
@@ -347,7 +347,7 @@ function methods:start(address, own)
   address = not self.storage:has_joined() and address or nil
   -- A server that is a member already must still restart. Any other stops here, because no member could reach it.
   if address and configs.is_wildcard(self.advertised) and not control.core.config.members[control.id] then
-    return loop.defer(function()
+    return loop.unowned_defer(function()
       control.fail("cannot join the cluster: " .. WILDCARD:format(self.advertised))
     end)
   end

@@ -63,7 +63,7 @@ function methods:propose(payload, context, prefix)
     task.sleep(0) -- the caller may retry in a loop
     return nil, errors.definite("EBUSY", ("%d proposals are waiting, so this one would time out"):format(queue.pending))
   end
-  local event, bytes = task.event(), 0
+  local event, bytes = task.completion(), 0
   self.submit(payload, function(result, err, code)
     queue.pending, queue.bytes, queue.done = queue.pending - 1, queue.bytes - bytes, queue.done + bytes
     event:resolve(result, err, code)

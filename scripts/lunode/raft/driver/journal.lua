@@ -64,7 +64,7 @@ local function write_backlog(self)
       local item = table.remove(backlog, 1)
       await_sync(self, item.update.persisted, item.after)
     elseif storage.is_full(code) then
-      loop.timer(AGAIN, function()
+      loop.unowned_timer(AGAIN, function()
         write_backlog(self)
       end)
       return
@@ -88,7 +88,7 @@ function methods:persist(update)
       return self.control.fail(assert(err))
     end
     logger.warn("raft: nothing can be written: %s; this member is waiting for free disk space", err)
-    loop.timer(AGAIN, function()
+    loop.unowned_timer(AGAIN, function()
       write_backlog(self)
     end)
   end
@@ -143,7 +143,7 @@ function methods:reset(asked, fn)
     ok, err, code = disk.log:sync(self.storage:when_durable(fn))
   end
   if storage.is_full(code) then
-    loop.timer(AGAIN, function()
+    loop.unowned_timer(AGAIN, function()
       if not self.control.closed then
         self:reset(asked, fn)
       end

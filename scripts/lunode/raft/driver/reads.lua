@@ -87,7 +87,7 @@ end
 local function watch(self)
   local options = self.control.options
   local due = loop.now() + options.heartbeat
-  self.timer = loop.timer(options.heartbeat, function()
+  self.timer = loop.unowned_timer(options.heartbeat, function()
     if loop.now() - due > options.election_timeout then
       extend(self, loop.now() - due)
     end

@@ -108,7 +108,7 @@ end
 -- ---------------------------------------------------------------- asked
 
 local function later(fn, err)
-  loop.defer(function()
+  loop.unowned_defer(function()
     fn(nil, err)
   end)
 end
@@ -160,7 +160,7 @@ function methods:other(event, fn)
   elseif M.not_running(self.control) then
     return later(fn, M.not_running(self.control))
   end
-  loop.defer(function()
+  loop.unowned_defer(function()
     if self.control.closed then
       return fn(nil, M.not_running(self.control))
     end
@@ -353,7 +353,7 @@ function methods:await_transfer(event, fn)
   if self.transfer then -- the core gives a transfer up, and accepts the next one, before this timer ends
     time_out()
   end
-  local timer = loop.timer(CHANGE_HANDS * self.control.options.election_timeout, time_out)
+  local timer = loop.unowned_timer(CHANGE_HANDS * self.control.options.election_timeout, time_out)
   self.transfer = { to = event.to, id = event.id, fn = fn, timer = timer }
 end
 

@@ -212,7 +212,7 @@ local function transfer_to_successor(self)
     return self:end_hand_over()
   end
   self.handing_over:close()
-  self.handing_over = loop.timer(self.options.election_timeout, function()
+  self.handing_over = loop.unowned_timer(self.options.election_timeout, function()
     self:end_hand_over()
   end)
   logger.warn("raft: the disk is full: transferring leadership to %s", best.id)
@@ -226,7 +226,7 @@ function methods:hand_over()
   if not self.handing_over and loop.now() >= self.handed_over + HAND_OVER * options.election_timeout
     and core and core.role == "leader" and self:is_full() and successor(core) then
     self.handed_over = loop.now()
-    self.handing_over = loop.timer(REPORTS * options.heartbeat, function()
+    self.handing_over = loop.unowned_timer(REPORTS * options.heartbeat, function()
       transfer_to_successor(self)
     end)
   end

@@ -47,7 +47,7 @@ function methods:ask(to, seconds, fn, ...)
   local number = self.number + 1
   self.number = number
   if not self.link:tell(to, { self.word, number, ... }) then
-    return loop.defer(function()
+    return loop.unowned_defer(function()
       fn(nil, "not connected", true)
     end)
   end
@@ -80,7 +80,7 @@ function methods:poll(targets, seconds, fn, ...)
       return is_awaited and count_down()
     end, ...)
   end
-  loop.defer(count_down)
+  loop.unowned_defer(count_down)
 end
 
 function methods:was_told(from, what, answer)

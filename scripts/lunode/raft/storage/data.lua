@@ -491,7 +491,7 @@ function methods:cut_log(keep)
       return -- what comes takes the place of the log
     end
     self.compact(mark.index)
-    loop.defer(function()
+    loop.unowned_defer(function()
       if not self.storage.is_closed then
         self:cut_log()
       end

@@ -30,7 +30,7 @@ function M.run(work, fn)
   local function step()
     resume(SLICE)
     if coroutine.status(thread) ~= "dead" then
-      loop.defer(step)
+      loop.unowned_defer(step)
     elseif ok then
       fn(result)
     else

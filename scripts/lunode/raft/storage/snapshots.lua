@@ -133,7 +133,7 @@ local function pump(self, transfer)
   end
   if count == AT_ONCE and not transfer.pumping then
     transfer.pumping = true
-    loop.defer(function()
+    loop.unowned_defer(function()
       transfer.pumping = false
       if not self.storage.is_closed and self.transfers[transfer.to] == transfer then
         pump(self, transfer)

@@ -27,7 +27,8 @@ local metatable = { __index = methods, __name = "lunode.service.gate" }
 ---@param member lunode.service.member
 ---@return lunode.service.gate
 function M.new(member)
-  return gates.init(setmetatable({ member = member, is_open = false, opened = task.event(), change = nil }, metatable))
+  local self = { member = member, is_open = false, opened = task.completion(), change = nil }
+  return gates.init(setmetatable(self, metatable))
 end
 
 function methods:driver()
@@ -60,7 +61,7 @@ end
 
 function methods:submit(words)
   if not self.change or self.change:status() == "done" then
-    self.change = task.spawn(change_users, self, words)
+    self.change = task.spawn_unowned(change_users, self, words)
   end
 end
 

@@ -77,7 +77,7 @@ end
 local function move(self, from, to)
   self.turnstile:acquire()
   if self.in_flight > 0 then
-    self.drained, self.destination = task.event(), to
+    self.drained, self.destination = task.completion(), to
     -- Calls that hang until their deadline must not take the new ones with them.
     self.drained:wait(math.max(self.deadline - loop.clock(), 0) / 2)
     self.drained = nil
@@ -142,7 +142,7 @@ function methods:note_call(now, ends)
     self.sampled = nil
     if now > self.due then
       self.due = math.huge
-      task.spawn(compare, self)
+      task.spawn_unowned(compare, self)
     end
   end
   self.sampled = self.sampled or now

@@ -42,7 +42,7 @@ local function count_from(self, index, cursor, counts)
   local machine, left, started = self.member.machine, SLICE, loop.clock()
   for mark in machine.store:scan(cursor, keyed.behind(index)) do
     if left == 0 then
-      self.timers[index] = loop.timer(math.max(PAUSE * (loop.clock() - started), MIN_PAUSE), function()
+      self.timers[index] = loop.unowned_timer(math.max(PAUSE * (loop.clock() - started), MIN_PAUSE), function()
         self.timers[index] = nil
         self.member.driver:try_reading(count_from, self, index, mark, counts)
       end)

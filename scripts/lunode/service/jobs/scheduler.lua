@@ -245,7 +245,7 @@ local function sleep(self, seconds)
   if self.timer then
     self.timer:again(seconds)
   else
-    self.timer = loop.timer(seconds, function()
+    self.timer = loop.unowned_timer(seconds, function()
       if not self.member.driver:try_reading(look, self) then
         sleep(self, PAUSE)
       end

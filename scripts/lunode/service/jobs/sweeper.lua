@@ -62,7 +62,7 @@ function M.start(member)
       end
     end }
   end
-  return loop.timer(INTERVAL, sweep, INTERVAL)
+  return loop.unowned_timer(INTERVAL, sweep, INTERVAL)
 end
 
 return M

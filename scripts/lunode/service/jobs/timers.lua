@@ -108,7 +108,7 @@ end
 local look
 
 local function arm(self, name, seconds)
-  self.armed[name] = loop.timer(seconds, function()
+  self.armed[name] = loop.unowned_timer(seconds, function()
     look(self, name)
   end)
 end

@@ -40,7 +40,7 @@ end
 ---@param seconds number
 ---@return boolean is_idle
 function methods:drain(seconds)
-  self.ending = task.event()
+  self.ending = task.completion()
   if self.active > 0 then
     self.ending:wait(seconds)
   end

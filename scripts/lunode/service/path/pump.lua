@@ -93,7 +93,7 @@ local function nothing() end
 function methods:wake()
   if not self.is_woken and loop.now() <= self.ended then
     self.is_woken = true
-    loop.defer(nothing)
+    loop.unowned_defer(nothing)
   end
 end
 
@@ -138,7 +138,7 @@ local function work(self)
     if executor.copying then
       self.driver:announce(executor.copying)
     end
-    self.timer = self.timer or loop.timer(BETWEEN_SLICES, nothing)
+    self.timer = self.timer or loop.unowned_timer(BETWEEN_SLICES, nothing)
     self.timer:again(BETWEEN_SLICES)
   else
     self.writer:flush()

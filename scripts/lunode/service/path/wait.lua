@@ -70,7 +70,7 @@ function methods:run(fn, ...)
   if self.is_cancelled then
     return nil, errors.indefinite(M.CANCELLED.code, M.CANCELLED.message)
   end
-  local done = task.event()
+  local done = task.completion()
   local child = task.spawn(function(...)
     done:resolve(fn(...))
   end, ...)

@@ -59,7 +59,7 @@ end
 
 ---Wakes the loop soon, because no event tells that a link has carried its backlog.
 function methods:poll()
-  self.timer = self.timer or loop.timer(POLL, function()
+  self.timer = self.timer or loop.unowned_timer(POLL, function()
     self.timer = nil
   end)
 end

@@ -58,7 +58,7 @@ function M.run_here(member, queue, name, args, request)
   if member.closed then
     return nil, CLOSING
   end
-  local done = task.event()
+  local done = task.completion()
   member.ledger.order = member.ledger.order + 1
   queue:add {
     name = name, args = args, request = request, order = member.ledger.order, is_internal = true,
@@ -146,7 +146,7 @@ local function run_sharded(member, call)
 end
 
 local function in_task(member, call, fn, ...)
-  task.spawn(function(...)
+  task.spawn_unowned(function(...)
     local ok, outcome, err = xpcall(fn, tracebacks.add, ...)
     if not ok then
       loop.report(tostring(outcome), outcome, true)
@@ -238,7 +238,7 @@ function M.start(member, call)
   if member.gate.is_open and member.machine.code and (not member.groups or member.groups:has_store()) then
     return route_or_refuse(member, call)
   end
-  task.spawn(wait_and_route, member, call)
+  task.spawn_unowned(wait_and_route, member, call)
 end
 
 ---Whether calls of this name are executed in the order in which they are started, even if they are retried.

@@ -332,7 +332,7 @@ local function park(self, map, call, wanted, key)
     self.by_id[request.id] = self.by_id[request.id] or {}
     table.insert(self.by_id[request.id], waiter)
   end
-  waiter.timer = loop.timer(request.wait:left(), function()
+  waiter.timer = loop.unowned_timer(request.wait:left(), function()
     request.wait.ends = -math.huge
     wake(self, waiter)
   end)
