@@ -10,8 +10,7 @@ local tmp = require "lunode.test.tmp"
 local TREE = lunode.bin:gsub("/bin/[^/]*$", "")
 
 local PAGES = {
-  "docs/testing.md", "docs/guide/simulation.md", "docs/guide/faults.md", "docs/guide/stream-runs.md",
-  "docs/guide/histories.md",
+  "docs/testing.md", "docs/guide/simulation.md", "docs/guide/faults.md", "docs/guide/histories.md",
 }
 for module in tmp.read("docs/reference-examples.txt"):gmatch "\n# (lunode%S+)" do
   PAGES[#PAGES + 1] = "docs/reference/" .. module .. ".md"

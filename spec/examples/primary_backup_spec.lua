@@ -69,7 +69,9 @@ describe("examples/primary_backup.lua", function()
     assert(h:check("register", { initial = "" }))
   end)
 
-  sim_it("is two, where each side of a partition thinks the other one dead", { seeds = 1, full = 50 }, function(world)
+  sim_it("is two, where each side of a partition thinks the other one dead", {
+    seeds = 1, full = 50, allow = { "had a violation" },
+  }, function(world)
     start(world)
     local h = clients(world, 2)
     world:run(0.5)

@@ -302,7 +302,9 @@ local function collecting(body)
     COLLECT .. ('return require("lunode.node").define { name = "n", start = function(self) %s end }'):format(body))
 end
 
-sim_it("a reload neither doubles nor drops a collected metric", { seeds = { 1 } }, function(world)
+sim_it("a reload neither doubles nor drops a collected metric", {
+  seeds = { 1 }, allow = { "reload was refused" },
+}, function(world)
   local cluster = world:cluster(collecting [[collect("jobs", 1) collect("once", 3)
     require("lunode.metrics").collect(function(w) w:put("jobs", "gauge", "", 2) w:put("once", "gauge", "", 4) end)]], 1)
   world:run(1)

@@ -438,7 +438,8 @@ describe("a leader of a service whose store cannot be read for a while", functio
     end
     function common.fetch() -- its own rows are always cached here
       reads = reads + 1
-      assert(member.machine.store:get(mark))
+      local _, err = member.machine.store:get(mark)
+      error(err, 0)
     end
     world:run(2)
     assert.same({ 2, {} }, { reads, world.failures })

@@ -27,6 +27,7 @@ local FILES = [[
 ]]
 
 local IGNORED = "input that would be ignored raises an error"
+local GAP = "a test fails by default if it seems to check less than it says"
 
 programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["tutorial-server.md quotes the template and the example"] = "the template no longer needs `group_commit`",
@@ -52,6 +53,15 @@ programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["events.lua takes gzip from curl"] = NO_EXP,
   ["building.md does what it says, in line 20"] = "`lunode version` prints Lua's release",
   ["install.md does what it says, in line 9"] = "`lunode version` prints Lua's release",
+  ["histories.md does what it says, in line 86"] = GAP,
+  ["and otherwise return only violations"] = GAP,
+  ["whatever it returns"] = GAP,
+  ["may compare with the state of an ended process"] = GAP,
+  ["may keep a member that exits permanently"] = GAP,
+  ["may check refused connects with an invariant"] = GAP,
+  ["may assert that no connect has succeeded"] = GAP,
+  ["in a client that never ends"] = GAP,
+  ["thinks the other one dead"] = "a violated history fails a test that does not allow it",
   ["warns of a route that another one hides"] = IGNORED,
   ["warns of a route with a method that no request can have"] = IGNORED,
   ["and reports the fields that it ignores"] = IGNORED,

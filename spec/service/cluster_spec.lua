@@ -82,7 +82,9 @@ describe("a service on three members", function()
     end
   end)
 
-  sim_it("loses only the member that starts on a failing disk", { seeds = 1, full = 5 }, function(world)
+  sim_it("loses only the member that starts on a failing disk", {
+    seeds = 1, full = 5, allow = { "had exited with an error" },
+  }, function(world)
     local addresses = service.simulate(world, SCRIPT)
     world:run(2)
     world:crash "n3"

@@ -1,5 +1,4 @@
--- One test for each way to pass while testing nothing. Each warns, and fails under --pedantic. Its twin tests
--- something, and passes without a warning.
+-- One test for each way to pass while testing nothing. Each fails. Its twin tests something, and passes.
 
 local fs = require "lunode.fs"
 local kit = require "spec.test.kit"
@@ -198,17 +197,6 @@ local REAL = {
   { "the command of a exited and left processes", "sleep 600 &", "true", [[ended(world, { "sh", "-c", "%s" })]] },
 }
 
-local function is_likely_mistake(warning)
-  for _, part in ipairs {
-    "still waiting", "later nothing", "ended process", "no call of the client", "only tables", "(kill) came",
-  } do
-    if warning:find(part, 1, true) then
-      return true
-    end
-  end
-  return false
-end
-
 describe("an empty test", function()
   kit.prepare()
   before_each(function()
@@ -231,23 +219,21 @@ describe("an empty test", function()
       end
     end
     local text = table.concat(tests, "\n")
-    local out = kit.passes(text, ("%d passed"):format(#warnings), { "--filter", "empty", table.unpack(words) })
-    local _, strict = kit.run(text, { "--strict", "--filter", "empty", table.unpack(words) })
-    local _, pedantic = kit.run(text, { "--pedantic", table.unpack(words) })
+    local _, out = kit.run(text, { "--pedantic", table.unpack(words) })
+    local _, by_default = kit.run(text, { "--filter", "empty", table.unpack(words) })
     for i, warning in ipairs(warnings) do
       local failure = ("FAILED spec/x_spec.lua: empty %d."):format(i)
-      kit.has(warning, out:match(("empty %d%%.: [^\n]*(.*)"):format(i)):gsub("\n%S.*", "") .. "")
-      kit.has(failure, pedantic)
-      assert.equal(not is_likely_mistake(warning), strict:find(failure, 1, true) ~= nil, warning)
+      kit.has(warning, (assert(out:match(("FAILED [^\n]*: empty %d%%.(.*)"):format(i)), failure):gsub("\n%S.*", "")))
+      assert.equal(warning ~= "a fault (kill) came", by_default:find(failure, 1, true) ~= nil, warning)
     end
-    kit.has(("\n%d passed, %d failed\n"):format(#warnings, #warnings), pedantic)
+    kit.has(("\n%d passed, %d failed\n"):format(#warnings, #warnings), out)
   end
 
-  it("warns in the simulator, and fails under --strict or --pedantic", function()
+  it("fails in the simulator", function()
     check({ IN_BOTH, SIMULATED }, {})
   end)
 
-  it("warns on real processes, and fails under --real with --strict or --pedantic", function()
+  it("fails on real processes", function()
     real.require_sandbox()
     check({ IN_BOTH, REAL }, { "--real" })
   end)

@@ -276,7 +276,7 @@ describe("the simulator is not kinder than a host:", function()
 
   it("seeds draw the traffic and the lifecycle of a cluster, and a correct one passes", function()
     local seen, wanted = {}, {
-      "pipelines", "large_values", "small_buffers", "slow_client", "terminate", "clock_step", "idle_reload",
+      "pipelines", "large_values", "small_buffers", "slow_client", "terminate", "clock_step", "reload",
     }
     for seed = 1, 100 do
       local world = sim.new { seed = seed }
@@ -330,7 +330,7 @@ describe("the runner", function()
   kit.prepare()
 
   it("says what a passing test did, and what it left unchecked", function()
-    local out = kit.passes([[sim_it("a", { seeds = 2 }, function(world)
+    local out = kit.passes([[sim_it("a", { seeds = 2, allow = { "" } }, function(world)
       local history = require "lunode.sim.history"
       local idle, wrong = history.new { world = world }, history.new { world = world }
       world:node("a", function() os.exit(1) end)
@@ -377,14 +377,14 @@ describe("the runner", function()
     end)]], "no transaction that writes several keys succeeded", "0 passed")
   end)
 
-  it("warns of an error in apply, even in one seed and after a restart, but lets a strict test provoke it", function()
+  it("fails for an error in apply, even in one seed and after a restart", function()
     tmp.write(kit.dir .. "/node.lua", [[return require("lunode.node").define { name = "a", start = function(self)
       local raft = self:replicate { state = {}, apply = function() return assert(is_fixed, "a bug") end }
       require("lunode.task").spawn(function()
         repeat require("lunode.task").sleep(0.1) until raft:propose {}
       end)
     end }]])
-    local out = kit.passes([[sim_it("a", { seeds = 2, strict = true }, function(world)
+    local out = kit.fails([[sim_it("a", { seeds = 2 }, function(world)
       world:cluster("node.lua", 1)
       world:get("n1").env.is_fixed = world.seed == 1
       world:run(3)
@@ -395,12 +395,12 @@ describe("the runner", function()
         world:run(3)
         assert.equal("up", world:get("n1").state)
       end
-    end)]], "1 passed")
+    end)]], "because apply raised", "0 passed")
     assert.matches("in seed 2, node n1 exited because apply raised an error: [^\n]*node.lua:2: a bug\n", out)
   end)
 
   it("warns of results after the last check, even in one seed and without a world", function()
-    local out = kit.passes([[sim_it("a", { seeds = 3 }, function(world)
+    local out = kit.passes([[sim_it("a", { seeds = 3, strict = false }, function(world)
       local h = require("lunode.sim.history").new()
       local op = h:invoke("ann", "read", "x")
       assert(world.seed == 3 or h:check "register")
@@ -413,7 +413,7 @@ describe("the runner", function()
 
   it("warns of a swallowed assertion and of a refused reload, even in one seed", function()
     tmp.write(kit.dir .. "/node.lua", 'return require("lunode.node").define { name = "a", start = function() end }')
-    local out = kit.passes([[sim_it("a", { seeds = 3 }, function(world)
+    local out = kit.passes([[sim_it("a", { seeds = 3, allow = { "" } }, function(world)
       world:node("a", function()
         coroutine.resume(coroutine.create(function() assert.not_equal(2, world.seed) end))
         pcall(function() assert.equal(1, 2) end)

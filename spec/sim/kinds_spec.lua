@@ -179,7 +179,9 @@ for _, kind in ipairs(kinds.list) do
     it("does not count for a simulated node that has ended", function() check_misses(sim.new(), name) end)
     if kind.real then
       real.it("disturbs its probes on real processes", function(world) check_disturbs(world, name) end)
-      real.it("does not count for a real node that has ended", function(world) check_misses(world, name) end)
+      real.it("does not count for a real node that has ended", function(world)
+        check_misses(world, name)
+      end, { "hit nothing" })
     end
   end)
 end
@@ -280,8 +282,8 @@ it("the manual's table has what the records say", function()
     }
     rows[#rows + 1] = ("| %s |"):format(table.concat(cells, " | ")):gsub("  ", " ")
   end
-  local path, expected = "docs/guide/fault-kinds.md", table.concat(rows, "\n")
-  local before, shown, after = tmp.read(path):match "^(.-\n)(| kind | what it does |.-)(\n\n.*)$"
+  local path, expected = "docs/guide/faults.md", table.concat(rows, "\n")
+  local before, shown, after = tmp.read(path):match "^(.-\n)(| kind | what it does |.*)(\n)$"
   if (os.getenv "LUNODE_REWRITE" or "") ~= "" then
     tmp.write(path, before .. expected .. after)
   else

@@ -1,6 +1,6 @@
 -- A warning's declaration decides when a test gets it and whether it fails, whatever its text says.
 
-local excuses = require "lunode.test.seeds.excuses"
+local findings = require "lunode.test.seeds.findings"
 local kit = require "spec.test.kit"
 local process = require "lunode.test.process"
 local sim = require "lunode.sim"
@@ -63,7 +63,7 @@ describe("a warning", function()
       tally = tallies.new()
       add({ seed = 4, is_complete = true, undecided = 1 }, make("no seed", "a"), make("every seed", "b"),
         make("no seed", "c", "is_goal"), make("one seed", "d"))
-      add({ seed = 5, kind = "future", is_plain = true }, make("one seed", "d"), make("one seed", "e"),
+      add({ seed = 5, kind = "future", run = "plain" }, make("one seed", "d"), make("one seed", "e"),
         make("one seed", "f", "names_run"))
     end)
 
@@ -85,17 +85,17 @@ describe("a warning", function()
     local function fails(options, severity, is_excused)
       local warning = warnings.make { scope = "one seed", severity = severity, text = "n1 is idle" }
       local test = { options = options, fn = fails }
-      return not pcall(excuses.check_warnings, test, { warning }, { is_directed = is_excused })
+      return not pcall(findings.check, test, { warning }, { is_directed = is_excused })
     end
-    local strict, pedantic = { strict = true }, { pedantic = true }
-    assert.same({ true, false, false },
-      { fails(strict, "strict"), fails(strict, "pedantic"), fails(strict, "advisory") })
-    assert.same({ true, true, false },
-      { fails(pedantic, "strict"), fails(pedantic, "pedantic"), fails(pedantic, "advisory") })
-    assert.is_false(fails({}, "strict"))
-    assert.is_false(fails(strict, "strict", true))
-    assert.is_false(fails({ strict = true, allow = { "busy", "n%d is" } }, "strict"))
-    assert.is_true(fails({ strict = true, allow = { "busy" } }, "strict"))
+    local function failing(options)
+      return { fails(options, "defect"), fails(options, "strict"), fails(options, "advisory") }
+    end
+    assert.same({ true, false, false }, failing { strict = false })
+    assert.same({ true, true, false }, failing {})
+    assert.same({ true, true, true }, failing { pedantic = true })
+    assert.is_false(fails({}, "strict", true))
+    assert.is_false(fails({ allow = { "busy", "n%d is" } }, "defect"))
+    assert.is_true(fails({ allow = { "busy" } }, "strict"))
   end)
 
   it("needs a known scope and severity", function()
@@ -107,12 +107,12 @@ describe("a warning", function()
   describe("that has the words of a milder one", function()
     kit.prepare()
 
-    it("still fails a strict test", function()
+    it("still fails the test", function()
       kit.fails([[
-        for _, name in ipairs { "a (pedantic)", "b, although the nodes were working" } do
-          sim_it(name, { seeds = 1, strict = true }, function(world) world:sometimes(name, false) end)
+        for _, name in ipairs { "a", "b, although the nodes were working" } do
+          sim_it(name, { seeds = 1 }, function(world) world:sometimes(name, false) end)
         end
-      ]], "a strict test has warnings: no seed reached: a (pedantic)", "0 passed, 2 failed")
+      ]], "no seed reached: b, although", "0 passed, 2 failed")
     end)
   end)
 end)
@@ -174,7 +174,7 @@ describe("the manual", function()
   local function table_of(severity)
     local rows = {}
     for _, declaration in ipairs(warnings.declarations) do
-      local text = declaration.text:gsub(" %(pedantic%)$", ""):match "^[^;]*":gsub("%%[%d.]*%a", "…"):gsub("……", "…")
+      local text = declaration.text:match "^[^;]*":gsub("%%[%d.]*%a", "…"):gsub("……", "…")
       local note = declaration.manual and ". " .. declaration.manual or ""
       local row = ("| %s | %s%s |\n"):format(text, SEEDS[declaration.scope], note)
       rows[#rows + 1] = declaration.severity == severity and row:gsub("  ", " ") or nil
@@ -188,7 +188,7 @@ describe("the manual", function()
     for name in paths:gmatch "scripts/([^\n]+)%.lua" do
       require((name:gsub("/", ".")))
     end
-    local path, severities = "docs/guide/test-reports.md", { "strict", "pedantic", "advisory" }
+    local path, severities = "docs/guide/test-reports.md", { "defect", "strict", "advisory" }
     local expected, count = tmp.read(path):gsub("| warning | seeds, and notes |\n.-|\n\n", function()
       return table_of(table.remove(severities, 1))
     end)

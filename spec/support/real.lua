@@ -21,11 +21,12 @@ function M.require_sandbox()
   end
 end
 
-function M.it(name, fn)
+---@param allow? string[]  as the option of `real_it`
+function M.it(name, fn, allow)
   if missing() then
     busted.it(name, M.require_sandbox)
   else
-    test.real_it(name, { full = 1 }, fn)
+    test.real_it(name, { full = 1, allow = allow }, fn)
   end
 end
 

@@ -18,24 +18,23 @@ for _, kind in ipairs { "server", "node", "service" } do
     before_each(function()
       assert.equal(0, (lunode.run { "new", kind, "app", cwd = kit.dir }))
       dir = kit.dir .. "/app"
-      local text = assert(tmp.read(dir .. "/app_spec.lua")):gsub("seeds = 10, ", "")
-      tmp.write(dir .. "/app_spec.lua", (text:gsub("{ pedantic = true", "{ seeds = " .. SEEDS .. ", pedantic = true")))
+      local with_seeds = ('", { seeds = %d }, function(world)'):format(SEEDS)
+      tmp.write(dir .. "/app_spec.lua", (tmp.read(dir .. "/app_spec.lua"):gsub('", function%(world%)', with_seeds)))
     end)
 
     local function passes(expected, ...)
       local code, out, err = lunode.run { cwd = dir, env = kit.env(), seconds = 200, "test", ... }
       assert.equal(0, code, out .. err)
       kit.has(("\n%d passed, 0 failed"):format(expected), out)
-      assert.not_matches("leaks were not checked", out)
     end
 
     it("passes in the simulator", function()
-      passes(count, "--strict")
+      passes(count, "--pedantic")
     end)
 
     it("passes on real processes", function()
       real.require_sandbox()
-      passes(math.min(count, 3), "--real", "--strict") -- a step of the clock needs the simulator
+      passes(math.min(count, 3), "--real", "--pedantic") -- a step of the clock needs the simulator
     end)
 
     it("passes luacheck", function()

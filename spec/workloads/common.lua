@@ -23,7 +23,7 @@ local function write_pins(path, pins)
   tmp.write(path, table.concat(lines, "\n") .. "\n}\n")
 end
 
----The options of a workload's sim_it. It is strict, but a few seeds cannot reach every situation, or draw every fault
+---The options of a workload's sim_it. A few seeds cannot reach every situation, or draw every fault
 ---at a time when it has an effect.
 ---@param seeds integer
 ---@param full integer
@@ -31,7 +31,7 @@ end
 ---@return lunode.test.sim_options
 function M.options(seeds, full, ...)
   local allow = { "^no seed reached", "the requested fault", " hit nothing: ", ... }
-  return { seeds = seeds, full = full, strict = true, allow = allow }
+  return { seeds = seeds, full = full, allow = allow }
 end
 
 ---`world:explore` with mostly stormy seeds. Calm seeds reorder a protocol's messages, but a whole node also needs the

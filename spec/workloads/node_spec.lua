@@ -5,7 +5,8 @@ local common = require "spec.workloads.common"
 local workload = require "spec.workloads.node.init"
 
 describe("a custom node under the whole-product workload", function()
-  sim_it("keeps its guarantees", common.options(2, 200, "reload"), function(world)
+  -- The leak run repeats requests, and so the names of transfers.
+  sim_it("keeps its guarantees", common.options(2, 200, "reload", "^leak run: .* out of order"), function(world)
     workload.run(world)
   end)
 end)

@@ -52,7 +52,7 @@ print("listening on " .. address)
 ]]
 
 M["NAME_spec.lua"] = [[
-sim_it("NAME answers each request", { pedantic = true, streams = true, leaks = true }, function(world)
+sim_it("NAME answers each request", function(world)
   local replies = {}
   world:node("server", "NAME.lua", { "data", "0.0.0.0:7000" })
   world:node("client", function()
@@ -89,7 +89,7 @@ local function call(address, operation, key, value)
   return reply:match "^VALUE (.*)"
 end
 
-sim_it("NAME is linearizable, whatever fails", { pedantic = true, streams = true, leaks = true }, function(world)
+sim_it("NAME is linearizable, whatever fails", function(world)
   world:node("server", "NAME.lua", { "data", "0.0.0.0:7000" })
   local workload = world:workload({ "server:7000" }, "register", { protocol = call })
   world:explore { duration = 5 }
@@ -110,7 +110,7 @@ local function ask(world, name, request)
   return world:eventually("the reply to " .. name, function() return reply end)
 end
 
-sim_it("NAME serves others while a client does not read", { seeds = 1, pedantic = true }, function(world)
+sim_it("NAME serves others while a client does not read", { seeds = 1 }, function(world)
   world:node("server", "NAME.lua", { "data", "0.0.0.0:7000" })
   world:run(1)
   assert.equal("OK", ask(world, "writer", "SET big " .. ("x"):rep(4000)))
@@ -122,7 +122,7 @@ sim_it("NAME serves others while a client does not read", { seeds = 1, pedantic 
   assert.equal("NONE", ask(world, "reader", "GET small"))
 end)
 
-sim_it("NAME ignores a step of the wall clock", { seeds = 1, pedantic = true }, function(world)
+sim_it("NAME ignores a step of the wall clock", { seeds = 1 }, function(world)
   world:node("server", "NAME.lua", { "data", "0.0.0.0:7000" })
   world:run(1)
   local reply

@@ -3,7 +3,7 @@
 --   local IDLE = warnings.declare { scope = "every seed", severity = "strict", text = "node %s served no call" }
 --   world.warnings:note(IDLE, calls == 0, node.name)
 --
--- lunode.test.seeds.tally combines the seeds by scope, and lunode.test.seeds.excuses applies the severity.
+-- lunode.test.seeds.tally combines the seeds by scope, and lunode.test.seeds.findings applies the severity.
 -- spec/sim/warnings_spec.lua generates the list in docs/guide/test-reports.md from the declarations.
 
 local collections = require "lunode.collections"
@@ -19,9 +19,9 @@ local M = {}
 
 ---Which tests it fails.
 ---@alias lunode.sim.warning_severity
----| "strict"    # strict and pedantic ones
----| "pedantic"  # only pedantic ones, because a correct spec can get it too
----| "advisory"  # none, because it does not mean that the test has checked too little
+---| "defect"    # all, because the program is wrong
+---| "strict"    # all without `strict = false`, because the test has checked less than it says
+---| "advisory"  # only pedantic ones, because a correct program and a sound spec can get it too
 
 ---@class lunode.sim.warning_declaration
 ---@field text string  a format
@@ -44,7 +44,7 @@ local M = {}
 local KEYS = fields.set("text scope severity manual is_step is_goal names_run needs_seeds needs_simulator "
   .. "is_expectable is_undecided")
 local SCOPES = collections.set_of { "one seed", "every seed", "no seed" }
-local SEVERITIES = fields.set "strict pedantic advisory"
+local SEVERITIES = fields.set "defect strict advisory"
 
 ---@type lunode.sim.warning_declaration[]  those of the modules that are loaded
 M.declarations = {}
@@ -54,9 +54,6 @@ M.declarations = {}
 function M.declare(declaration)
   fields.check("warnings.declare", declaration, KEYS, 2)
   assert(SCOPES[declaration.scope] and SEVERITIES[declaration.severity], "a warning needs a scope and a severity")
-  if declaration.severity == "pedantic" then
-    declaration.text = declaration.text .. " (pedantic)"
-  end
   table.insert(M.declarations, declaration)
   return declaration
 end

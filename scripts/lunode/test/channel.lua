@@ -5,10 +5,8 @@
 --   { kind = "trouble", name, message }           a failure outside of any test
 --   { kind = "note", text }                       what a long test is about, nil at its end
 --   { kind = "seed", name, cpu, reached, histories, undecided }   a seed of a sim_it has run
---   { kind = "future", … }                        the same for one of its futures, plain runs or stream runs
+--   { kind = "future", … }                        the same for one of its futures, or a run of the kind `run`
 --   { kind = "found", name, message }             a seed has failed; the test's result follows after shrinking
---   { kind = "plain", name, features }            the test's plain and stream runs are left to a second process
---   { kind = "omitted", … }                       the same, but --seeds leaves them out
 --   { kind = "shrunk", name, cpu }                shrinking has ended
 --   { kind = "page" }                             the file of --trace-html was written
 --   { kind = "real" }                             a real_it is left to a second process of the file

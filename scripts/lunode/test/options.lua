@@ -7,7 +7,6 @@ local M = {
   first_seed = nil, ---@type integer?
   share = nil, ---@type lunode.test.share?  set in a search
   keep = nil, ---@type integer[]?
-  plain = nil, ---@type table<string, table>?  in the process of the plain and stream runs: the features of each test
   coverage = false,
   real = false,
   sandbox = nil, ---@type string?  in the namespaces of tests on real processes: where a failure's logs are kept

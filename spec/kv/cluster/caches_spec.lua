@@ -37,7 +37,6 @@ local function start(world, is_old)
 end
 
 local function restart(cluster, name)
-  cluster.world:kill(name)
   cluster.world:restart(name)
   cluster.world:run(2)
   cluster:leader()

@@ -152,7 +152,8 @@ describe("a command that not all members know", function()
     all_alive(cluster)
   end)
 
-  sim_it("and that is in the log already stops who does not know it, with a line, and nobody else", { seeds = 1 },
+  sim_it("and that is in the log already stops who does not know it, with a line, and nobody else",
+    { seeds = 1, allow = { "had exited with an error" } },
     function(world)
       local cluster = kit.cluster(world, 3, { prepare = prepare })
       for _, name in ipairs(cluster.names) do

@@ -439,7 +439,9 @@ describe("a custom command in a cluster", function()
     assert.same({ 200, "1" }, { replies[400], later[2] })
   end)
 
-  sim_it("fails alone if its handler is faulty", { seeds = 1 }, function(world)
+  sim_it("fails alone if its handler is faulty", {
+    seeds = 1, allow = { "the command %a+ raised an error" },
+  }, function(world)
     local cluster, _, follower = start(world)
     local endless, length = ask(world, follower, { "ENDLESS", "k" }, { "LLEN", "k" })
     assert.matches("ended and undone: it takes more than", endless.err)
@@ -789,7 +791,9 @@ describe("a custom command in a cluster", function()
     cluster:agree()
   end)
 
-  sim_it("is subject to the ACL for keys that follow a word, and fails if getkeys does", { seeds = 1 }, function(world)
+  sim_it("is subject to the ACL for keys that follow a word, and fails if getkeys does", {
+    seeds = 1, allow = { "the command found raised" },
+  }, function(world)
     local _, leader = start(world)
     ask(world, leader, { "ACL", "SETUSER", "ann", "on", "nopass", "~own", "+@all" })
     local _, other, own, failed, count = ask(world, leader, { "AUTH", "ann", "x" }, { "BEHIND", "1", "other" },

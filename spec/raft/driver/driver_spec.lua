@@ -423,10 +423,11 @@ describe("membership", function()
     cluster:write("k", "w")
     cluster:agree(cluster.names)
     -- It is told so when it comes back.
+    local told = kit.logged(cluster.state[old], "was removed from the cluster")
     world:kill(old)
     world:restart(old)
     assert(world:run_until(function()
-      return kit.logged(cluster.state[old], "was removed from the cluster") > 0
+      return kit.logged(cluster.state[old], "was removed from the cluster") > told
     end))
   end)
 
@@ -486,7 +487,9 @@ describe("a member that is not who it says", function()
 end)
 
 describe("a member whose log fails in a write that no sync waits for", function()
-  sim_it("stops, so that it does not refuse entries for ever", { seeds = 1, full = 20 }, function(world)
+  sim_it("stops, so that it does not refuse entries for ever", {
+    seeds = 1, full = 20, allow = { "had exited with an error" },
+  }, function(world)
     local cluster = kit.cluster(world, 1)
     cluster:write("k", "v")
     local state = cluster.state.n1

@@ -66,11 +66,12 @@ for _, kind in ipairs { "kv", "service" } do
       local cluster = kit.start(world, kind)
       local intact, restored, lagging = cluster:roles()
       world:kill(lagging)
-      local older = world:fault { kind = "disk_rollback", nodes = { restored } }
+      local disk = world:get(restored).disk
+      local older = disk:copy()
       assert(cluster:append(intact, "other", "+"))
-      world:kill(restored)
+      world:crash(restored)
       cluster:reopen(intact, function()
-        older:stop()
+        disk:restore(older)
         world:restart(restored)
         world:restart(lagging)
         assert(cluster:append(cluster:roles(), "k", "!"))

@@ -263,7 +263,9 @@ describe("a reload", function()
     assert.equal(running "n1", running "n3")
   end)
 
-  sim_it("warns of rules and records that the new code does not fit", { seeds = 1 }, function(world)
+  sim_it("warns of rules and records that the new code does not fit", {
+    seeds = 1, allow = { "belongs to a table" },
+  }, function(world)
     local cluster = start(world, "", 1)
     cluster:call("n1", "service.acl", "SETUSER", "clerk", "+@all", "+get", "~a", "-vat")
     cluster:call("n1", "put", "", "t/1", { a = 5, b = 1 })
@@ -314,7 +316,9 @@ describe("a reload", function()
     end
   end)
 
-  sim_it("lets update keep a field that is no longer declared, until it is null", { seeds = 1 }, function(world)
+  sim_it("lets update keep a field that is no longer declared, until it is null", {
+    seeds = 1, allow = { "belongs to a table" },
+  }, function(world)
     local cluster = start(world, "", 1)
     cluster:call("n1", "put", "", "t/1", { a = 5, b = 1 })
     cluster.install('tables = { t = { fields = { a = "integer" } } }'):deploy "n1"
@@ -331,7 +335,9 @@ describe("a reload", function()
     end
   end)
 
-  sim_it("with keep_undeclared lets put keep the fields that it does not name", { seeds = 1 }, function(world)
+  sim_it("with keep_undeclared lets put keep the fields that it does not name", {
+    seeds = 1, allow = { "belongs to a table" },
+  }, function(world)
     local cluster = start(world, "", 1)
     cluster:call("n1", "put", "", "t/1", { a = 5, b = 1 })
     cluster.install('tables = { t = { fields = { a = "integer" }, keep_undeclared = true } }'):deploy "n1"
@@ -449,7 +455,9 @@ for _, topology in ipairs { { "standalone", 1, "" }, { "sharded", { g1 = 3 }, "s
       end)
     end
 
-    sim_it("leaves the fields that are older than their rules as they are", { seeds = 1 }, function(world)
+    sim_it("leaves the fields that are older than their rules as they are", {
+      seeds = 1, allow = { "belongs to a table" },
+    }, function(world)
       local cluster = start(world, topology[3], topology[2])
       local name = cluster.names[1]
       local fields = 'a = { type = "string", max = 1 }, b = "string", c = "integer", d = "integer"'

@@ -52,7 +52,10 @@ describe("a client that lags behind its pushes", function()
   end)
 end)
 
-sim_it("pipelined watches share a read index", { seeds = 1, world = { latency = 0.005 } }, function(world)
+-- Stream runs delay the replies that this test times.
+sim_it("pipelined watches share a read index", {
+  seeds = 1, world = { latency = 0.005 }, streams = false,
+}, function(world)
   local cluster, _, follower = wired.start(world)
   local client, lines = cluster.connect(follower), {}
   for i = 1, 200 do

@@ -100,7 +100,10 @@ describe("client:close", function()
   end)
 end)
 
-sim_it("a `format` that always calls again ends with its connection", ONCE, function(world)
+-- Stream runs and the leak run keep the connection open for longer than the script counts.
+sim_it("a `format` that always calls again ends with its connection", {
+  seeds = 1, full = 20, streams = false, leaks = false,
+}, function(world)
   local cluster, leader, follower = start(world)
   local spin = [[function own.spin(client)
     client:call("add", { "k" }, function(count)
@@ -116,7 +119,10 @@ sim_it("a `format` that always calls again ends with its connection", ONCE, func
   cluster.connect(leader):await("count held/", "0")
 end)
 
-sim_it("the timers of replaced code end with the last connection that it has served", ONCE, function(world)
+-- The script never closes its timers.
+sim_it("the timers of replaced code end with the last connection that it has served", {
+  seeds = 1, full = 20, leaks = false,
+}, function(world)
   local cluster = start(world, ALONE)
   local client = cluster.connect "n1":send "tick"
   client:ask "hello"
@@ -178,7 +184,10 @@ sim_it("the calls of a client that closes without reading all run, before its `l
   end
 end)
 
-sim_it("a reset ends a wait, also if the requests behind it have paused the reading", ONCE, function(world)
+-- Behind so many requests, a node cannot see that a client has closed its side.
+sim_it("a reset ends a wait, also if the requests behind it have paused the reading", {
+  seeds = 1, full = 20, leaks = false,
+}, function(world)
   local cluster = start(world, ALONE)
   local client = cluster.connect "n1"
   client:send("hold", "take job" .. ("\nadd k"):rep(5000)):receive(2, 1)

@@ -4,7 +4,7 @@ local kit = require "spec.service.kit"
 local lines = require "spec.support.lines"
 local wired = require "spec.service.wired"
 
-local ORDERED, ONCE = "spec/service/ordered.lua", { seeds = 1, full = 20 }
+local ORDERED, ONCE = "spec/service/ordered.lua", { seeds = 1, full = 20, leaks = false }
 local start, deploy = wired.start, wired.deploy
 
 describe("replies and pushes", function()

@@ -9,7 +9,7 @@ local service = require "lunode.service"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
-local SCRIPT = "spec/service/listening.lua"
+local SCRIPT = "spec/service/listening.lua" -- it leaks tasks on purpose, to show that their end stops them
 
 local count = 0
 
@@ -33,7 +33,9 @@ local function run(world, fn)
 end
 
 describe("serve", function()
-  sim_it("calls and watches on each member of each group, also as a user", { seeds = 1, full = 20 }, function(world)
+  sim_it("calls and watches on each member of each group, also as a user", {
+    seeds = 1, full = 20, leaks = false,
+  }, function(world)
     local addresses, _, groups = service.simulate(world, SCRIPT, { g1 = 3, g2 = 1 })
     groups:order("add-group", "g1")
     groups:order("move", "0-8191", "g2")
@@ -66,7 +68,7 @@ describe("serve", function()
     end
   end
 
-  sim_it("listens once the cluster's status shows no problem", { seeds = 1, full = 20 }, function(world)
+  sim_it("listens once the cluster's status shows no problem", { seeds = 1, full = 20, leaks = false }, function(world)
     service.simulate(world, SCRIPT, 3)
     world:run(3)
     world:restart "n3"
@@ -79,7 +81,9 @@ describe("serve", function()
     assert.equal("first n3", body)
   end)
 
-  sim_it("is replaced with the code, and finishes its requests at SIGTERM", { seeds = 1, full = 20 }, function(world)
+  sim_it("is replaced with the code, and finishes its requests at SIGTERM", {
+    seeds = 1, full = 20, leaks = false,
+  }, function(world)
     local _, files = service.simulate(world, SCRIPT)
     world:run(3)
     local seen = {}
@@ -117,7 +121,9 @@ describe("serve", function()
     assert.equal(0, world:get("n1").exit_code)
   end)
 
-  sim_it("loses its connections at the fault `reload`, as at a real change", { seeds = 1 }, function(world)
+  sim_it("loses its connections at the fault `reload`, as at a real change", {
+    seeds = 1, leaks = false,
+  }, function(world)
     service.simulate(world, SCRIPT, 1)
     world:run(2)
     local seen = {}
@@ -157,7 +163,9 @@ describe("serve", function()
     end)
   end
 
-  sim_it("runs again after a failure, while the member serves its clients", { seeds = 1 }, function(world)
+  sim_it("runs again after a failure, while the member serves its clients", {
+    seeds = 1, leaks = false,
+  }, function(world)
     local addresses, files = service.simulate(world, SCRIPT, 1)
     files.n1 = files.n1:gsub('EDITION = "first"', 'EDITION = "failing"')
     local seen = {}

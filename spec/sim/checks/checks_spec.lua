@@ -28,8 +28,8 @@ describe("at the end of a test", function()
     assert.equal(1, other.exit_code)
     assert.is_true(goals["node n never ran; call world:run (here)"])
     assert.is_false(goals["node late never ran; call world:run (here)"])
-    assert.is_true(goals["node n had exited with an error at the end"])
-    assert.is_false(goals["node other had exited with an error at the end"])
+    local warnings = world.warnings:list "one seed"
+    assert.same({ 1, "node other had exited with an error at the end" }, { #warnings, warnings[1].text })
   end)
 
   it("a workload must have been checked", function()

@@ -23,7 +23,7 @@ end)
 ]]
 
 local HEAD = 'local loop, task, held, count = require "lunode.loop", require "lunode.task", {}, 0\n'
-local REQUIRED = "seeds = 1, streams = false, leaks = true"
+local OPTIONS = "seeds = 1, streams = false"
 
 local function server(callbacks)
   return HEAD .. ([[require("lunode.tcp_server").listen("0.0.0.0", 7000, { %s
@@ -52,7 +52,7 @@ local function spec(scripts, options)
   for name, script in pairs(scripts) do
     local start = script:find "^return" and 'world:cluster("%s.lua", 1)' or 'world:node("n1", "%s.lua")'
     tmp.write(("%s/%s.lua"):format(kit.dir, name), script)
-    table.insert(tests, SPEC:format(name, options or REQUIRED, start:format(name)))
+    table.insert(tests, SPEC:format(name, options or OPTIONS, start:format(name)))
   end
   return table.concat(tests)
 end
@@ -74,7 +74,7 @@ local TIMER = on_connect 'loop.timer(5, function() conn:write "PING\\n" end, 5)'
 describe("the leak run", function()
   it("names what holds the remains of clients", function()
     finds {
-      timer = { TIMER, "n1 leaks timers with the callback at timer.lua:2: it has 5, then 8, then 11 after each round" },
+      timer = { TIMER, "n1 leaks timers with the callback at timer.lua:2: it has 8, then 11, then 14 after each" },
       list = { on_connect "held[#held + 1] = { conn = conn }",
         "closed connections in held[*].conn of the function at list.lua:2" },
       entry = { on_connect "count = count + 1 held[count] = true", "table entries in held of the function" },
@@ -97,7 +97,7 @@ describe("the leak run", function()
 
   it("covers a server of the spec if there is no script, and ends the test's invariants", function()
     local start = ('world:node("n1", function() %s end) world:always("early", function() return world.now < 1 end)')
-    local text = SPEC:gsub('world:node%("peer", "peer.lua"%)', ""):format("a", REQUIRED, start:format(TIMER))
+    local text = SPEC:gsub('world:node%("peer", "peer.lua"%)', ""):format("a", OPTIONS, start:format(TIMER))
     kit.fails(text, "n1 leaks timers", "0 passed, 1 failed")
   end)
 
@@ -132,30 +132,38 @@ describe("the leak run", function()
     assert.not_matches("not checked", out)
   end)
 
-  it("only warns by default, with a command that replays it", function()
-    local text = spec({ a = TIMER }, "pedantic = true, seeds = 3")
+  it("prints a command that replays it, and the pattern that allows it", function()
+    local text = spec({ a = TIMER }, "seeds = 3, strict = false")
+    local out = kit.fails(text, "after the test, n1 leaks timers", "0 passed")
+    kit.fails(text, "n1 leaks timers", "0 passed", { out:match "again:%s+lunode test (%S+) (%S+) (%S+) (%S+)" })
+    kit.passes(spec({ a = TIMER }, "seeds = 1, " .. assert(out:match "allow = %b{}", out)), "1 passed")
+    assert.not_matches("leak", kit.passes(spec({ a = TIMER }, "seeds = 1, leaks = false"), "1 passed"))
+  end)
+
+  it("fails for the error of a script", function()
+    local script = server [[on_close = function(_, err) assert(not err, "unexpected") end,]]
+    kit.fails(spec { a = script }, "unexpected", "0 passed")
+  end)
+
+  it("waits as long for a node with heartbeats", function()
+    local script = [[return require("lunode.node").define { name = "m", start = function(self)
+      local loop = require "lunode.loop"
+      loop.timer(0.01, function() end, 0.01)
+      self:listen { decoder = "line", on_message = function(_, line) loop.timer(1200, type, %s) return line end }
+    end }]]
+    kit.passes(spec { a = script:format "nil" }, "1 passed")
+    finds { a = { script:format "1200", "leaks timers" } }
+  end)
+
+  it("says so if it fails for another reason", function()
+    local text = spec { a = on_connect "" }:gsub("local reply", '%0 world:at(2, error, "a watchdog")')
+    kit.fails(text, "leaks were not checked", "0 passed")
+  end)
+
+  it("does not run the body again unless it finds something", function()
+    local text = spec { a = on_connect "" }:gsub("local reply", '%0 print "the body"')
     local out = kit.passes(text, "1 passed")
-    kit.has("after the test, n1 leaks timers", out)
-    kit.fails(text, "n1 leaks timers", "0 passed", { out:match "to see it: lunode test (%S+) (%S+) (%S+) (%S+)" })
-    assert.not_matches("leak", kit.passes(spec({ a = TIMER }, "seeds = 3, leaks = false"), "1 passed"))
-  end)
-
-  it("stops early by default if requests are expensive, and then says that the holder may be a cache", function()
-    local cache = server(""):gsub("return line", [[for _ = 1, 4000000 do end
-      count = count %% 500 + 1 held[count] = function() return line end %0]])
-    local out = kit.passes(spec({ a = cache }, "seeds = 3"), "1 passed")
-    assert.matches("n1 may leak functions from a.lua:4.*This may be a bounded cache", out)
-  end)
-
-  it("says so if the test does not pass without its faults", function()
-    local text = 'sim_it("a", { leaks = true }, function(world) assert(not world.options.keep) end)'
-    kit.has("leaks were not checked", kit.passes(text, "1 passed"))
-    kit.fails(text, "leaks were not checked", "0 passed", { "--strict" })
-  end)
-
-  it("starts no second process, which would repeat the file's teardown", function()
-    local teardown = 'teardown(function() assert(io.open("ends", "a")):write("x"):close() end)'
-    assert.not_matches("leak", kit.passes(teardown .. spec({ a = TIMER }, "seeds = 3, streams = true"), "1 passed"))
-    assert.equal("x", tmp.read(kit.dir .. "/ends"))
+    kit.has("1 leak run", out)
+    assert.equal(1, select(2, out:gsub("the body", "")))
   end)
 end)

@@ -67,10 +67,10 @@ describe("a search", function()
 
   local TICKS = 'require("lunode.loop").timer(0.1, function() print "tick" end, 0.1)'
 
-  it("runs each seed once with --seeds alone", function()
+  it("has no futures with --seeds alone", function()
     tmp.write(kit.dir .. "/node.lua", TICKS)
-    kit.passes("local runs = 0" .. spec_of('"node.lua"', "runs = runs + 1")
-      .. 'it("counts", function() assert.equal(12, runs) end)', "2 passed", { "--seeds", "12" })
+    local out = kit.passes(spec_of '"node.lua"', "1 passed", { "--seeds", "12" })
+    assert.not_matches("futures", out)
   end)
 
   it("gives up the futures of a test that relies on its seed's schedule, and says so", function()
@@ -81,7 +81,8 @@ describe("a search", function()
       "for i, fault in ipairs(world.schedule) do assert.equal(i, fault.id) end",
       "assert(not seen[world.seed]); seen[world.seed] = true",
     } do
-      local out = kit.passes("local seen = {}" .. spec_of('"node.lua"', check), "1 passed", SEARCH)
+      local text = spec_of('"node.lua"', check):gsub("seeds = 12", '%0, allow = { "plain run", "recovery run" }')
+      local out = kit.passes("local seen = {}" .. text, "1 passed", SEARCH)
       kit.has("futures were turned off", out)
     end
   end)

@@ -70,48 +70,19 @@ describe("a sim_it", function()
     ]]):format(name, options, patience, rest or "")
   end
 
-  it("gets one with three seeds and two with ten, unless its seeds are listed", function()
-    local specs = spec("two", "seeds = 2", 99) .. spec("three", "seeds = 3", 99) .. spec("ten", "", 99)
-      .. spec("listed", "seeds = { 1, 2, 3 }", 99) .. spec("directed", "world = { keep = {} }", 99)
-      .. 'sim_it("unexplored", {}, function() end)'
-    specs = specs:gsub('(sim_it%("%a+", {)', '%1 allow = { "" },')
-    local out = kit.passes(specs, "6 passed")
-    kit.has("three: 3 seeds, 1 plain run, ", out)
+  it("gets one, and two with ten seeds, unless its seeds are listed", function()
+    local specs = spec("one", "seeds = 1", 99) .. spec("ten", "", 99) .. spec("listed", "seeds = { 1, 2, 3 }", 99)
+      .. spec("directed", "world = { keep = {} }", 99) .. 'sim_it("unexplored", {}, function() end)'
+    local out = kit.passes(specs, "5 passed")
+    kit.has("one: 1 seeds, 1 plain run, ", out)
     kit.has("ten: 10 seeds, 2 plain runs, ", out)
     assert.equal(2, select(2, out:gsub("plain run", "")))
-    out = kit.passes(specs, "6 passed", { "--seeds", "3", "--pedantic" })
-    kit.has("ten: 3 seeds, 1 plain run, ", out)
-    assert.equal(2, select(2, out:gsub("plain run", "")))
-  end)
-
-  it("runs its body and its hooks once for each seed, as far as its file can tell", function()
-    local out = kit.passes([[
-      local runs, hooks = 0, 0
-      teardown(function() print("runs: " .. runs) assert.equal(3, runs) end)
-      describe("a #b", function()
-        after_each(function() hooks = hooks + 1 end)]] .. spec("(c)", "seeds = 3", 99, "runs = runs + 1") .. [[
-      end)
-      it("counts", function() assert.same({ 3, 3 }, { runs, hooks }) end)]], "2 passed, 0 failed")
-    kit.has("(c): 3 seeds, 1 plain run, ", out)
-    assert.not_matches("runs: 1", out)
-  end)
-
-  it("runs only the seeds of --seeds and says so, unless it has leaks = true", function()
-    local out = kit.passes([[
-      local file
-      setup(function() file = assert(io.open("results", "a")) end)
-      teardown(function() file:write("end"):close() end)
-    ]] .. spec("a", "", 99, "file:write(world.seed):flush()"), "1 passed", { "--seeds", "4" })
-    assert.equal("1234end", tmp.read(kit.dir .. "/results"))
-    kit.has("--seeds has left out", out)
-    out = kit.passes(spec("a", "leaks = true", 99), "1 passed", { "--seeds", "4" })
-    kit.has("a: 4 seeds, 1 plain run, ", out)
-    assert.not_matches("left out", out)
+    kit.has("one: 12 seeds, 2 plain runs, ", kit.passes(spec("one", "seeds = 1", 99), "1 passed", { "--seeds", "12" }))
   end)
 
   it("may need what an earlier test has prepared", function()
     local text = 'local patience = 0 it("prepares", function() patience = 99 end)' .. spec("a", "seeds = 3", "patience")
-    kit.has("a plain run was ignored", kit.passes(text, "2 passed, 0 failed"))
+    kit.has("1 plain run", kit.passes(text, "2 passed, 0 failed"))
   end)
 
   it("gets none while its golden texts are rewritten", function()
@@ -122,8 +93,8 @@ describe("a sim_it", function()
   end)
 
   it("finds a bug that needs one long partition, and replays it", function()
-    local text = spec("a", 'allow = { "" }', "(world.seed == 1 and 6 or 99)")
-    for _, words in ipairs { {}, { "--seeds", "11", "--pedantic" }, { "--for", "1h", "--seeds", "1" } } do
+    local text = spec("a", "", "(world.seed == 1 and 6 or 99)")
+    for _, words in ipairs { {}, { "--seeds", "11" }, { "--for", "1h", "--seeds", "1" } } do
       local _, out = kit.run(text, words)
       assert.matches("the peer is forgotten.*faults, 1 of the 1 that were drawn:\n[^\n]*a isolated", out)
       kit.has("--seed 1 --keep 1000701 ", out)
@@ -133,24 +104,17 @@ describe("a sim_it", function()
 
   it("fails if an invariant is violated only without faults", function()
     local text = spec("a", "seeds = 3", 99, 'world:always("hit", function() return world.now < 9 or is_hit() end)')
-    kit.passes(text, "1 passed", { "--seeds", "2" })
     kit.fails(text, "--seed 1 --keep none ", "0 passed, 1 failed")
   end)
 
-  it("still passes if its own assertions or clients rely on faults, even if it is strict", function()
+  it("fails if its own assertion fails only there, unless it allows that", function()
     local asserts = 'world:run(9); assert(is_hit(), "no fault")'
-    local specs = spec("body", "seeds = 3, strict = true", 99, asserts)
-      .. spec("client", "seeds = 3, strict = true", 99,
-        'world:run(9); world:node("c", function() assert(is_hit(), "no fault") end)')
-      .. spec("explored client", 'seeds = 3, strict = true, allow = { "hit nothing" }', 99, [[
-        world:node("c", function() require("lunode.loop").timer(9, function() assert.is_true(is_hit()) end) end)
-        world:explore { kinds = { "reset" } }]])
-      .. spec("coverage", "seeds = 3, strict = true", 99,
-        'world:run(9); world:sometimes(is_hit() and "a fault" or "never", is_hit())')
-    local out = kit.passes(specs, "4 passed")
-    assert.equal(2, select(2, out:gsub("a plain run was ignored[^\n]*no fault; see [^\n]*%-%-keep none", "")))
-    assert.not_matches("no seed reached", out)
-    out = kit.passes(spec("a", "", 99, asserts), "1 passed", { "--for", "1h", "--seeds", "3" })
-    assert.matches("3 seeds, 1 plain run, .*a plain run was ignored", out)
+    local out = kit.fails(spec("a", "seeds = 3", 99, asserts), "no fault", "0 passed")
+    kit.passes(spec("a", "seeds = 3, " .. assert(out:match "allow = %b{}", out), 99, asserts), "1 passed")
+  end)
+
+  it("need not reach its goals there", function()
+    local goal = 'world:run(9); world:sometimes(is_hit() and "a fault" or "never", is_hit())'
+    assert.not_matches("no seed reached", kit.passes(spec("a", "seeds = 3", 99, goal), "1 passed"))
   end)
 end)

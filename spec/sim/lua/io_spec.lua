@@ -46,9 +46,10 @@ describe("a file of a simulated node", function()
   end)
 
   it("can lose its recent changes in a power failure", function()
-    for seconds, expected in pairs { [0] = { ["old "] = true, ["old new"] = true }, [30] = { ["old new"] = true } } do
+    local any_part = { ["old "] = true, ["old n"] = true, ["old ne"] = true, ["old new"] = true }
+    for seconds, expected in pairs { [0] = any_part, [30] = { ["old new"] = true } } do
       local seen = {}
-      for seed = 1, 10 do
+      for seed = 1, 60 do
         seen[survivor(function(file) file:write "new":close() end, function(world, node)
           world:run(seconds)
           world:crash(node)
@@ -68,7 +69,7 @@ describe("a file of a simulated node", function()
     assert.matches("could not open 'README.md', which the project has", found[1].text)
   end)
 
-  sim_it("may lack a project file for which the script has a default", { seeds = 1, pedantic = true }, function(world)
+  sim_it("may lack a project file for which the script has a default", { seeds = 1 }, function(world)
     local node = world:node("n", function()
       local ok, file = pcall(io.open, "README.md")
       print(ok and file or "default")

@@ -297,6 +297,7 @@ it("a model that modifies its state is refused", function()
   assert.error_matches(function()
     h:check { init = {}, hash = table.concat, step = function(list) return not table.insert(list, 1), list end }
   end, "has modified its state in push")
+  assert.equal(1, #h.operations)
 end)
 
 it("sim_it refuses malformed seeds and patterns", function()
@@ -315,8 +316,8 @@ describe("warnings", function()
   end)]]
 
   it("reach JUnit, the busted command and a long report", function()
-    kit.has("never checked", kit.passes(SPEC:format "" .. 'for i = 1, 40 do sim_it("b" .. i, type) end', "41 passed",
-      { "--junit", "out.xml" }))
+    kit.has("never checked", kit.passes(SPEC:format "strict = false" .. 'for i = 1, 40 do sim_it("b" .. i, type) end',
+      "41 passed", { "--junit", "out.xml" }))
     kit.has("<system-err>warning: in seed 7, a history", tmp.read(kit.dir .. "/out.xml"))
     assert.equal(0, (lunode.run { "new", "node", "app", cwd = kit.dir }))
     local busted <close> = assert(io.popen(("cd %s/app && PATH=%s:$PATH busted ../spec/x_spec.lua 2>&1"):format(
@@ -324,17 +325,17 @@ describe("warnings", function()
     kit.has("warning: a: in seed 7", busted:read "a")
   end)
 
-  it("fail a strict test, unless it allows them", function()
-    kit.fails(SPEC:format "strict = true", "lunode test --seed 7 ", "0 passed")
-    kit.fails(SPEC:format "seeds = { 4711, 7 }", "--seed 7 --strict", "0 passed", { "--strict" })
-    kit.fails(SPEC:format "strict = true, world = { seed = 8 }", "has warnings: no seed reached: never", "0 passed")
-    kit.passes(SPEC:format "strict = true", "1 passed", { "--seed", "1" })
-    kit.passes(SPEC:format 'strict = true, allow = { "never" }', "1 passed")
+  it("fail a test, unless it allows them", function()
+    kit.fails(SPEC:format "", "lunode test --seed 7 ", "0 passed")
+    kit.fails(SPEC:format "seeds = { 4711, 7 }, strict = false", "--seed 7 --strict", "0 passed", { "--strict" })
+    kit.fails(SPEC:format "world = { seed = 8 }", ": no seed reached: never", "0 passed")
+    kit.passes(SPEC:format "", "1 passed", { "--seed", "1" })
+    kit.passes(SPEC:format 'allow = { "never" }', "1 passed")
   end)
 
-  it("fail a strict directed test only if one of its steps is not reached", function()
+  it("fail a directed test only if one of its steps is not reached", function()
     kit.fails([[for _, last in ipairs { "save", "renamed" } do
-      sim_it(last, { seeds = { 1, 2 }, strict = true, world = { keep = {} } }, function(world)
+      sim_it(last, { seeds = { 1, 2 }, world = { keep = {} } }, function(world)
         for _, message in ipairs { "save", last } do world:when({ message = message }, type) end
         world:sometimes("never", false)
         world:node("a", function()

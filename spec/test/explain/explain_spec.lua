@@ -209,7 +209,7 @@ describe("the report of a seed", function()
       sim_it("a", function(world) world:run(1) world:always("late", function() return false end) end)
       sim_it("b", function(world) world:when({ to = "nosuch" }, print) end)
       sim_it("c", function() error { code = "E" } end)
-      sim_it("passes", function(world)
+      sim_it("passes", { strict = false }, function(world)
         local holds = true
         world:always("checked", function() return holds end)
         world:when({ node = "later", kind = "crash" }, error)

@@ -47,7 +47,7 @@ describe("lunode test", function()
     })
   end)
 
-  it("lets a simulated script find a module in src/ last, with a warning that fails no strict test", function()
+  it("lets a simulated script find a module in src/ last, which the test must allow", function()
     local function script(ending)
       return 'print((require "prices"), (require "taxes")) ' .. ending
     end
@@ -64,7 +64,7 @@ describe("lunode test", function()
           node = function(world) world:cluster("bin/node.lua", 1) end,
           service = function(world) require("lunode.service").simulate(world, "bin/service.lua", 1) end,
         } do
-          sim_it(name, { seeds = 1 }, function(world)
+          sim_it(name, { seeds = 1, allow = { "found the module" } }, function(world)
             start(world)
             world:run(0.1)
             assert.matches("src\tbin", world:get("n1"):output())

@@ -77,7 +77,7 @@ describe("seeds", function()
 
   it("are reported with the conditions that none reached, and their undecided histories", function()
     for _, words in ipairs { {}, { "--for", "1h", "--jobs", "2", "--seeds", "4" }, { "--tap" } } do
-      local code, out = kit.run([[sim_it("a", { seeds = 4 }, function(world)
+      local code, out = kit.run([[sim_it("a", { seeds = 4, strict = false }, function(world)
         world:sometimes("second seed", world.seed == 2)
         world:sometimes("fifth seed", world.seed == 5)
         world:sometimes("an event", function() return world.seed == 3 end)

@@ -7,8 +7,8 @@ kit.prepare()
 
 local EXPLORE = 'world:explore { duration = 4, nodes = { "n1" }, max_down = 0, %s }'
 
--- The client sends 30 lines, and connects again if it must.
-local SPEC = [[sim_it("a", { seeds = 3, $options }, function(world)
+-- The client sends 30 lines, and connects again if it must. Only defects matter here, so the test is not strict.
+local SPEC = [[sim_it("a", { seeds = 1, leaks = false, strict = false, $options }, function(world)
   $start
   local replies = {}
   world:node("client", function()
@@ -43,9 +43,7 @@ end
 local ECHO = "on_read = function(conn, data) conn:write(data) end,"
 local WHOLE = [[on_read = function(_, data) assert(data:find "\n$", "half a line") end,]]
 local RAISES = 'on_writable = function() error "planted" end'
-local HISTORY = [[local h = require("lunode.sim.history").new { world = world }
-  h:ok(h:invoke("ann", "read", "x")) assert(h:check "register")]]
-local REQUIRED, CLUSTER = "streams = true", 'world:cluster("server.lua", 2)'
+local CLUSTER = 'world:cluster("server.lua", 2)'
 -- In a seed, the script's errors do not count, so that only a stream run can fail.
 local ONLY_STREAMS = ' world.errors = world.net.stream_run and "raise" or "record"'
 
@@ -56,43 +54,32 @@ local function fails(text, condition, words)
   return out
 end
 
-local function warns(text, warning)
-  local out = kit.passes(text, "1 passed", { "--strict" })
-  kit.has("the test fails if " .. warning, out)
-  return out
-end
-
 local function is_silent(text, runs)
   local out = kit.passes(text, "1 passed")
-  assert.not_matches("the test fails if", out)
   assert.equal(runs, tonumber(out:match "(%d+) stream run" or 0), out)
 end
 
 describe("a finding of a stream run", function()
-  it("is a warning that passes --strict, with the reads and a command that replays it", function()
+  it("fails the test, with the reads, a command that replays it, and the pattern that allows it", function()
     local text = spec(listen(WHOLE))
-    local out = warns(text, "reads return pieces: node n1")
+    local out = fails(text, "pieces")
     local reads = assert(out:match 'n1 read from client, until [%d.]+ s: "l[ine 1]*"\n', out)
-    kit.has(reads, fails(text, "pieces", { out:match "to see it: lunode test (%S+) (%S+) (%S+) (%S+)" }))
+    kit.has(reads, fails(text, "pieces", { out:match "again:%s+lunode test (%S+) (%S+) (%S+) (%S+)" }))
+    kit.has('allow = { "stream run pieces" }', out)
+    fails(spec(listen(WHOLE), { options = 'allow = { "stream run pieces" }' }), "stall")
+    kit.passes(spec(listen(WHOLE), { options = 'allow = { "half a line" }' }), "1 passed")
   end)
 
-  it("fails with streams = true, also in a search and with --seeds", function()
-    for _, words in ipairs { {}, { "--for", "60s", "--jobs", "1" }, { "--seeds", "1" } } do
-      fails(spec(listen(WHOLE), { options = REQUIRED }), "pieces", words)
+  it("fails it also in a search and with --seeds", function()
+    for _, words in ipairs { { "--for", "60s", "--jobs", "1" }, { "--seeds", "12" } } do
+      fails(spec(listen(WHOLE)), "pieces", words)
     end
   end)
 
   it("is not looked for with streams = false, or in a replay", function()
     is_silent(spec(listen(WHOLE), { options = "streams = false" }), 0)
-    kit.passes(spec(listen(WHOLE), { options = REQUIRED }), "1 passed", { "--seed", "1" })
+    kit.passes(spec(listen(WHOLE)), "1 passed", { "--seed", "1" })
     kit.fails(spec("", { options = "streams = 1" }), "streams must be true or false, got 1", "0 passed")
-  end)
-
-  it("fails if explore permits such a peer at that time", function()
-    fails(spec(listen(WHOLE), { faults = EXPLORE:format "" .. ONLY_STREAMS }), "pieces")
-    for _, faults in ipairs { EXPLORE:format 'kinds = { "pause" }', "world:run(4) " .. EXPLORE:format "" } do
-      warns(spec(listen(WHOLE), { options = 'allow = { "" }', faults = faults .. ONLY_STREAMS }), "reads return pieces")
-    end
   end)
 
   it("may come after the faults, when only reads in pieces continue", function()
@@ -101,52 +88,24 @@ describe("a finding of a stream run", function()
     is_silent(spec(listen [[on_read = function(_, data) assert(not data:find "\n.") end]], { faults = faults }), 5)
   end)
 
-  it("fails beside a history if on_writable always raises, but not if a callback asserts a short write", function()
-    fails(spec(listen(ECHO .. RAISES), { faults = HISTORY }), "full")
-    warns(spec(listen(ECHO .. RAISES), { options = 'allow = { "" }', faults = EXPLORE:format 'kinds = { "pause" }' }),
-      "write returns false")
-    warns(spec(listen(ECHO .. 'on_writable = function(conn) assert(conn:write "more") end')),
-      "write returns false, and")
-    warns(spec(listen [[on_writable = function() end,
-      on_read = function(conn, data) assert(conn:write(data) or not data:find "^line 9") end]]),
-      "write returns false, as")
+  it("may be an error of on_writable", function()
+    fails(spec(listen(ECHO .. RAISES)), "full")
   end)
 
-  it("is a warning if on_writable only does not expect the first replies to fill the queue", function()
-    local parts = { faults = HISTORY }
-    warns(spec(listen [[decoder = "line", on_connect = function(conn) conn:write "hello\n" end,
-      on_message = function(conn, line) conn.data = line ~= "line 1" and {} or nil return line end,
-      on_writable = function(conn) conn.data.is_full = false end]], parts), "write returns false")
-    parts.start = CLUSTER
-    warns(spec(member [[local sent
-      self.peers:listen { on_connect = function(id) self.peers:write(id, 1) end,
-        on_writable = function() sent.is_full = false end }
-      self:listen { on_read = function() sent = {} self.peers:write("n2", 2) end }]], parts), "write returns false")
-  end)
-
-  it("is a warning if the spec's own client takes a read for a whole reply after the faults", function()
-    local faults = [[world:node("checker", function()
-        require("lunode.loop").timer(3, function()
-          require("lunode.tcp_client").connect("n1", 7000, { on_connect = function(conn) conn:write "last\n" end,
-            on_read = function(_, data) replies.last = data end })
-        end)
-      end)
-      world:explore { duration = 0.1, max_down = 0 }]]
-    local script = listen [[decoder = "line", on_message = function(conn, line) conn:write(line .. "\n") end]]
-    local check = [[assert.equal("last\n", replies.last)]]
-    warns(spec(script, { options = 'allow = { "" }', faults = faults, check = check }), "reads return pieces")
+  it("may be a script's error or a violated invariant at a reset", function()
+    fails(spec(listen(ECHO .. "on_close = function(_, err) assert(not err) end")), "cut")
+    local faults = [[world:always("no errors", function() return world:get("n1"):output() == "" end)]]
+    fails(spec(listen(ECHO .. "on_close = function(_, err) return err and print(err) end"), { faults = faults }), "cut")
   end)
 
   it("is none if the delays alone fail the test, or if it expects connections to last", function()
-    local check = "assert.equal(30, #replies)"
-    is_silent(spec(listen(ECHO .. "read_timeout = 0.1"), { options = REQUIRED, check = check }), 4)
-    is_silent(spec(listen(ECHO .. "on_close = function(_, err) assert(not err) end"), { options = REQUIRED }), 4)
+    is_silent(spec(listen(ECHO .. "read_timeout = 0.1"), { check = "assert.equal(30, #replies)" }), 5)
   end)
 
   it("is not hidden by a test that needs its seeds' faults", function()
-    local check = "assert(not world.options.keep)"
-    warns(spec(listen(ECHO .. RAISES), { check = check }), "write returns false")
-    warns(spec(listen [[on_read = function(_, data) return #data:match "\n" end]], { check = check }), "reads return")
+    local parts = { check = "assert(not world.options.keep)" }
+    fails(spec(listen(ECHO .. RAISES), parts), "full")
+    fails(spec(listen [[on_read = function(_, data) return #data:match "\n" end]], parts), "pieces")
   end)
 end)
 
@@ -156,14 +115,14 @@ describe("stream runs find", function()
   it("a server that handles one line of each read", function()
     local script = listen [[on_read = function(conn, data) conn:write(data:match "^[^\n]*\n?") end]]
     assert.matches('client, until [^\n]*"line %d+\\nline ',
-      fails(spec(script, { options = REQUIRED, check = ALL }), "merged"))
+      fails(spec(script, { check = ALL }), "merged"))
   end)
 
   it("a reset that overtakes the last reply", function()
     fails(spec(listen [[decoder = "line", on_message = function(conn, line)
       if line == "line 30" then require("lunode.loop").timer(0.001, function() conn:reset() end) end
       return line
-    end]], { options = REQUIRED .. ", world = { latency = 0.0001 }", check = ALL }), "merged")
+    end]], { options = "world = { latency = 0.0001 }", check = ALL }), "merged")
   end)
 
   it("a backlog that is sent in the wrong order", function()
@@ -175,27 +134,24 @@ describe("stream runs find", function()
         has_room = true
         while has_room and backlog[1] do has_room = conn:write(table.remove(backlog)) end
       end]]
-    fails(spec(script, { options = REQUIRED, check = "world:run(5) " .. ALL }), "full")
+    fails(spec(script, { check = "world:run(5) " .. ALL }), "full")
     script = script:gsub("remove%(backlog", "%0, 1")
-    is_silent(spec(script, { options = REQUIRED, check = "world:run(5) " .. ALL }), 4)
+    is_silent(spec(script, { check = "world:run(5) " .. ALL }), 4)
   end)
 
   it("a script that never resumes, but not one that resumes later or asserts its writes", function()
     local script = listen [[decoder = "line", on_message = function(conn, line)
       if not conn:write(line .. "\n") then conn:pause() end
     end]]
-    is_silent(spec(script, { options = REQUIRED, check = ALL }), 3) -- such a spec may count its runs
-    local options = REQUIRED .. ", leaks = true"
-    local parts = { options = options, check = ALL }
+    local parts = { check = ALL }
     fails(spec(script, parts), "full")
     local keeps_input = listen [[on_read = function(conn, data)
       if data:find "30" and not (conn:write "a\n" and conn:write "b\n") then conn:pause() end
     end]]
-    fails(spec(keeps_input, { options = options, check = "assert(#replies ~= 1)" }), "full")
+    fails(spec(keeps_input, { check = "assert(#replies ~= 1)" }), "full")
     local resumes = '%0 require("lunode.loop").timer(1, function() conn:resume() end)'
     is_silent(spec(script:gsub("conn:pause%(%)", resumes), parts), 4)
     is_silent(spec(script:gsub("conn:pause%(%)", 'error "full"'), parts), 4)
-    parts.options = "" -- the connections below are leaks, which then only warn
     local drops = script:gsub("conn:pause%(%)", 'if line == "line 2" then conn:write "bye\\n" conn:close() end')
     parts.faults = [[world:node("leaver", function()
       require("lunode.loop").timer(0.1, function()
@@ -222,21 +178,21 @@ describe("stream runs find", function()
       rest = (rest .. data):gsub("(.-)\n", function(line) return line:match("^line %d+$"):sub(1, 0) end)
     end]]
     fails(spec(script, { faults = EXPLORE:format 'kinds = { "reset" }' .. ONLY_STREAMS }), "cut")
-    warns(spec(script), "connections are reset at any byte")
+    fails(spec(script), "cut")
   end)
 end)
 
 describe("stream runs cover", function()
   it("tcp_client, and the streams of tasks", function()
     local connect = 'require("lunode.tcp_client").connect("n1", 7000, { %s }):write "hi"'
-    fails(spec(listen "" .. connect:format(RAISES), { options = REQUIRED }), "full")
-    warns(spec [[require("lunode.task").listen("0.0.0.0", 7000, nil, function(stream)
+    fails(spec(listen "" .. connect:format(RAISES)), "full")
+    fails(spec [[require("lunode.task").listen("0.0.0.0", 7000, nil, function(stream)
       assert(stream:read():find "\n$")
-    end)]], "reads return pieces")
+    end)]], "pieces")
   end)
 
   it("self:listen, a member's own listener, and peers:write", function()
-    local parts = { start = CLUSTER, faults = HISTORY }
+    local parts = { start = CLUSTER }
     fails(spec(member(("self:listen { %s }"):format(ECHO .. RAISES)), parts), "full")
     fails(spec(member(listen(ECHO .. RAISES)), parts), "full")
     local peers = "self.peers:listen { on_connect = function(id) self.peers:write(id, 1) end, %s }"
@@ -251,17 +207,16 @@ describe("stream runs cover", function()
       protocol = { port = "text", request = function() return "OK\n" end,
         decoder = function(bytes, at) return bytes:match("^([^\n]*\n?)()", at) end },
     }]], {
-      start = 'require("lunode.service").simulate(world, "server.lua") world:run(3)', port = 7100, options = REQUIRED,
+      start = 'require("lunode.service").simulate(world, "server.lua") world:run(3)', port = 7100,
       check = "assert.equal(30, #replies)",
     }), "pieces")
   end)
 
-  it("a function of the spec only if explore targets it, or with streams = true if there is no script", function()
+  it("a function of the spec only if explore targets it, or if there is no script", function()
     local start = ('world:node("n1", function() %s end)'):format(listen(WHOLE))
-    is_silent(spec("", { start = start }), 0)
     fails(spec("", { start = start, faults = EXPLORE:format "" .. ONLY_STREAMS }), "pieces")
-    fails(spec("", { start = start, options = REQUIRED }), "pieces")
-    is_silent(spec(listen(ECHO), { start = start .. 'world:node("n2", "server.lua")', options = REQUIRED }), 4)
+    fails(spec("", { start = start }), "pieces")
+    is_silent(spec(listen(ECHO), { start = start .. 'world:node("n2", "server.lua")' }), 5)
   end)
 
   it("none of lunode's own protocols", function()

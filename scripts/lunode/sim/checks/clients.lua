@@ -15,11 +15,11 @@ local NO_ANSWER = fields.set "ECONNREFUSED ENOMETHOD ENOTFOUND ETIMEDOUT EUNAVAI
 local LOST = fields.set "ECONNRESET EHOSTDOWN ENOTCONN EPIPE"
 
 local UNANSWERED = warnings.declare {
-  scope = "no seed", severity = "pedantic", text = "no call of the client at %s was answered",
+  scope = "no seed", severity = "strict", text = "no call of the client at %s was answered",
   manual = "See [below](#clients-that-test-nothing).",
 }
 local WAITING = warnings.declare {
-  scope = "every seed", severity = "pedantic",
+  scope = "every seed", severity = "strict",
   text = "the test ended while the client at %s was still waiting, and no check had run",
   manual = "See [below](#clients-that-test-nothing).",
 }

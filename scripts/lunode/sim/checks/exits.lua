@@ -6,23 +6,20 @@ local warnings = require "lunode.sim.warnings"
 
 local M = {}
 
+local TERMINATED = 128 + 15 -- the exit code after a SIGTERM, which only the test sends
+
 local SHUTDOWN = warnings.declare {
-  scope = "one seed", severity = "strict", text = "%s raised an error during a shutdown or reload: %s",
-}
-local COMMAND_CRASHED = warnings.declare {
-  scope = "one seed", severity = "strict", text = "the command %s has crashed (node %s): %s",
-  manual = "Lua itself has raised the error in a command of kv. Not with `errors = \"record\"`.",
+  scope = "one seed", severity = "defect", text = "%s raised an error during a shutdown or reload: %s",
 }
 local COMMAND_RAISED = warnings.declare {
-  scope = "one seed", severity = "advisory", text = "the command %s raised an error (node %s): %s",
-  manual = "A spec may provoke that.",
+  scope = "one seed", severity = "defect", text = "the command %s raised an error (node %s): %s",
+  manual = "A command of kv. Not with `errors = \"record\"`.",
 }
 local APPLY_RAISED = warnings.declare {
-  scope = "one seed", severity = "advisory", text = "node %s exited because apply raised an error: %s",
-  manual = "A spec may provoke that.",
+  scope = "one seed", severity = "defect", text = "node %s exited because apply raised an error: %s",
 }
 local FAILED = warnings.declare {
-  scope = "no seed", severity = "strict", text = "node %s had exited with an error at the end",
+  scope = "one seed", severity = "defect", text = "node %s had exited with an error at the end",
 }
 
 local function note_shutdown_error(node, text)
@@ -35,8 +32,7 @@ end
 local function note_command_error(node, command, text)
   local world = node.world
   if (node.options.errors or world.errors) ~= "record" then
-    local declaration = errors.is_mistake(text) and COMMAND_CRASHED or COMMAND_RAISED
-    world.warnings:add(declaration, declaration.severity .. command, command, node.name, text:match "^[^\n]*")
+    world.warnings:add(COMMAND_RAISED, "command " .. command, command, node.name, text:match "^[^\n]*")
   end
 end
 
@@ -55,7 +51,10 @@ function M.attach(world)
   world:on("end", note_end)
   world:on("finish", function()
     for _, node in ipairs(world.nodes) do
-      world.warnings:note(FAILED, (node.exit_code or 0) ~= 0, node.name)
+      local awaits_restart = node.supervised and node.disk.failed
+      if (node.exit_code or 0) ~= 0 and node.exit_code ~= TERMINATED and not awaits_restart then
+        world.warnings:add(FAILED, nil, node.name)
+      end
     end
   end)
 end

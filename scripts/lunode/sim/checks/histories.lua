@@ -15,7 +15,7 @@ local COUNTED = {
     text = "%d of %d histories were empty: no operation returned a result that could have been wrong",
   } },
   { "violated", warnings.declare {
-    scope = "one seed", severity = "strict", text = "%d of %d histories had a violation that did not fail the test",
+    scope = "one seed", severity = "defect", text = "%d of %d histories had a violation that did not fail the test",
     is_expectable = true,
   } },
 }

@@ -25,38 +25,72 @@ local HAS_REFERENCES = { table = true, ["function"] = true, userdata = true, thr
 
 -- ---------------------------------------------------------------- references
 
+-- A node has tens of thousands of objects, most of them lunode's own functions, and a leak run walks them repeatedly.
+local getmetatable, getupvalue, type = debug.getmetatable, debug.getupvalue, type
+local owners_by_source = {}
+local owners = setmetatable({}, { __mode = "k" }) -- by function
+
 local function class_of(value)
-  local class = rawget(debug.getmetatable(value) or {}, "__name")
+  local meta = getmetatable(value)
+  local class = meta and rawget(meta, "__name")
   return type(class) == "string" and class or ""
 end
 
 -- In a node, a script's weak table is strong, and its metatable inherits the mode: see lunode.sim.lua.order.
 local function mode_of(object)
-  local meta = debug.getmetatable(object) or {}
-  local base = rawget(debug.getmetatable(meta) or {}, "__index")
+  local meta = getmetatable(object)
+  if not meta then
+    return ""
+  end
+  local meta_of_meta = getmetatable(meta)
+  local base = meta_of_meta and rawget(meta_of_meta, "__index")
   return tostring(rawget(meta, "__mode") or type(base) == "table" and rawget(base, "__mode") or "")
 end
 
+---@return "script"|"simulator"|"lunode"
+local function owner_of_source(source)
+  if own_files.path(source, "sim/") then
+    return "simulator"
+  end
+  return (source == "=[C]" or own_files.path(source)) and "lunode" or "script"
+end
+
+local function owner_of(fn)
+  local owner = owners[fn]
+  if not owner then
+    local source = debug.getinfo(fn, "S").source
+    owner = owners_by_source[source] or owner_of_source(source)
+    owners[fn], owners_by_source[source] = owner, owner
+  end
+  return owner
+end
+
 local function is_of_script(fn)
-  local info = debug.getinfo(fn, "S")
-  return info.what ~= "C" and not own_files.path(info.source)
+  return owner_of(fn) == "script"
 end
 
 -- The simulator's observers see everything, and the scheduler drops its finished tasks only now and then.
 local function is_ignored(value)
   if type(value) == "function" then
-    return own_files.path(debug.getinfo(value, "S").source, "sim/") ~= nil
+    return owner_of(value) == "simulator"
   end
   local class = class_of(value)
-  return value == _G or class:find "^lunode%.sim%." ~= nil or class == "lunode.task" and not rawget(value, "thread")
+  if class == "" then
+    return value == _G
+  end
+  return class:find "^lunode%.sim%." ~= nil or class == "lunode.task" and not rawget(value, "thread")
 end
 
--- Each calls visit(value, step) for what an object refers to. A step is a variable's name, or begins with "." or "[".
+-- Each calls visit(value, step, key) for what an object refers to. A step is a variable's name, or begins with "[". For
+-- the value of a table, it is "[*]", and `key` is its key.
 local REFERENCES = {}
 
 REFERENCES["function"] = function(fn, visit)
-  for i = 1, debug.getinfo(fn, "u").nups do
-    local name, value = debug.getupvalue(fn, i)
+  for i = 1, math.maxinteger do
+    local name, value = getupvalue(fn, i)
+    if not name then
+      return
+    end
     visit(value, name)
   end
 end
@@ -88,13 +122,15 @@ end
 
 function REFERENCES.table(object, visit)
   local mode = mode_of(object)
-  if mode:find "k" then -- an entry goes with its key
+  if mode ~= "" and mode:find "k" then -- an entry goes with its key
     return
   end
   for key, value in next, object do
-    visit(key, "[key]")
+    if HAS_REFERENCES[type(key)] then
+      visit(key, "[key]")
+    end
     if mode == "" and HAS_REFERENCES[type(value)] then
-      visit(value, type(key) == "string" and key:find "^[%a_]+$" and "." .. key or "[*]")
+      visit(value, "[*]", key)
     end
   end
 end
@@ -118,6 +154,7 @@ end
 ---@field object any
 ---@field parent lunode.sim.holdings.link?
 ---@field step string  from the parent; for a root, what it is
+---@field key any  under which the parent has it, if that is a table
 ---@field is_of_script boolean  the object is a script's function or table
 
 local function origin_of(link)
@@ -135,8 +172,10 @@ end
 local function holder_of(link)
   local steps, origin = {}, nil
   while link.parent and not origin do
-    if link.step ~= "" then
-      table.insert(steps, 1, link.step:find "^[.[]" and link.step or " → " .. link.step)
+    if type(link.key) == "string" and link.key:find "^[%a_]+$" then
+      table.insert(steps, 1, "." .. link.key)
+    elseif link.step ~= "" then
+      table.insert(steps, 1, link.step:find "^%[" and link.step or " → " .. link.step)
     end
     link = link.parent
     origin = origin_of(link)
@@ -173,10 +212,10 @@ end
 ---@return integer? count  (default 1)
 local function classify(node, link, outgoing)
   local object = link.object
-  local class = class_of(object)
-  if class == "lunode.conn" and type(object) == "userdata" then
+  local class = type(object) == "userdata" and class_of(object)
+  if class == "lunode.conn" then
     return classify_connection(node, link, outgoing)
-  elseif class == "lunode.timer" and not link.parent then
+  elseif not link.parent and class_of(object) == "lunode.timer" then
     local callback = debug.getuservalue(object, 1)
     local is_named = type(callback) == "function" and is_of_script(callback)
     return "timers", is_named and "with the callback at " .. blame.definition(callback) or "in lunode's modules"
@@ -201,26 +240,34 @@ local function belongs_to_script(value, parent)
     return is_of_script(value)
   elseif type(value) == "thread" then
     return coroutine.status(value) == "suspended" and place_of(value) ~= nil
-  elseif type(value) ~= "table" or mode_of(value) ~= "" then
-    return false
   end
   local is_inherited = parent ~= nil and parent.is_of_script and type(parent.object) ~= "thread"
-  return is_inherited and not class_of(value):find "^lunode%."
+  return is_inherited and type(value) == "table" and mode_of(value) == "" and not class_of(value):find "^lunode%."
+end
+
+local function mark_path(link, barren)
+  while link and barren[link.object] do
+    barren[link.object] = nil
+    link = link.parent
+  end
 end
 
 ---@param node lunode.sim.node  that is up
 ---@param outgoing table<lunode.sim.socket, any>  the sockets that nodes have connected
+---@param skipped? table<any, true>  objects at which the walk stops
 ---@return lunode.sim.holdings
-function M.count(node, outgoing)
-  local holdings, queue = {}, {}
+---@return table<any, true> barren  the objects through which it has reached nothing that counts
+function M.count(node, outgoing, skipped)
+  local holdings, queue, barren = {}, {}, {}
   local is_seen = { [coroutine.running()] = true } -- its stack has the queue, so the walk would never end
   local parent ---@type lunode.sim.holdings.link?
-  local function visit(value, step)
-    if HAS_REFERENCES[type(value)] and not is_seen[value] then
+  local function visit(value, step, key)
+    if not is_seen[value] and HAS_REFERENCES[type(value)] then
       is_seen[value] = true
-      if not is_ignored(value) then
+      if not (skipped and skipped[value] or is_ignored(value)) then
+        barren[value] = true
         local is_own = belongs_to_script(value, parent)
-        queue[#queue + 1] = { object = value, parent = parent, step = step, is_of_script = is_own }
+        queue[#queue + 1] = { object = value, parent = parent, step = step, key = key, is_of_script = is_own }
       end
     end
   end
@@ -236,11 +283,12 @@ function M.count(node, outgoing)
       holdings[kind] = holding
       holding.total = holding.total + (count or 1)
       holding.by_holder[holder] = (holding.by_holder[holder] or 0) + (count or 1)
+      mark_path(link, barren)
     end
     parent = link
     REFERENCES[type(link.object)](link.object, visit)
   end
-  return holdings
+  return holdings, barren
 end
 
 return M

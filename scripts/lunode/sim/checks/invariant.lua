@@ -7,19 +7,19 @@ local warnings = require "lunode.sim.warnings"
 local M = {}
 
 local NO_VERDICT = warnings.declare {
-  scope = "one seed", severity = "pedantic",
+  scope = "one seed", severity = "strict",
   text = "always %q returned true, and later nothing, which also passes; end it with `return false`, or with `return "
     .. "true` if it holds there",
   manual = "Not if it ever asserts, or while `cluster:get` returns nil.",
 }
 local ONLY_TABLES = warnings.declare {
-  scope = "no seed", severity = "pedantic",
+  scope = "no seed", severity = "strict",
   text = "always %q returned only tables, which count as true even if they are empty; return the verdict first, as in "
     .. "`return #list == 0, list`",
   manual = "Only if one of them was new and empty.",
 }
 local STALE = warnings.declare {
-  scope = "one seed", severity = "pedantic",
+  scope = "one seed", severity = "strict",
   text = "always %q read the state of an ended process of %s; call cluster:get inside the invariant",
 }
 

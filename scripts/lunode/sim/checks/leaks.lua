@@ -18,8 +18,9 @@ local SHORT_OUTAGES = { 0.7, 3.3, 7.9, 12.1 } -- seconds
 local OUTAGE, MAX_DIALS = 30, 3000 -- seconds, and the attempts that a node may make in them for each connection
 local PATIENCE = 1000 -- seconds for a reconnect; longer than the system's keepalive probes
 local MAX_EVENTS, MAX_BUSY_EVENTS = 30000, 300000 -- of a wait, and of a round or an outage
+local LEAPS, SETTLE = 10, 3 -- of a long wait for busy nodes, and the seconds for which they run after each
 local HANDSHAKE = 0.001 -- seconds
-local CROWD, BUDGET = 2000, 0.2 -- connections that fill a bounded holder, and CPU seconds for them
+local CROWD = 2000 -- connections that fill a bounded holder
 local ENDINGS = { "close", "reset", "cut" }
 
 -- In the order of a report: the first ones often hold the others. Requests may add table entries on purpose.
@@ -29,14 +30,22 @@ local IS_ACTIVE = collections.set_of { "accepted connections", "timers", "tasks"
 ---@class lunode.sim.checks.leaks
 ---@field world lunode.sim.world
 ---@field outgoing table<lunode.sim.socket, true>
+---@field connected lunode.sim.socket[]  those of them that were established, in that order
 ---@field scripts lunode.sim.node[]  the nodes that are judged
 ---@field sessions lunode.sim.session[]
----@field budget number  for each crowd; the verdict of a test with `leaks = true` must not depend on the machine
+---@field barren table<lunode.sim.node, table<any, true>>  see lunode.sim.checks.holdings
+---@field has_subject boolean  there were clients to replay, or connections to interrupt
+local methods = {}
+local metatable = { __index = methods }
 
 -- ---------------------------------------------------------------- time
 
--- Returns whether the predicate has held, and the seconds that have passed. The errors of nodes do not count, because a
--- replay may break the rules of a protocol.
+-- A replay may break the rules of the spec's own mocks. It also repeats the ids of calls, which then have two outcomes.
+local function is_error_of_script(world, failure)
+  return world.net.endpoints.runs_script(world.by_name[failure.node]) and world.verdicts:kind_of(failure) ~= "outcome"
+end
+
+-- Returns whether the predicate has held, and the seconds that have passed.
 local function run(world, seconds, events, predicate)
   local began, limit, has_held = world.now, world.steps + events, false
   local function is_over()
@@ -48,6 +57,8 @@ local function run(world, seconds, events, predicate)
     local ok, err = pcall(world.drive, world, began + seconds, is_over)
     if not ok and #world.failures == failures then
       error(err, 0)
+    elseif not ok and is_error_of_script(world, world.failures[#world.failures]) then
+      error(world.verdicts:add { kind = "leak", text = tostring(err) }, 0)
     end
   end
   return has_held, world.now - began
@@ -60,11 +71,32 @@ end
 
 -- ---------------------------------------------------------------- growth
 
-local function census(self, seconds)
-  local _, waited = run(self.world, seconds, MAX_EVENTS)
-  local counts = { waited = waited }
+-- Lets time pass while all nodes are paused, and then lets their timers fire.
+local function leap(world, seconds)
+  for _, node in ipairs(world.nodes) do
+    node:pause()
+  end
+  run(world, seconds, MAX_EVENTS)
+  for _, node in ipairs(world.nodes) do
+    node:resume()
+  end
+  run(world, SETTLE, MAX_EVENTS)
+end
+
+-- Heartbeats make a long wait expensive, so it continues in leaps.
+---@param is_quick boolean?  skip the objects that held nothing in the last whole census, which are most of them
+local function census(self, seconds, is_quick)
+  local _, waited = run(self.world, seconds, MAX_EVENTS // LEAPS)
+  for _ = 1, waited < seconds - 1 and LEAPS or 0 do
+    leap(self.world, seconds / LEAPS)
+  end
+  local counts = {}
   for _, node in ipairs(self.scripts) do
-    counts[node] = node.state == "up" and holdings.count(node, self.outgoing) or nil
+    if node.state == "up" and is_quick then
+      counts[node] = holdings.count(node, self.outgoing, self.barren[node])
+    elseif node.state == "up" then
+      counts[node], self.barren[node] = holdings.count(node, self.outgoing)
+    end
   end
   return counts
 end
@@ -89,7 +121,7 @@ local function growing(suspects, before, after, least)
   return list
 end
 
-local function describe(suspect, counts, what, verb)
+local function describe(suspect, counts, what)
   local before, after = holding(counts[2], suspect).by_holder, holding(counts[3], suspect).by_holder
   local most, holder = 0, nil
   for _, candidate in ipairs(sorted.keys(after)) do
@@ -98,33 +130,22 @@ local function describe(suspect, counts, what, verb)
       most, holder = added, candidate
     end
   end
-  return ("%s %s %s %s: it has %d, then %d, then %d after each %s"):format(suspect.node.name, verb, suspect.kind,
+  return ("%s leaks %s %s: it has %d, then %d, then %d after each %s"):format(suspect.node.name, suspect.kind,
     holder, holding(counts[1], suspect).total, holding(counts[2], suspect).total, holding(counts[3], suspect).total,
     what)
 end
 
--- In CPU seconds.
-local function cost_of(fn, ...)
-  local began = os.clock()
-  fn(...)
-  return os.clock() - began
-end
-
--- Plays ever larger rounds, and returns the suspects that keep growing with them, and whether the budget has ended that
--- early. `cost` is that of the latest round, and the next one is twice as large.
-local function without_bounded(self, suspects, counts, round, cost)
+-- Plays ever larger rounds, and returns the suspects that keep growing with them.
+local function without_bounded(self, suspects, counts, round)
   for _, suspect in ipairs(suspects) do
     if IS_ACTIVE[suspect.kind] then
       return suspects
     end
   end
-  local before, copies, deadline = counts[3], 1, os.clock() + self.budget
+  local before, copies = counts[3], 1
   while suspects[1] and copies < round.crowd / 2 do
-    if os.clock() + 2 * cost > deadline then
-      return suspects, true
-    end
     copies = copies * 2
-    cost = cost_of(round.play, copies)
+    round.play(copies)
     local after, others = census(self, PAUSE), {}
     for _, suspect in ipairs(suspects) do
       if growth(before, after, suspect) >= growth(counts[2], counts[3], suspect) * copies / 2 then
@@ -143,7 +164,7 @@ end
 ---@field least integer  the growth in a round that counts
 ---@field crowd integer?  the copies that fill a bounded holder; nil if so many would take too long
 
--- REQUIRES: `before` follows a round, which has filled the caches.
+-- REQUIRES: `before` follows a round, which has filled the caches. So whatever leaks holds something already.
 ---@param round lunode.sim.checks.leaks.round
 ---@return string? finding
 ---@return table after  the latest census
@@ -154,8 +175,8 @@ local function find_growth(self, round, before)
       table.insert(suspects, { node = node, kind = kind })
     end
   end
-  local cost = cost_of(round.play)
-  local after = census(self, PAUSE)
+  round.play()
+  local after = census(self, PAUSE, true)
   if not growing(suspects, before, after, round.least)[1] then
     return nil, after
   end
@@ -168,9 +189,8 @@ local function find_growth(self, round, before)
       return nil, counts[i]
     end
   end
-  local is_in_doubt
   if round.crowd then
-    suspects, is_in_doubt = without_bounded(self, suspects, counts, round, cost)
+    suspects = without_bounded(self, suspects, counts, round)
   end
   if not suspects[1] then
     return nil, census(self, PAUSE)
@@ -179,12 +199,10 @@ local function find_growth(self, round, before)
   for i, suspect in ipairs(suspects) do
     local is_consequence = suspect.kind == "functions" and i > 1 and suspects[i - 1].node == suspect.node
     if not is_consequence then
-      table.insert(lines, describe(suspect, counts, round.what, is_in_doubt and "may leak" or "leaks"))
+      table.insert(lines, describe(suspect, counts, round.what))
     end
   end
-  local doubt = is_in_doubt and "This may be a bounded cache: only with leaks = true does the run go on to fill one."
-    or "A holder with a longer timeout or a high limit may be bounded."
-  table.insert(lines, ("Each count came %.0f s after its round. %s"):format(counts[3].waited, doubt))
+  table.insert(lines, "A holder with a timeout of over two hours, or with a high limit, may be bounded.")
   return table.concat(lines, "\n"), counts[3]
 end
 
@@ -198,7 +216,7 @@ local function find_leak_of_clients(self)
     what = "round of clients that send nothing", kinds = { "table entries", table.unpack(KINDS) }, least = count,
     crowd = CROWD // count, play = function(copies) play(self, { "silent" }, copies) end,
   }
-  play(self, { "close" })
+  play(self, { "silent", table.unpack(ENDINGS) })
   local finding, counts = find_growth(self, requests, census(self, PAUSE))
   return finding or find_growth(self, visits, counts)
 end
@@ -402,7 +420,7 @@ end
 
 -- ---------------------------------------------------------------- the run
 
-local function dismiss_clients(self, records)
+local function dismiss_clients(self)
   local world, servers, sockets = self.world, {}, {}
   for _, node in ipairs(world.nodes) do
     if world.net.endpoints.runs_script(node) then
@@ -413,32 +431,40 @@ local function dismiss_clients(self, records)
       node:stop("kill", nil, "the test is over")
     end
   end
-  self.scripts = self.scripts[1] and self.scripts or servers -- otherwise they are mocks, which may be careless
-  for socket in pairs(self.outgoing) do -- in any order
+  if world.net.endpoints:tests_spec() then -- otherwise they are mocks, which may be careless
+    self.scripts = servers
+  end
+  for _, socket in ipairs(self.connected) do
     local node = socket.host.node
     local has_left = not node:is_running() and (node.exit_code == 0 or not world.net.endpoints.runs_script(node))
-    sockets[socket.id] = has_left and socket.family == "tcp" and socket or nil
+    if has_left and socket.family == "tcp" then
+      table.insert(sockets, socket)
+    end
   end
-  self.sessions = replay.sessions_of(records, sockets)
+  self.sessions = replay.sessions_of(sockets)
 end
 
-local function find(self, records)
+---Continues the world of a test that has passed. Raises the error of a script.
+---@return string? finding
+function methods:find()
   local world = self.world
   for _, event in ipairs { "step", "idle" } do -- the test's properties know nothing of what follows
     while world.listeners[event][1] do
       world:off(event, world.listeners[event][1])
     end
   end
-  dismiss_clients(self, records)
+  dismiss_clients(self)
   world:heal()
   local finding ---@type string?
-  if self.sessions[1] then
+  if self.sessions[1] and self.scripts[1] then
+    self.has_subject = true
     finding = find_leak_of_clients(self)
   end
   for _, node in ipairs(self.scripts) do
     for _, peer in ipairs(world.nodes) do
       local link = not finding and peer ~= node and peer.source and list_links(self, node, peer)[1]
       if link then
+        self.has_subject = true
         local place = world.net.endpoints:find(link).place
         finding = find_bad_reconnect(self, node, peer)
         if finding and place then
@@ -450,21 +476,43 @@ local function find(self, records)
   return finding
 end
 
+---Notes what the clients of a test send, so that `world.checks.leaks:find` can repeat it.
+---@param world lunode.sim.world  without nodes
+---@return lunode.sim.checks.leaks
+function M.watch(world)
+  local self = setmetatable({
+    world = world, outgoing = {}, connected = {}, scripts = {}, sessions = {}, barren = {}, has_subject = false,
+  }, metatable)
+  world:on("dial", function(_, is_connected, socket)
+    self.outgoing[socket] = true
+    if is_connected then
+      table.insert(self.connected, socket)
+    else
+      replay.record(socket)
+    end
+  end)
+  world.checks.leaks = self
+  return self
+end
+
+---@param keep integer[]?  of a world
+---@return boolean
+function M.is_run(keep)
+  return collections.index_of(keep or {}, M.ID) ~= nil
+end
+
 ---@param world lunode.sim.world
----@param test { options: lunode.test.sim_options }
 ---@return lunode.sim.checks.leaks?  only in a leak run
-function M.attach_to_test(world, test)
-  if world.is_real or not (world.net.endpoints and collections.index_of(world.options.keep or {}, M.ID)) then
+function M.attach_to_test(world)
+  if world.is_real or not M.is_run(world.options.keep) then
     return nil
   end
-  local budget = test.options.leaks and math.huge or BUDGET
-  local self = { world = world, outgoing = {}, scripts = {}, sessions = {}, budget = budget }
-  local records = world.log:subscribe()
-  world:on("dial", function(_, _, socket) self.outgoing[socket] = true end)
+  local self = M.watch(world)
   world:on("finish", function(place)
-    world.log:unsubscribe(records)
-    local finding = find(self, records)
-    if finding then
+    local ok, finding = pcall(self.find, self)
+    if not ok and not world.verdicts.latest.leak then
+      error(finding, 0)
+    elseif finding then
       error(("%s: %s"):format(place, world.verdicts:add { kind = "leak", text = finding }), 0)
     end
   end)

@@ -13,10 +13,10 @@ local warnings = require "lunode.sim.warnings"
 local M = {}
 
 local HIDDEN_STATE = warnings.declare {
-  scope = "one seed", severity = "strict", text = "apply may depend on data outside its state: at entry %d, %s",
+  scope = "one seed", severity = "defect", text = "apply may depend on data outside its state: at entry %d, %s",
 }
 local SNAPSHOT_FAILS = warnings.declare {
-  scope = "one seed", severity = "strict", text = "snapshot fails at entry %d: %s",
+  scope = "one seed", severity = "defect", text = "snapshot fails at entry %d: %s",
 }
 
 local CHOSEN = 0.2 -- the share of a follower's entries that `explore` disturbs in each way

@@ -24,11 +24,11 @@ local LATE_CALL = warnings.declare {
   manual = "Its function is no method of the world, and calls none that injects a fault.",
 }
 local TIMED_OUT = warnings.declare {
-  scope = "one seed", severity = "strict", text = "the run_until at %s timed out, and the test ignored it",
+  scope = "one seed", severity = "defect", text = "the run_until at %s timed out, and the test ignored it",
   manual = "The spec drops the result, and its next assertion names no variable of the predicate.",
 }
 local REACHED_LIMIT = warnings.declare {
-  scope = "every seed", severity = "strict", text = "the run_until at %s timed out, and the test ignored it",
+  scope = "every seed", severity = "defect", text = "the run_until at %s timed out, and the test ignored it",
   manual = "If it has a limit.",
 }
 

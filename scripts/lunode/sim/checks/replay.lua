@@ -17,24 +17,28 @@ local MAX_GAP, LINGER = 0.02, 0.3 -- seconds between two writes, and for the las
 ---@field port integer
 ---@field writes { at: number, data: string }[]
 
----@param records lunode.sim.record[]  of the test
----@param sockets table<integer, lunode.sim.socket>  of its clients, by the id of the connection
+---Makes a socket remember its first writes.
+---@param socket lunode.sim.socket
+function M.record(socket)
+  socket.first_writes = { limit = MAX_WRITES }
+end
+
+---@param sockets lunode.sim.socket[]  of a test's clients, in the order in which they have connected
 ---@return lunode.sim.session[]
-function M.sessions_of(records, sockets)
-  local sessions, by_socket, at, previous = {}, {}, 0, 0
-  for _, record in ipairs(records) do
-    local socket = sockets[record.conn]
-    if socket and not by_socket[socket] and record.kind == "connect" and #sessions < MAX_SESSIONS then
-      by_socket[socket] = { host = socket.remote_host, port = socket.remote_port, writes = {} }
-      table.insert(sessions, by_socket[socket])
+function M.sessions_of(sockets)
+  local sessions, writes = {}, {}
+  for i = 1, math.min(#sockets, MAX_SESSIONS) do
+    sessions[i] = { host = sockets[i].remote_host, port = sockets[i].remote_port, writes = {} }
+    for _, write in ipairs(sockets[i].first_writes or {}) do
+      table.insert(writes, { session = sessions[i], id = write.id, at = write.at, data = write.data })
     end
-    local session = by_socket[socket]
-    local is_write = session and record.kind == "send" and record.data and record.from == socket.host.name
-    if is_write and #session.writes < MAX_WRITES then
-      at = at + math.min(math.abs(record.t - previous), MAX_GAP)
-      previous = record.t
-      table.insert(session.writes, { at = at, data = record.data })
-    end
+  end
+  table.sort(writes, function(a, b) return a.id < b.id end)
+  local at, previous = 0, 0
+  for _, write in ipairs(writes) do
+    at = at + math.min(math.abs(write.at - previous), MAX_GAP)
+    previous = write.at
+    table.insert(write.session.writes, { at = at, data = write.data })
   end
   return sessions
 end

@@ -75,8 +75,6 @@ add {
   real = { weight = 1, seconds = { 0.5, 2.5 } },
 }
 
--- It is always on request: a node that survives restarts need not survive the calls and connections that its old code
--- leaves behind.
 add {
   name = "reload", summary = "SIGHUP",
   options = "nodes", at_once = true,
@@ -92,19 +90,7 @@ add {
       node:signal "HUP"
     end
   end),
-  explore = { weight = 4, several = "%s reloaded" },
-}
-
--- Other faults would leave calls in progress.
-add {
-  name = "idle_reload", summary = "a reload after the workload's clients have disconnected",
-  at_once = true,
-  explore = {
-    weight = 4, member_share = 0.06, is_alone = true, is_rare = true,
-    aim = function(_, subject)
-      return { nodes = { subject } }, ("%s reloaded, once its clients have left"):format(subject.name)
-    end,
-  },
+  explore = { weight = 4, member_share = 0.06, several = "%s reloaded" },
 }
 
 add {

@@ -7,10 +7,8 @@ local poll = require "lunode.sim.net.poll"
 ---@class lunode.sim.stream_kind
 ---@field name string
 ---@field needs "sockets"|"splits_input"|"has_on_writable"|"lacks_on_writable"  of a script; see lunode.sim.endpoints
----@field permitted_by string[]?  an `explore` with all these kinds of fault already permits such a peer
----@field disrupts boolean?  it makes the calls of correct programs fail
+---@field disrupts string[]?  it makes the calls of correct programs fail, as these kinds of fault do
 ---@field outlasts_faults boolean?  it continues while the test expects calls to succeed, so a lost request shows
----@field with_leak_run boolean?  it is made when the leak run is, so that `streams = true` alone adds no run for it
 ---@field usual lunode.sim.stream_form
 ---@field mild lunode.sim.stream_form?  is tried after a failure, because the usual delays may be too long for the test
 ---@field confirms? fun(world: lunode.sim.world): boolean  whether a failure counts; it may run the world on
@@ -28,9 +26,6 @@ local poll = require "lunode.sim.net.poll"
 
 ---@type lunode.sim.stream_kind[]
 local kinds = {}
-
--- A spec that survives these cannot rely on when its bytes arrive, or on how many do.
-local UNRELIABLE = { "pause", "reset" }
 
 -- ---------------------------------------------------------------- merged writes
 
@@ -50,7 +45,7 @@ local function at_end_of_period(run, socket, time)
 end
 
 table.insert(kinds, {
-  name = "merged", needs = "sockets", permitted_by = UNRELIABLE,
+  name = "merged", needs = "sockets",
   usual = { text = "writes within 200 ms arrive together", delay = 0.2 },
   mild = { text = "writes within 25 ms arrive together", delay = 0.025 },
   arrival = at_end_of_period,
@@ -91,7 +86,7 @@ local function read_piece(run, socket, size)
 end
 
 table.insert(kinds, {
-  name = "pieces", needs = "splits_input", permitted_by = UNRELIABLE, outlasts_faults = true,
+  name = "pieces", needs = "splits_input", outlasts_faults = true,
   -- The delay makes the pieces of several connections alternate.
   usual = { text = "reads return pieces of the writes of 50 ms", delay = 0.05 },
   mild = { text = "reads return pieces", delay = 0.001 },
@@ -129,7 +124,7 @@ table.insert(kinds, {
 local STALLS = { 1.4, 3, 0.2, 0.6 } -- seconds until Linux has sent a segment again, one to four times
 
 table.insert(kinds, {
-  name = "stall", needs = "sockets", permitted_by = UNRELIABLE, disrupts = true,
+  name = "stall", needs = "sockets", disrupts = { "pause", "reset" },
   usual = { text = "connections stall for up to 3 s" },
   split = function(run, socket, size)
     local state, is_first = run:state(socket), not run:state(socket.host).stall
@@ -159,7 +154,7 @@ table.insert(kinds, {
 -- ---------------------------------------------------------------- resets
 
 table.insert(kinds, {
-  name = "cut", needs = "sockets", permitted_by = { "reset" }, disrupts = true,
+  name = "cut", needs = "sockets", disrupts = { "reset" },
   usual = { text = "connections are reset at any byte" },
   accept = function(run, socket)
     if run:is_due("accept " .. socket.host.name) then
@@ -199,7 +194,7 @@ end
 
 -- A script without `on_writable` may assert its short writes, or drop a slow client. It must resume reading.
 table.insert(kinds, {
-  name = "full", needs = "lacks_on_writable", with_leak_run = true,
+  name = "full", needs = "lacks_on_writable",
   usual = { text = "write returns false: a script pauses the connection, and no on_writable resumes it",
     watermarks = TINY },
   confirms = function(world)

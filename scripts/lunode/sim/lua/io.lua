@@ -135,9 +135,10 @@ local function add_names(node, io, os)
     if not (text and node.disk:has_parent(to)) then
       return nil, plain_files.MESSAGES.ENOENT, NUMBERS.ENOENT
     elseif from ~= to then
+      local safe_size = node.disk:safe_size(from)
       unlink(from)
       unlink(to)
-      node.disk:write_unsynced(to, text)
+      node.disk:write_unsynced(to, text, safe_size)
       if inode then
         inode.path, inodes[to] = to, inode
       end

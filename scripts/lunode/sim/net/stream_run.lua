@@ -1,7 +1,6 @@
 -- A stream run: a seed without its drawn faults, in which one condition (kinds/stream.lua) applies to the connections
 -- of scripts. It is a value of the world's option `keep`, so it is replayed like any run, and changes no seed.
 
-local blame = require "lunode.blame"
 local kinds = require "lunode.sim.kinds.stream"
 
 local M = {}
@@ -14,7 +13,6 @@ local KEPT_BYTES = 60 -- of each read, for the report
 M.MILD = 1 -- the mild form of the condition
 M.CONTROL = 2 -- only its delays: each write is read alone and whole
 M.CONFINED = 4 -- only where and while `explore` injects faults
-M.FORGIVING = 8 -- with MILD: the errors of `on_writable` are ignored
 
 ---@class lunode.sim.stream_run
 ---@field kind lunode.sim.stream_kind
@@ -23,13 +21,11 @@ M.FORGIVING = 8 -- with MILD: the errors of `on_writable` are ignored
 ---@field rng lunode.sim.random
 ---@field watermarks table?  for the connections that have an `on_writable`
 ---@field has_on_writable_raised boolean
----@field has_returned table<string, boolean>  in a forgiving run: for each `on_writable`, by its place in the source
 ---@field reads { at: number, socket: lunode.sim.socket, data: string, size: integer }[]  of the scripts
 ---@field private world lunode.sim.world
 ---@field private hooks table  those of the kind that apply
 ---@field private is_control boolean
 ---@field private is_confined boolean
----@field private is_forgiving boolean
 ---@field private states table<any, table>
 local methods = {}
 local metatable = { __index = methods }
@@ -83,12 +79,7 @@ local function affects(self, socket)
     return false
   end
   self.world.traffic.slow_until = self:ends_at() -- a workload must not demand availability
-  if self.world.now < self:ends_at() then
-    return true
-  end
-  local endpoint = self.endpoints:of(socket)
-  local may_be_careless = self.is_confined and endpoint and endpoint.is_of_spec -- a spec's check after the faults
-  return self.kind.outlasts_faults and not may_be_careless
+  return self.world.now < self:ends_at() or self.kind.outlasts_faults
 end
 
 ---Passes a value through a hook of the condition, if that affects the socket now.
@@ -147,12 +138,7 @@ function methods:call_on_writable(conn, fn, ...)
     conn:set(DEFAULT_WATERMARKS)
   end
   self.has_on_writable_raised = true -- unless it returns
-  if self.is_forgiving then
-    local place = blame.definition(fn)
-    self.has_returned[place] = pcall(fn, ...) or self.has_returned[place] or false
-  else
-    fn(...)
-  end
+  fn(...)
   self.has_on_writable_raised = had_raised
   conn:set(self.watermarks)
 end
@@ -185,7 +171,7 @@ function M.attach(world, endpoints)
         hooks = is_control and { arrival = kind.arrival } or kind,
         watermarks = not is_control and form.watermarks or nil,
         is_control = is_control, is_confined = flags & M.CONFINED ~= 0, has_on_writable_raised = false,
-        is_forgiving = flags & M.FORGIVING ~= 0, has_returned = {}, reads = {}, states = {},
+        reads = {}, states = {},
       }, metatable)
       world.net.stream_run = self
       if kind.split then

@@ -22,7 +22,7 @@ local SYNC_MIN, SYNC_MAX = 0.0005, 0.002 -- seconds
 ---@field journals table<string, lunode.sim.journal>
 ---@field faults table[]  active ones: { kind, seconds, effect }
 ---@field flipped integer  bits that have flipped, and that no read has met yet
----@field unsynced table<string, {old: string?, safe_at: number}>  changes of plain files, by path
+---@field unsynced table<string, {old: string?, safe_at: number, safe_size: integer}>  changes of plain files
 ---@field free integer?  bytes that remain for log entries; unlimited by default
 ---@field accesses integer  reads, writes and syncs so far
 ---@field has_reserve boolean?  a store has just freed its reserve, so its commit finds space on a full disk
@@ -445,15 +445,42 @@ end
 
 local WRITEBACK = 30 -- seconds after which Linux writes a dirty page
 
+---Returns how many bytes at the beginning of a plain file are on the disk.
+---@param path string
+---@return integer
+function methods:safe_size(path)
+  local change = self.unsynced[path]
+  if change and change.safe_at > self.node.world.now then
+    return change.safe_size
+  end
+  return #(self.files[path] or "")
+end
+
 ---Changes a plain file as Lua's `io` does: a power cut within the time of the writeback may undo that.
 ---@param path string
 ---@param text string?  nil removes it
-function methods:write_unsynced(path, text)
+---@param safe_size? integer  of a file that is renamed to this path
+function methods:write_unsynced(path, text, safe_size)
   local now, change = self.node.world.now, self.unsynced[path]
+  safe_size = safe_size or math.min(self:safe_size(path), #(text or ""))
   if not change or change.safe_at <= now then
-    self.unsynced[path] = { old = self.files[path], safe_at = now + WRITEBACK }
+    change = { old = self.files[path], safe_at = now + WRITEBACK }
+    self.unsynced[path] = change
   end
-  self.files[path] = text
+  self.files[path], change.safe_size = text, safe_size
+end
+
+-- A file's name and its new size can reach the disk before its data, so it may also be empty or cut short.
+local function lose_changes(self, path)
+  local text, safe_size = self.files[path], self.unsynced[path].safe_size
+  if text and #text > safe_size and self.rng:chance(0.6) then
+    local size = self.rng:pick { safe_size, self.rng:integer(safe_size, #text - 1) }
+    self.files[path] = text:sub(1, size)
+    self.node:note("disk", ("%s: %d of its %d bytes are lost"):format(path, #text - size, #text))
+  else
+    self.files[path] = self.unsynced[path].old
+    self.node:note("disk", path .. ": its unsynced changes are lost")
+  end
 end
 
 ---The power has failed.
@@ -461,8 +488,7 @@ function methods:cut()
   local now = self.node.world.now
   for _, path in ipairs(sorted.keys(self.unsynced)) do
     if self.unsynced[path].safe_at > now and self.rng:chance(0.5) then
-      self.files[path] = self.unsynced[path].old
-      self.node:note("disk", path .. ": its unsynced changes are lost")
+      lose_changes(self, path)
     end
   end
   self.unsynced = {}

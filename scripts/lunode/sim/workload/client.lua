@@ -52,7 +52,6 @@ return function(plan, number)
       err = record(name, key, value)
     end
     plan.errors[name], plan.has_served[address] = err or false, plan.has_served[address] or not err
-    plan.failed_at = err and plan.now() or plan.failed_at
     return err
   end
 
@@ -266,23 +265,10 @@ return function(plan, number)
     end
   end
 
-  local function stay_away(pause)
-    disconnect()
-    plan.on_idle(pause)
-    repeat
-      task.sleep(0.05)
-    until plan.pause ~= pause or not plan.is_stormy()
-  end
-
   -- The calls do not wait for each other, so a slow member does not lower the rate or hide its own latency.
   local function run_at_rate()
     local due = plan.now()
     while not plan.is_stopped do
-      if plan.pause and plan.is_stormy() then
-        await_calls()
-        stay_away(plan.pause)
-        due = plan.now()
-      end
       due = due + loop.random(0, 2000) / 1000 * #plan.clients / plan.rate
       while plan.now() + 1e-6 < due and not plan.is_stopped do
         task.sleep(math.min(due - plan.now(), 1))
@@ -296,9 +282,6 @@ return function(plan, number)
 
   local function run_bursts()
     while not plan.is_stopped do
-      if plan.pause and plan.is_stormy() then
-        stay_away(plan.pause)
-      end
       -- All clients start their bursts at about the same time, because most bugs need concurrent operations.
       task.sleep(TICK - plan.now() % TICK + loop.random(0, 1000) / 1e6)
       if is_active() and traffic.impatience and plan.is_stormy() then

@@ -104,7 +104,7 @@ function M.require(world, plan, seconds)
       return
     end
     local is_paused = plan.turns and plan.turns:is_paused()
-    local found = not (is_paused or plan.pause and plan.is_stormy() or is_excused(world))
+    local found = not (is_paused or is_excused(world))
       and find_majority(world, old_ids, cluster.ids, plan.clients)
     local count = count_disturbances(world, cluster.ids)
     if not found or found ~= majority or count ~= disturbances then

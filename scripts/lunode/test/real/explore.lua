@@ -12,8 +12,8 @@ local warnings = require "lunode.sim.warnings"
 local M = {}
 
 local OUT_OF_TIME = warnings.declare {
-  scope = "no seed", severity = "advisory", text = "the time ran out before the requested fault %s",
-  manual = "On real processes.",
+  scope = "no seed", severity = "advisory", needs_simulator = true,
+  text = "the time ran out before the requested fault %s", manual = "On real processes.",
 }
 local SHARES_DATA = warnings.declare {
   scope = "no seed", severity = "strict", needs_simulator = true,

@@ -5,8 +5,9 @@ local attempts = require "lunode.test.seeds.attempt"
 local channel = require "lunode.test.channel"
 local cleanup = require "lunode.test.cleanup"
 local clients = require "lunode.sim.checks.clients"
-local excuses = require "lunode.test.seeds.excuses"
+local controls = require "lunode.test.seeds.controls"
 local failures = require "lunode.test.seeds.failure"
+local findings = require "lunode.test.seeds.findings"
 local harness = require "lunode.test.harness"
 local options_of_run = require "lunode.test.options"
 local sim_options = require "lunode.test.seeds.options"
@@ -17,7 +18,7 @@ local warnings = require "lunode.sim.warnings"
 local M = {}
 
 local SKIPPED = warnings.declare {
-  scope = "one seed", severity = "advisory", text = "%s was skipped on real processes: %s",
+  scope = "one seed", severity = "advisory", needs_simulator = true, text = "%s was skipped on real processes: %s",
   manual = "A property needs the simulator.",
 }
 
@@ -72,7 +73,7 @@ local function run_seed(self, name, seed)
   end
   local subject = sorted.keys(world.skipped or {})[1]
   local function run_control() return without_skipped(self, result) end
-  if result.failed and subject and not excuses.counts(result, "real", run_control) then
+  if result.failed and subject and not controls.confirms(result, run_control) then
     harness.skip(("%s; the spec relies on %s, and has failed without it: %s"):format(world.skipped[subject].refusal,
       subject, assert(result.text):match "^[^\n]*"))
   end
@@ -90,10 +91,7 @@ local function circumstances_of(self)
   if self.is_real then
     return {}
   end
-  local declared = self.options.seeds or sim_options.DEFAULT_SEEDS
-  if type(declared) == "table" then
-    declared = #declared
-  end
+  local declared = sim_options.declared_count(self.options)
   return { lacks_simulator = true, lacks_seeds = not options_of_run.seeds or self.seed_count < declared }
 end
 
@@ -108,7 +106,7 @@ local function run_all(self, name)
     run_seed(self, name, seed_at(index))
   end
   if not options_of_run.seed then
-    excuses.check_warnings(self, self.tally:warnings("", name), circumstances_of(self))
+    findings.check(self, self.tally:warnings("", name), circumstances_of(self))
   end
 end
 

@@ -56,7 +56,7 @@ local LATE_FAULT = warnings.declare {
   scope = "one seed", severity = "strict", text = LATE_TEXT, manual = "On [real processes](real.md#faults).",
 }
 local LATE_BUT_MET = warnings.declare {
-  scope = "one seed", severity = "pedantic", text = LATE_TEXT,
+  scope = "one seed", severity = "advisory", text = LATE_TEXT,
   manual = "Operations of a history have succeeded after it.",
 }
 

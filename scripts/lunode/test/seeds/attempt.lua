@@ -7,18 +7,21 @@ local cleanup = require "lunode.test.cleanup"
 local clients = require "lunode.sim.checks.clients"
 local code = require "lunode.sim.code"
 local collections = require "lunode.collections"
+local controls = require "lunode.test.seeds.controls"
 local decide = require "lunode.sim.history.decide"
 local diff = require "lunode.test.diff"
 local endpoints = require "lunode.sim.endpoints"
 local events = require "lunode.sim.events"
-local excuses = require "lunode.test.seeds.excuses"
 local fault_check = require "lunode.sim.checks.faults"
 local futures = require "lunode.sim.explore.futures"
+local findings = require "lunode.test.seeds.findings"
 local harness = require "lunode.test.harness"
+local leaks = require "lunode.sim.checks.leaks"
 local omissions = require "lunode.sim.checks.omissions"
 local options_of_run = require "lunode.test.options"
 local patches = require "lunode.sim.patches"
 local properties = require "lunode.sim.properties"
+local recovery = require "lunode.sim.explore.recovery"
 local stream_run = require "lunode.sim.net.stream_run"
 local tallies = require "lunode.test.seeds.tally"
 local text_file = require "lunode.text_file"
@@ -30,11 +33,11 @@ local M = {}
 M.MAX_RECORDS = 1000000 -- of a run with --trace, and of the run that shows an early violation
 
 local CAUGHT = warnings.declare {
-  scope = "one seed", severity = "strict", text = "the assertion at %s failed, and its error was caught",
+  scope = "one seed", severity = "defect", text = "the assertion at %s failed, and its error was caught",
   manual = "In a node or a coroutine.",
 }
 local ONLY_FOR_SPECS = warnings.declare {
-  scope = "one seed", severity = "strict",
+  scope = "one seed", severity = "defect",
   text = "a script found the module '%s' in %s, where `lunode run` does not search; if the real node has it in "
     .. "LUA_PATH, set that here too",
   manual = "See [modules in specs](scripts.md#in-specs).",
@@ -46,7 +49,7 @@ local ONLY_FOR_SPECS = warnings.declare {
 ---@field world table
 ---@field late boolean   it took more real time than a test may take
 ---@field failed boolean?
----@field severity lunode.test.severity?
+---@field culprit lunode.test.culprit?
 ---@field err any        what the body raised; nil: it passed
 ---@field text string?   that in words, with its place
 ---@field causes table<lunode.sim.failure_kind, lunode.sim.verdict>  what the world has found, if `text` is about it
@@ -74,10 +77,8 @@ end
 local function simulated_world(options, self)
   local world = require("lunode.sim").new(options)
   patches.keep_tasks(world)
-  if self.options.streams ~= false or self.options.leaks then
-    world.net.endpoints = endpoints.observe(world, self.fn, self.options.streams == true)
-    stream_run.attach(world, world.net.endpoints)
-  end
+  world.net.endpoints = endpoints.observe(world, self.fn)
+  stream_run.attach(world, world.net.endpoints)
   return world
 end
 
@@ -87,7 +88,7 @@ local function prepare()
   harness.run_hooks "before_each"
 end
 
--- A spec may catch a failed assertion on purpose, so this only warns. In the test's own coroutine, that is the rule.
+-- In the test's own coroutine, a spec that catches a failed assertion does so on purpose.
 local function watch_assertions(world)
   local thread = coroutine.running()
   function harness.on_assertion()
@@ -152,18 +153,22 @@ function M.summary(result, kind, name, cpu)
   }
 end
 
-local function is_extra_run(world)
-  return world.net.stream_run ~= nil or world.checks.leaks ~= nil
+local function is_added_run(world)
+  local keep = world.options.keep
+  return not world.is_real and (world.net.stream_run ~= nil or leaks.is_run(keep) or recovery.is_run(keep))
 end
 
-local function check_seed(self, result)
+-- The seeds show whether the test checks enough, so only the defects of an added run count.
+local function check_findings(self, result)
   result.world:emit("finish", blame.definition(self.fn))
-  if is_extra_run(result.world) or not excuses.is_strict(self) then -- the seeds show whether it checks enough
-    return
-  end
-  local tally = tallies.new()
+  local tally, list = tallies.new(), {}
   tally:add("", M.summary(result, "seed", "", 0))
-  excuses.check_warnings(self, tally:warnings("", "", true), { accepts_undecided = decide.undecided_passes })
+  for _, warning in ipairs(tally:warnings("", "", true)) do
+    if warning.severity == "defect" or not is_added_run(result.world) then
+      table.insert(list, warning)
+    end
+  end
+  findings.check(self, list, { accepts_undecided = decide.undecided_passes })
 end
 
 ---@param self table  the test
@@ -199,8 +204,8 @@ function M.run(self, seed, keep, records, attach)
       end
     end, ...)
   end
-  -- The resets of a future leave more outcomes unknown than the test's own seeds do, which is no bug of its nodes.
-  decide.undecided_passes = futures.base_of(keep) ~= nil or is_extra_run(world)
+  -- The runner's own faults leave more outcomes unknown than the test's seeds do, which is no bug of its nodes.
+  decide.undecided_passes = futures.base_of(keep) ~= nil or is_added_run(world)
   decide.unchecked_histories = result.world.checks.histories.unchecked
   -- busted has run before_each for the first attempt. after_each belongs to the attempt, because it may assert.
   local ok = not self.is_used or try(prepare)
@@ -213,7 +218,7 @@ function M.run(self, seed, keep, records, attach)
   ok = ok and (has_not_run or try(events.run, world.listeners.last))
   ok = try(harness.run_hooks, "after_each") and ok
   report_assertions(nil)
-  ok = ok and try(check_seed, self, result)
+  ok = ok and try(check_findings, self, result)
   decide.undecided_passes, decide.unchecked_histories, harness.on_assertion = false, nil, nil
   text_file.on_spec_module = nil
   if ok then
@@ -222,7 +227,7 @@ function M.run(self, seed, keep, records, attach)
     error(result.err, 0)
   end
   result.causes, result.identity = world.verdicts:quoted_in(result.text)
-  result.failed, result.severity = true, excuses.severity_of(result)
+  result.failed, result.culprit = true, controls.culprit_of(result)
   return result
 end
 

@@ -177,11 +177,11 @@ function M.spec(failure, options, fails, has_time)
   if steps[1] and not source and not has_time() then
     return nil
   end
-  return ('sim_it("survives", { seeds = { %d }, strict = true, world = { keep = %s } }, function(world)\n%s\n'
+  return ('sim_it("survives", { seeds = { %d }, world = { keep = %s } }, function(world)\n%s\n'
     .. "  -- the body of the test%s\nend)"):format(failure.seed, literal(source and keep or all),
     source or all[1] and "  -- `keep` selects the faults that are listed above; they cannot be written as steps"
       or "  -- `keep` turns the faults off, because none is needed",
-    (options.world or options.allow or options.streams) and "; keep its other options too" or "")
+    (options.world or options.allow) and "; keep its other options too" or "")
 end
 
 return M

@@ -124,7 +124,8 @@ end
 ---@param name string
 ---@param result lunode.test.attempt|{}
 ---@param event table  for lunode.test.seeds.tally
-function M.conclude(self, name, result, event)
+---@param remedy? string  how to allow the failure
+function M.conclude(self, name, result, event, remedy)
   channel.emit(event)
   self.tally:add("", event)
   if not result.failed then
@@ -137,7 +138,7 @@ function M.conclude(self, name, result, event)
   end
   channel.emit { kind = "shrunk", name = name, cpu = os.clock() - began }
   local shown, why = pcall(M.show, best, name)
-  M.fail(text, brief, not shown and why)
+  M.fail(text, brief, not shown and why or remedy)
 end
 
 return M

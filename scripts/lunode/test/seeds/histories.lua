@@ -1,6 +1,5 @@
 -- Gives the histories of a plain `it` the warnings that sim_it has: empty, undecided, violated in vain, never checked.
--- They fail it under --strict, except for a verdict that `check` has returned: a plain test may expect that, and has no
--- option `allow`.
+-- They fail it, except for a verdict that `check` has returned: a plain test may expect that, and has no `allow`.
 
 local clients = require "lunode.sim.checks.clients"
 local collections = require "lunode.collections"

@@ -12,13 +12,22 @@ M.DEFAULT_SEEDS = 10
 ---@field seeds? integer|integer[]  number of seeds (default 10), or a list of them; --seeds and --seed override it
 ---@field full? integer  number of seeds with LUNODE_FULL=1 (default: ten times as many)
 ---@field world? lunode.sim.options  options for sim.new; `seed` is the first seed (default 1)
----@field streams? boolean  true: every finding of a stream run fails the test; false: there are no such runs (default:
----  a finding is a warning, unless `explore` permits such a peer or `on_writable` raises)
----@field leaks? boolean  true: a finding of the leak run fails the test; false: there is no such run (default: a
----  finding is a warning)
----@field strict? boolean  warnings fail the test
----@field pedantic? boolean  as `strict`, and also the warnings fail it that a correct spec can get
----@field allow? string[]  Lua patterns for the warnings that do not fail a strict test
+---@field streams? boolean  false skips the stream runs (default true)
+---@field leaks? boolean  false skips the leak run (default true)
+---@field strict? boolean  false makes it only a warning that the test checks too little; a defect still fails it
+---  (default true)
+---@field pedantic? boolean  advice fails the test too
+---@field allow? string[]  Lua patterns for the findings that do not fail the test; a failure prints its pattern
+
+---@param options lunode.test.sim_options
+---@return integer  the number of seeds without the command line
+function M.declared_count(options)
+  local seeds = options.seeds or M.DEFAULT_SEEDS
+  if type(seeds) == "table" then
+    return #seeds
+  end
+  return seeds
+end
 
 ---@param options lunode.test.sim_options
 ---@return fun(index: integer): integer seed_at  the index starts at 0

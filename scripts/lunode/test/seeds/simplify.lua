@@ -213,7 +213,7 @@ end
 
 ---Tries fewer clients and an earlier end. The test's own assertions may need both, so only a violation gets them.
 function methods:add_limits()
-  if self.best.severity ~= "spec" and self.best.world.plans.exploration then
+  if self.best.culprit ~= "spec" and self.best.world.plans.exploration then
     local was_out_of_time = self.is_out_of_time
     self:allow_until(LIMITS_END)
     self:end_earlier(self:reduce_clients())

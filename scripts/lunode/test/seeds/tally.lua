@@ -7,10 +7,14 @@ local sorted = require "lunode.sorted"
 local M = {}
 
 local MAX_LISTED = 40 -- tests; of more, only those with warnings are listed
-local KINDS = { seed = { field = "seeds", name = "seed" }, future = { field = "futures", name = "a future of seed" } }
-local PLAIN = { field = "plain_runs", name = "a plain run of seed" }
-local STREAM = { field = "stream_runs", name = "a stream run of seed" }
-local LEAK = { field = "leak_runs", name = "the leak run of seed" }
+local KINDS = {
+  seed = { field = "seeds", name = "seed" },
+  future = { field = "futures", name = "a future of seed" },
+  plain = { field = "plain_runs", name = "a plain run of seed" },
+  recovery = { field = "recovery_runs", name = "a recovery run of seed" },
+  stream = { field = "stream_runs", name = "a stream run of seed" },
+  leak = { field = "leak_runs", name = "the leak run of seed" },
+}
 
 ---@class lunode.test.tallied_warning: lunode.sim.warning
 ---@field runs integer  in which it has applied
@@ -22,6 +26,7 @@ local LEAK = { field = "leak_runs", name = "the leak run of seed" }
 ---@field failed boolean?
 ---@field futures integer
 ---@field plain_runs integer
+---@field recovery_runs integer
 ---@field stream_runs integer
 ---@field leak_runs integer
 ---@field complete_runs integer  the seeds and futures that have reported the warnings of all scopes
@@ -35,13 +40,12 @@ local LEAK = { field = "leak_runs", name = "the leak run of seed" }
 ---@field count integer  of tests
 ---@field seeds integer
 ---@field cpu number
----@field has_omitted_runs boolean  a test has had fewer kinds of run than by default
 local methods = {}
 local metatable = { __index = methods }
 
 ---@return lunode.test.tally
 function M.new()
-  return setmetatable({ tests = {}, count = 0, seeds = 0, cpu = 0, has_omitted_runs = false }, metatable)
+  return setmetatable({ tests = {}, count = 0, seeds = 0, cpu = 0 }, metatable)
 end
 
 -- A warning keeps the text of its first run.
@@ -71,12 +75,12 @@ function methods:add(file, event)
   local test = self.tests[title]
   if not test then
     test = {
-      title = title, seeds = 0, futures = 0, plain_runs = 0, stream_runs = 0, leak_runs = 0, complete_runs = 0, cpu = 0,
-      counts = {}, warnings = { ["one seed"] = {}, ["every seed"] = {}, ["no seed"] = {} },
+      title = title, seeds = 0, futures = 0, plain_runs = 0, recovery_runs = 0, stream_runs = 0, leak_runs = 0,
+      complete_runs = 0, cpu = 0, counts = {}, warnings = { ["one seed"] = {}, ["every seed"] = {}, ["no seed"] = {} },
     }
     self.tests[title], self.count = test, self.count + 1
   end
-  local kind = event.is_plain and PLAIN or event.is_stream and STREAM or event.is_leak and LEAK or KINDS[event.kind]
+  local kind = KINDS[event.run or event.kind]
   self.seeds, self.cpu = self.seeds + (event.kind == "seed" and 1 or 0), self.cpu + event.cpu
   test[kind.field], test.cpu = test[kind.field] + 1, test.cpu + event.cpu
   test.failed = test.failed or event.failed
@@ -110,7 +114,7 @@ end
 
 local function runs_of(test)
   local text = ("%d seeds"):format(test.seeds)
-  for _, kind in ipairs { "plain", "stream", "leak" } do
+  for _, kind in ipairs { "plain", "recovery", "stream", "leak" } do
     local count = test[kind .. "_runs"]
     if count > 0 then
       text = ("%s, %d %s run%s"):format(text, count, kind, count > 1 and "s" or "")
@@ -175,9 +179,6 @@ function methods:lines(is_search)
   end
   lines[#lines + 1] = not lists_all and ("%d simulated tests ran %d seeds"):format(self.count, self.seeds) or nil
   lines[#lines + 1] = is_search and ("searched %d seeds in %.1f CPU s"):format(self.seeds, self.cpu) or nil
-  if self.has_omitted_runs then
-    table.insert(lines, "--seeds has left out some of the default plain and stream runs; --pedantic keeps them")
-  end
   return lines
 end
 

@@ -225,14 +225,17 @@ local NAMES = { "create", "delete", "exec", "exec", "read", "read", "read_all", 
 
 local function run(me, h, told, places)
   local loop, task = require "lunode.loop", require "lunode.task"
-  local connection
+  local connection, deleted
   told[me] = { ok = 0, refused = 0, unknown = 0, nothing = 0 }
   task.spawn(function()
     for number = 1, OPERATIONS do
       if not connection or connection.lost then
         connection = connect(places[loop.random(1, #places)])
       end
-      local name, steps, act = kinds[NAMES[loop.random(1, #NAMES)]](connection.ask, some_keys(loop), me .. number)
+      -- MSETNX succeeds only if all of its keys are missing, so it follows their deletion.
+      local kind, keys = deleted and "create" or NAMES[loop.random(1, #NAMES)], deleted or some_keys(loop)
+      deleted = kind == "delete" and keys or nil
+      local name, steps, act = kinds[kind](connection.ask, keys, me .. number)
       local op = h:invoke(me, name, "all", steps)
       local reply, results, nothing = act()
       local err = type(reply) == "table" and reply.err

@@ -1,0 +1,117 @@
+-- The recovery runs of a test with `explore`. Ten seeds draw only about half of the kinds of fault, and few power cuts.
+-- So a tour injects the kinds that they have neglected, one after the other, and another run has many power cuts.
+--
+-- A recovery run is a value of the world's option `keep`. Each id stands for one fault, whatever the others are, so it
+-- is replayed and shrunk like any run.
+
+local collections = require "lunode.collections"
+local kinds = require "lunode.sim.kinds"
+local triggers = require "lunode.sim.explore.triggers"
+
+local M = {}
+
+local TOUR, POWER_CUTS, LAST_ID = 600000, 610000, 610099 -- ids that neither a seed nor a future reaches
+local SLOTS = 10 -- of a tour; the last two digits of an id are the kind, and the two before them the slot
+local LENGTH = 0.7 -- of a fault, in slots
+local CUTS, DOWNTIME = 30, 0.003 -- seconds; too short for any peer's timeout to notice
+local UPTIME = 86400 -- seconds
+local SEVERAL = 0.3 -- the share of faults that may hit more than one node
+
+local NAMES = kinds.names(function(kind) return kind.explore end)
+
+---@param keep integer[]?
+---@return boolean
+function M.is_run(keep)
+  for _, id in ipairs(keep or {}) do
+    if id >= TOUR and id <= LAST_ID then
+      return true
+    end
+  end
+  return false
+end
+
+---Returns the `keep` of a run with these kinds of fault. It repeats them until each slot has one.
+---@param names string[]
+---@return integer[]
+function M.tour(names)
+  local keep = {}
+  for step = 0, math.max(#names, SLOTS) - 1 do
+    local name = names[step % #names + 1]
+    local style = assert(kinds.by_name[name].explore)
+    if step < #names or not (style.is_rare or style.is_alone) then
+      table.insert(keep, TOUR + 100 * (step % SLOTS) + collections.index_of(NAMES, name))
+    end
+  end
+  table.sort(keep)
+  return keep
+end
+
+---@return integer[] keep
+function M.power_cuts()
+  local keep = {}
+  for step = 0, CUTS do
+    table.insert(keep, POWER_CUTS + step)
+  end
+  return keep
+end
+
+---@param world lunode.sim.world
+---@return table<string, true>  the kinds of the drawn faults that have had an effect
+function M.kinds_that_hit(world)
+  local set = {}
+  for _, effect in ipairs(world.effects.all) do
+    if effect.has_hit and effect.drawn_as then
+      set[effect.drawn_as] = true
+    end
+  end
+  return set
+end
+
+local function add_stop(plan, id)
+  local name, slot = NAMES[id % 100], (id - TOUR) // 100
+  if plan.permitted[name] and slot < SLOTS then
+    local length = (plan.to - plan.from) / (SLOTS + 1)
+    local at = plan.from + (slot + 1 - plan.world:stream("explore recovery " .. id):float() / 4) * length
+    local duration = name == "outage" and plan.to - at or LENGTH * length
+    local series = { kind = name, several = SEVERAL }
+    if name == "outage" then
+      series = { kind = "kill", part_of = name, several = 1 }
+    end
+    plan:add_fault(series, at, duration, 0, id)
+  end
+end
+
+-- Two of three cuts come right at a sync, where a program is between two steps that must both last.
+local function add_power_cut(plan, id, at_sync)
+  local step, length = id - POWER_CUTS, (plan.to - plan.from) / (CUTS + 1)
+  local at = plan.from + (step - plan.world:stream("explore recovery " .. id):float() / 4) * length
+  plan:add_fault({ kind = "crash", several = SEVERAL, trigger = step % 3 > 0 and at_sync or nil }, at, DOWNTIME, 0, id)
+end
+
+-- A power cut resets the monotonic clock, which matters only if that was far ahead.
+local function add_uptime(plan)
+  local text = "the hosts have been up for a day"
+  plan:enlist { id = POWER_CUTS, at = plan.world.now, kind = "uptime", text = text, is_condition = true }
+  for _, node in ipairs(plan.nodes) do
+    node:set_monotonic(UPTIME, 1)
+  end
+end
+
+---Adds the faults that the world's option `keep` names.
+---@param plan lunode.sim.plan
+function M.add(plan)
+  local world = plan.world
+  local at_sync = triggers.draw(world:stream "explore recovery", true)
+  for _, id in ipairs(world.options.keep or {}) do
+    if id >= TOUR and id < POWER_CUTS then
+      add_stop(plan, id)
+    elseif id == POWER_CUTS then
+      add_uptime(plan)
+    elseif id > POWER_CUTS and id <= POWER_CUTS + CUTS and plan.allowed.crash then
+      add_power_cut(plan, id, at_sync)
+    end
+  end
+  world.plans:follow_activity(triggers.listener(plan, { at_sync }))
+end
+
+return M

@@ -1,0 +1,99 @@
+-- Recovery runs: the default run injects every fault that a test permits.
+
+local kit = require "spec.test.kit"
+local recovery = require "lunode.sim.explore.recovery"
+local sim = require "lunode.sim"
+local tmp = require "lunode.test.tmp"
+
+kit.prepare()
+
+-- The script writes to its store all the time.
+local SPEC = [[sim_it("a", { %s }, function(world)
+  world:cluster("writer.lua", 1)
+  world:explore { duration = 2, %s }
+  world:run(2)
+  for _, fault in ipairs(world.fault_log) do print("injected " .. fault.kind) end
+end)]]
+
+local function spec(options, faults)
+  tmp.write(kit.dir .. "/writer.lua", [[return require("lunode.node").define { name = "w", start = function(self)
+    require("lunode.loop").timer(0.02, function() self.store:put("k", "v") end, 0.02)
+  end }]])
+  return SPEC:format(options, faults)
+end
+
+describe("the default run", function()
+  it("gives a single member disk errors, clock jumps and reloads", function()
+    local out = kit.passes(spec("", ""), "1 passed")
+    kit.has("2 recovery runs", out)
+    for kind in ("disk_eio disk_enospc disk_stall clock_jump clock_drift reload terminate"):gmatch "%S+" do
+      kit.has("injected " .. kind, out)
+    end
+  end)
+
+  it("injects each requested fault, even with one seed", function()
+    local out = kit.passes(spec("seeds = 1", 'kinds = { "crash", "kill", "pause", "clock_jump" }'), "1 passed")
+    for kind in ("crash kill pause clock_jump"):gmatch "%S+" do
+      kit.has("injected " .. kind, out)
+    end
+    assert.not_matches("requested", out)
+  end)
+
+  it("injects no fault that the test does not permit", function()
+    local out = kit.passes(spec("", 'kinds = { "pause" }'), "1 passed")
+    assert.not_matches("injected %l", (out:gsub("injected pause", "")))
+  end)
+
+  it("names the successor of idle_reload", function()
+    kit.fails(spec("", 'also = { "idle_reload" }'), 'is now part of "reload"', "0 passed")
+  end)
+end)
+
+describe("a recovery run", function()
+  local function times_of(keep)
+    local world, times = sim.new { keep = keep }, {}
+    world:node("a", function() require("lunode.loop").timer(100, print) end)
+    world:explore()
+    world:run(10)
+    for _, fault in ipairs(world.fault_log) do
+      times[fault.id] = fault.began_at
+    end
+    return times
+  end
+
+  it("keeps a fault in place when shrinking drops the others", function()
+    for _, keep in ipairs { recovery.tour { "pause", "disk_eio" }, recovery.power_cuts() } do
+      local id = keep[4]
+      assert.same({ [id] = assert(times_of(keep)[id]) }, times_of { id })
+    end
+  end)
+end)
+
+describe("a power cut", function()
+  -- Returns the set of the texts that a file has after many cuts.
+  local function texts_after(change)
+    local texts = {}
+    for seed = 1, 40 do
+      local world = sim.new { seed = seed }
+      local node = world:node("a", change, {}, { files = { state = "old", other = "synced" } })
+      world:run(1)
+      world:crash "a"
+      texts[node.disk.files.state or "missing"] = true
+    end
+    return texts
+  end
+
+  it("may empty or shorten a file of io.open, also after os.rename", function()
+    local texts = texts_after(function()
+      assert(io.open("state.new", "w")):write("new"):close()
+      os.rename("state.new", "state")
+    end)
+    assert.is_true(texts.old and texts.new and texts[""] and (texts.n or texts.ne))
+  end)
+
+  it("keeps the bytes that were on the disk", function()
+    local appended = texts_after(function() assert(io.open("state", "a")):write("12"):close() end)
+    assert.same({ old = true, old1 = true, old12 = true }, appended)
+    assert.same({ old = true, synced = true }, texts_after(function() os.rename("other", "state") end))
+  end)
+end)
