@@ -229,6 +229,14 @@ sim_it("the pools keep at most 1,000 connections, and progress restarts a timeou
   assert.same({ 1000, "xxx\n" }, { open, node:output() })
 end)
 
+it("a list to send is joined at any length, and refused if it contains itself", function()
+  local flatten, block = require("lunode.socket_bytes").flatten, ("x"):rep(5000)
+  assert.equal(block .. math.mininteger .. block .. "0", flatten { block, { math.mininteger, { block } }, 0 })
+  local cycle = {}
+  cycle[1] = cycle
+  assert.error_matches(function() flatten(cycle) end, "nested too deeply")
+end)
+
 it("the modules that OpenResty implements with ffi work", function()
   local modules, crypto = environments.MODULES, require "lunode.crypto"
   for _, name in ipairs { "md5", "sha1", "sha256", "sha512" } do

@@ -5,6 +5,7 @@ local json = require "lunode.json"
 
 local M = {}
 
+local math_type, next, type = math.type, next, type
 local null = json.null
 local MAX_DEPTH = 100 -- the limit of lunode.json
 
@@ -63,9 +64,10 @@ end
 ---@param array_metatable table?
 ---@return any
 local function adapt(value, array_metatable)
-  if type(value) == "number" then
+  local kind = type(value)
+  if kind == "number" then
     return math.tointeger(value) or value
-  elseif type(value) == "table" then
+  elseif kind == "table" then
     setmetatable(value, not getmetatable(value) and array_metatable or nil) -- only objects have a tag
     for key, item in next, value do -- replaces each
       if type(item) ~= "string" then
@@ -114,7 +116,8 @@ end
 
 ---@class lunode.openresty.cjson_encoding
 ---@field settings lunode.openresty.cjson_settings
----@field hides_bytes boolean  a string was not UTF-8
+---@field max_depth integer
+---@field hides_bytes boolean  a string was not UTF-8 at the first attempt
 
 local function refuse(value, reason)
   error(("Cannot serialise %s: %s"):format(type(value), reason), 0)
@@ -124,7 +127,7 @@ end
 ---@param number number
 ---@return any
 local function convert_number(settings, number)
-  if math.type(number) == "integer" then -- LuaJIT would round an id of more than 14 digits
+  if math_type(number) == "integer" then -- LuaJIT would round an id of more than 14 digits
     return number
   elseif number == number and math.abs(number) < math.huge then
     return tonumber(("%%.%dg"):format(settings.encode_number_precision[1]):format(number))
@@ -144,10 +147,10 @@ local function array_length(settings, value)
   end
   local length, count = 0, 0
   for key in next, value do -- the result does not depend on the order
-    if math.type(key) ~= "integer" or key < 1 then
+    if math_type(key) ~= "integer" or key < 1 then
       return nil
     end
-    length, count = math.max(length, key), count + 1
+    length, count = key > length and key or length, count + 1
   end
   local converts, ratio, safe = table.unpack(settings.encode_sparse_array)
   if ratio > 0 and length > count * ratio and length > safe then
@@ -169,11 +172,7 @@ end
 local function convert(encoding, value, depth)
   local kind, settings = type(value), encoding.settings
   if kind == "string" then
-    if utf8.len(value) then
-      return value
-    end
-    encoding.hides_bytes = true
-    return hide_bytes(value)
+    return encoding.hides_bytes and hide_bytes(value) or value
   elseif kind == "number" then
     return convert_number(settings, value)
   elseif kind == "boolean" then
@@ -182,7 +181,7 @@ local function convert(encoding, value, depth)
     return null
   elseif kind ~= "table" then
     refuse(value, "type not supported")
-  elseif depth >= math.min(settings.encode_max_depth[1], MAX_DEPTH) then
+  elseif depth >= encoding.max_depth then
     error(("Cannot serialise, excessive nesting (%d)"):format(depth + 1), 0)
   end
   local copy, length = {}, array_length(settings, value)
@@ -193,10 +192,13 @@ local function convert(encoding, value, depth)
     return copy
   end
   for key, item in next, value do -- into another table
-    if type(key) ~= "string" and type(key) ~= "number" then
-      refuse(key, "table key must be a number or string")
+    if type(key) ~= "string" or encoding.hides_bytes then
+      if type(key) ~= "string" and type(key) ~= "number" then
+        refuse(key, "table key must be a number or string")
+      end
+      key = tostring(convert(encoding, key, depth))
     end
-    copy[tostring(convert(encoding, key, depth))] = convert(encoding, item, depth + 1)
+    copy[key] = convert(encoding, item, depth + 1)
   end
   return json.object(copy)
 end
@@ -211,8 +213,13 @@ end
 ---@param value any
 ---@return string
 local function encode(settings, value)
-  local encoding = { settings = settings, hides_bytes = false }
-  local text = json.encode(convert(encoding, value, 0))
+  local max_depth = math.min(settings.encode_max_depth[1], MAX_DEPTH)
+  local encoding = { settings = settings, max_depth = max_depth, hides_bytes = false }
+  local is_utf8, text = pcall(json.encode, convert(encoding, value, 0))
+  if not is_utf8 then
+    encoding.hides_bytes = true
+    text = json.encode(convert(encoding, value, 0))
+  end
   if text:find("\\u", 1, true) then
     text = text:gsub("\\.%x?%x?%x?%x?", lower_escape)
   end
