@@ -81,6 +81,18 @@ local function start() assert(ngx.timer.at(100, flush)) end
     return lines
   end
 
+  sim_it("keeps a timer when the supervised task that has set it is cancelled", { seeds = 1 }, function(world)
+    local lines = collect(world)
+    world:node("script", write(LOGGER .. [[local task = require "lunode.task"
+      local supervisor = task.supervise(function()
+        start()
+        task.sleep(math.huge)
+      end)
+      require("lunode.loop").timer(1, function() supervisor:cancel() end)]]))
+    world:run(110)
+    assert.same({ "VERSION false false nil" }, lines)
+  end)
+
   for kind, definition in pairs {
     ["custom node"] = 'return require("lunode.node").define { name = "n", start = start }',
     service = 'return require("lunode.service").define { name = "s", read = { none = start }, serve = start }',

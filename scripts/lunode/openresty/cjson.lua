@@ -264,6 +264,7 @@ end
 ---@return table cjson
 function M.new(is_safe)
   local settings = {}
+  ---@type table<string, any>
   local instance = {
     _NAME = "cjson", _VERSION = "2.1.0.10",
     null = null, empty_array = empty_array, array_mt = ARRAY, empty_array_mt = EMPTY_ARRAY,

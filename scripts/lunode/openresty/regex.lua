@@ -113,7 +113,7 @@ local function matches(regex, subject)
       return nil
     end
     local from, to, captures, err = search(regex, "tfind", subject, position)
-    position = from and math.max(to, from) + 1 -- an empty match must not repeat
+    position = from and to and math.max(to, from) + 1 -- an empty match must not repeat
     return from, to, captures, err
   end
 end

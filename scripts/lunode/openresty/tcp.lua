@@ -129,7 +129,8 @@ end
 ---@param fn function
 ---@return any result, string? err, string? partial
 local function call(self, socket, seconds, fn, first, second)
-  local lease, link = self.lease, socket.link
+  local lease = self.lease --[[@as lunode.openresty.lease]]
+  local link = socket.link --[[@as lunode.socket.link]]
   socket.timeouts.b = seconds
   local ok, result, err, partial = pcall(fn, socket, first, second)
   if ok then
@@ -172,7 +173,7 @@ local function establish(lease, host, port, seconds)
   if not ok then
     return nil, err
   end
-  return setmetatable({ socket = false, uses = 0, pool = lease.pool, lease = lease }, connection_metatable)
+  return (setmetatable({ socket = false, uses = 0, pool = lease.pool, lease = lease }, connection_metatable))
 end
 
 ---@param host any
@@ -225,7 +226,7 @@ function methods:connect(host, port, options)
   if not is_done then
     error(connection, 0)
   end
-  return nil, err:lower()
+  return nil, tostring(err):lower()
 end
 
 ---@param _ any  a session to resume

@@ -1,9 +1,10 @@
 -- `ngx.timer.at`. As in nginx, the pending timers run early when their code is replaced or stopped, so that a library
--- can send what it has buffered.
+-- can send what it has buffered. A library shares a timer among its callers, so it does not end with the work that has
+-- set it.
 
 local list = require "lunode.task.list"
 local loop = require "lunode.loop"
-local task = require "lunode.task"
+local scheduler = require "lunode.task.scheduler"
 
 local M = {}
 
@@ -22,10 +23,10 @@ local MAX_PENDING = 1024 -- as lua_max_pending_timers
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.openresty.timers" }
 
----@param spawn? fun(fn: function, ...: any)  (default: task.spawn)
+---@param spawn? fun(fn: function, ...: any)  (default: scheduler.spawn)
 ---@return lunode.openresty.timers
 function M.new(spawn)
-  return setmetatable({ spawn = spawn or task.spawn, pending = {}, count = 0, is_exiting = false }, metatable)
+  return setmetatable({ spawn = spawn or scheduler.spawn, pending = {}, count = 0, is_exiting = false }, metatable)
 end
 
 ---@param self lunode.openresty.timers
@@ -58,7 +59,7 @@ function methods:at(seconds, callback, ...)
     return 1
   end
   local one = { callback = callback, arguments = table.pack(...) } ---@type lunode.openresty.pending_timer
-  one.timer = loop.timer(math.max(delay, 0), function() start(self, one, false) end)
+  one.timer = loop.unowned_timer(math.max(delay, 0), function() start(self, one, false) end)
   list.append(self.pending, one)
   self.count = self.count + 1
   return 1
