@@ -3,13 +3,13 @@
 
 local file_io = require "lunode.file_io"
 local options = require "lunode.rpc.options"
+local readers = require "lunode.file.reader"
 local task = require "lunode.task"
 
 local M = {}
 
 local require = require -- the simulator replaces the global one while it runs
 
-local CHUNK = 64 << 10 -- bytes
 local READ_OPTIONS = { max = { "count", 16 << 20 }, callback = { "callback", nil } }
 local WRITE_OPTIONS = { mode = { "text", nil }, callback = { "callback", nil } }
 
@@ -134,25 +134,6 @@ function M.append(path, text, given)
   end)
 end
 
--- ---------------------------------------------------------------- reading in chunks
-
----An open file, as `file.open` returns it. It keeps its contents if `file.write` replaces the path.
----@class lunode.file.reader
----@field size integer  bytes, when it was opened
----@field package path string
----@field package source lunode.file_io.handle|string|false  an open file, or the contents; false once it is closed
----@field package offset integer
-local reader_methods = {}
-local reader_metatable = { __index = reader_methods, __name = "lunode.file.reader" }
-
----@param path string
----@param source lunode.file_io.handle|string  the contents are those of a file in a deployed release
----@param size integer
----@return lunode.file.reader
-function M.new_reader(path, source, size)
-  return setmetatable({ size = size, path = path, source = source, offset = 0 }, reader_metatable)
-end
-
 ---Opens a file for reading in chunks. Close it, or declare the variable `<close>`.
 ---@param path string
 ---@return lunode.file.reader? reader
@@ -165,93 +146,7 @@ function M.open(path)
   if not handle then
     return nil, size_or_err, code
   end
-  return M.new_reader(path, handle, size_or_err)
+  return readers.new(path, handle, size_or_err)
 end
-
----Reads the next chunk, of at most 64 KiB.
----@return string? chunk  nil at the end of the file
----@return string? err, lunode.code? code
-function reader_methods:read()
-  local source, offset = self.source, self.offset
-  if not source then
-    error(("reader:read: %s is closed"):format(self.path), 2)
-  end
-  local chunk, err, code
-  if type(source) == "string" then
-    chunk = source:sub(offset + 1, offset + CHUNK)
-  else
-    chunk, err, code = await(nil, function(callback)
-      file_io.read_at(self.path, source, offset, CHUNK, callback)
-    end)
-  end
-  if not chunk then
-    return nil, err, code
-  elseif self.offset ~= offset then -- another task has taken this chunk meanwhile
-    return self:read()
-  end
-  self.offset = offset + #chunk
-  return chunk ~= "" and chunk or nil
-end
-
----@param value any
----@return boolean
-function M.is_reader(value)
-  return getmetatable(value) == reader_metatable
-end
-
----@param reader lunode.file.reader
----@return integer bytes  of its `size` that have not been read
-function M.remaining(reader)
-  if not reader.source then
-    error(("the file %s is closed; do not close a file that a handler returns"):format(reader.path), 0)
-  end
-  return math.max(reader.size - reader.offset, 0)
-end
-
----Brings the next part of a file into the page cache, and offers it to `take`. If that returns true, it counts as read.
----@param reader lunode.file.reader
----@param max integer  bytes
----@param take fun(handle: lunode.file_io.handle, offset: integer, count: integer): boolean
----@return integer? count  nil if nothing was taken; `read` then returns the part, or the error
-function M.pass_cached(reader, max, take)
-  local source, offset = reader.source, reader.offset
-  if type(source) ~= "userdata" then
-    return nil
-  end
-  ---@cast source lunode.file_io.handle
-  local count = await(nil, function(callback)
-    file_io.cache(reader.path, source, offset, max, callback)
-  end)
-  if not count or count == 0 or not take(source, offset, count) then
-    return nil
-  end
-  reader.offset = offset + count
-  return count
-end
-
----Iterates over the rest of the file: `for chunk in reader:chunks() do`. Raises an error if a read fails. The reader is
----closed when the loop ends.
----@return fun(): string?
----@return nil, nil, lunode.file.reader
-function reader_methods:chunks()
-  local function next_chunk()
-    local chunk, err = self:read()
-    if err then
-      error(err, 0)
-    end
-    return chunk
-  end
-  return next_chunk, nil, nil, self
-end
-
----Closes the file. Idempotent.
-function reader_methods:close()
-  local source = self.source
-  self.source = false
-  if source and type(source) ~= "string" then
-    source:close()
-  end
-end
-reader_metatable.__close = reader_methods.close
 
 return M

@@ -73,7 +73,7 @@ describe("as in nginx, a program", function()
       finally(function() environment.pools:close() end)
       local globals = setmetatable({}, { __index = _G })
       local preload = {}
-      environments.install(environment, nil, preload, { globals })
+      environments.install(environment, preload, { globals })
       function globals.require(name) return preload[name]() end
       local own = assert(loadfile("spec/openresty/cases.lua", "t", globals))()
       assert.equal(expected, task.spawn(own.transcript, index, start_server(pem)):join())

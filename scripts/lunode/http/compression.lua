@@ -5,7 +5,7 @@
 
 local compress = require "lunode.compress"
 local exchanges = require "lunode.http.exchange"
-local file = require "lunode.file"
+local file_reader = require "lunode.file.reader"
 local loop = require "lunode.loop"
 local requests = require "lunode.http.request"
 local wire = require "lunode.http.wire"
@@ -139,7 +139,7 @@ function methods:apply(request, route, cached, body, status, headers)
     self.has_strong_etags[path_of(route)] = not is_weak
   end
   local bytes, kind
-  local reader = file.is_reader(body) and body
+  local reader = file_reader.is_reader(body) and body
   if not (streams or reader) then
     bytes, kind = wire.encode_body(body, "http")
   end
@@ -154,7 +154,7 @@ function methods:apply(request, route, cached, body, status, headers)
   elseif streams then
     is_worthwhile = not given["content-length"]
   elseif reader then
-    is_worthwhile = file.remaining(reader) >= MIN_BYTES
+    is_worthwhile = file_reader.remaining(reader) >= MIN_BYTES
   end
   if not (is_worthwhile and is_text(content_type or "") and may_transform(status, given)) then
     return bytes or body, status, own

@@ -1,7 +1,7 @@
 -- Sends an open file (lunode.file.open) as the body of a response. On a plain connection, the kernel takes the bytes
 -- from its page cache. With TLS and in the simulator, they are read and written in chunks.
 
-local file = require "lunode.file"
+local file_reader = require "lunode.file.reader"
 
 local M = {}
 
@@ -15,7 +15,7 @@ local function queue_directly(reader, conn, max)
   if max <= MIN_DIRECT or not conn:takes_file() then
     return nil
   end
-  return file.pass_cached(reader, math.min(max, MAX_DIRECT), function(handle, offset, count)
+  return file_reader.pass_cached(reader, math.min(max, MAX_DIRECT), function(handle, offset, count)
     return conn:write_file(handle, offset, count) ~= nil
   end)
 end
