@@ -188,7 +188,7 @@ describe("the manual", function()
     for name in paths:gmatch "scripts/([^\n]+)%.lua" do
       require((name:gsub("/", ".")))
     end
-    local path, severities = "docs/guide/test-reports.md", { "defect", "strict", "advisory" }
+    local path, severities = "docs/internals/simulator.md", { "defect", "strict", "advisory" }
     local expected, count = tmp.read(path):gsub("| warning | seeds, and notes |\n.-|\n\n", function()
       return table_of(table.remove(severities, 1))
     end)

@@ -4,7 +4,7 @@
 --   world.warnings:note(IDLE, calls == 0, node.name)
 --
 -- lunode.test.seeds.tally combines the seeds by scope, and lunode.test.seeds.findings applies the severity.
--- spec/sim/warnings_spec.lua generates the list in docs/guide/test-reports.md from the declarations.
+-- spec/sim/warnings_spec.lua generates the list in docs/internals/simulator.md from the declarations.
 
 local collections = require "lunode.collections"
 local fields = require "lunode.sim.fields"

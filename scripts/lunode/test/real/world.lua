@@ -53,7 +53,8 @@ local NOT_LISTENING = warnings.declare {
 local LATE_TEXT = "a fault (%s) came %.1f s late, because the test's body was busy; run a load in a task, and wait "
   .. "for it with world:run_until"
 local LATE_FAULT = warnings.declare {
-  scope = "one seed", severity = "strict", text = LATE_TEXT, manual = "On [real processes](real.md#faults).",
+  scope = "one seed", severity = "strict", text = LATE_TEXT,
+  manual = "On [real processes](../guide/real.md#faults).",
 }
 local LATE_BUT_MET = warnings.declare {
   scope = "one seed", severity = "advisory", text = LATE_TEXT,

@@ -40,7 +40,7 @@ local ONLY_FOR_SPECS = warnings.declare {
   scope = "one seed", severity = "defect",
   text = "a script found the module '%s' in %s, where `lunode run` does not search; if the real node has it in "
     .. "LUA_PATH, set that here too",
-  manual = "See [modules in specs](scripts.md#in-specs).",
+  manual = "See [modules in specs](../guide/scripts.md#in-specs).",
 }
 
 ---@class lunode.test.attempt
