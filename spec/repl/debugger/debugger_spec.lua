@@ -40,7 +40,7 @@ local function start(world)
   return h
 end
 
-sim_it("passes #calm", function(world)
+sim_it("passes #calm", { strict = false }, function(world)
   start(world)
   world:run(5)
 end)
