@@ -98,6 +98,10 @@ describe("a warning", function()
     assert.is_true(fails({ allow = { "busy" } }, "strict"))
   end)
 
+  it("is allowed by a pattern of its own words, and not by those that name its seeds", function()
+    assert.matches('allow = { "no write of" }$', findings.remedy { 'in every seed, no write of "k1" succeeded' })
+  end)
+
   it("needs a known scope and severity", function()
     assert.error(function() warnings.declare { scope = "one seed", severity = "strict", text = "", is_stpe = true } end)
     assert.error(function() warnings.declare { scope = "seed", severity = "strict", text = "" } end)

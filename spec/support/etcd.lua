@@ -67,7 +67,7 @@ function methods:ask(path, body)
 end
 
 function methods:restart()
-  if self.process then
+  if self.process and self.process:is_alive() then
     self:kill()
   end
   self.process = self.world and real.start(self.world, "n1", self.words) or process.start(self.words)

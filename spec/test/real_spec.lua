@@ -102,7 +102,7 @@ describe("a real world", function()
     end })
     world:explore { duration = 0, kinds = { "kill" } }
     assert.error_matches(function() workload:check() end, "although a majority is connected\nthe majority: n1, n3")
-  end, { "never checked" })
+  end, { "never checked", "no fault left a majority" })
 
   real.it("reports a violation without waiting for further faults, or for members that do not recover", function(world)
     world:node("n1", function() require("lunode.task").listen("0.0.0.0", 1, {}, function() end) end)
@@ -113,7 +113,7 @@ describe("a real world", function()
     world:explore { duration = 6000 }
     assert.error_matches(function() workload:check() end, "is not linearizable")
     assert.is_true(workload.plan.is_violated)
-  end, { "had a violation" })
+  end, { "had a violation", "no write of", "no fault of explore" })
 
   real.it("runs without nodes", function(world)
     world:run(0.01)

@@ -24,8 +24,8 @@ end
 
 -- The longest phrase of a finding, which as a Lua pattern matches itself. Its counts vary with the number of seeds.
 local function pattern_of(text)
-  local longest = ""
-  for phrase in text:gmatch "%a[%a_ ]*%a" do
+  local longest, without_seeds = "", text:gsub("^in [%a ]*seed[ %d]*, ", "")
+  for phrase in without_seeds:gmatch "%a[%a_ ]*%a" do
     longest = #phrase > #longest and phrase or longest
   end
   return longest
