@@ -12,7 +12,9 @@
 --
 -- A request is answered once a backup has confirmed that it follows this primary, and has all writes on its disk. There
 -- is no election and no authentication, and the log is never truncated.
--- docs/guide/tutorial-server.md explains the code.
+--
+-- To replace a lost primary, ask all backups for INFO, and stop them. Start the one with the longest log without its
+-- third argument, and point the others at it. A node whose log differs is refused, and needs an empty directory.
 
 local loop = require "lunode.loop"
 local store = require "lunode.store"

@@ -36,25 +36,11 @@ local function ages(token)
   return table.concat(list, " ")
 end
 
-local function start(world, name, fn)
-  local state = {}
-  world:node(name, function()
-    require("lunode.task").spawn(function()
-      fn()
-      state.is_done = true
-    end)
-  end)
-  return function()
-    return state.is_done
-  end
-end
-
 describe(SCRIPT, function()
   sim_it("keeps each user's contacts unique and in order under faults", { seeds = 1, full = 100 }, function(world)
     service.simulate(world, SCRIPT)
-    local users = {}
     for offset, name in ipairs { "ann", "bo" } do
-      users[name] = start(world, name, function()
+      world:spawn(function()
         local token = enter(name .. "@example.com")
         for _, age in ipairs { 100, 9, 20, 0, 70, 30, 10 } do
           local status = request("POST", "/contacts", { name = "x", email = age .. "@x", age = age + offset }, token)
@@ -65,12 +51,11 @@ describe(SCRIPT, function()
       end)
     end
     world:explore { duration = 8, nodes = { "n1", "n2", "n3" } }
-    world:eventually("both users have their contacts", function() return users.ann() and users.bo() end, 120)
   end)
 
   sim_it("refuses wrong passwords, invalid input and other users' contacts", { seeds = 1 }, function(world)
     service.simulate(world, SCRIPT)
-    world:eventually("the requests are answered", start(world, "browser", function()
+    world:call(function()
       local ann, bo = enter "ann@example.com", enter "bo@example.com"
       local _, contact = request("POST", "/contacts", { name = "Cy", email = "cy@x", age = 3, owner = "other" }, ann)
       assert.equal(409, (request("POST", "/signup", { email = "ann@example.com", password = "another one" })))
@@ -86,6 +71,6 @@ describe(SCRIPT, function()
       assert.same({ "3", "" }, { ages(ann), ages(bo) })
       request("DELETE", "/contacts/" .. contact.id, nil, ann)
       assert.equal("", ages(ann))
-    end), 60)
+    end)
   end)
 end)

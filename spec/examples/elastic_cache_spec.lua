@@ -21,15 +21,12 @@ sim_it("the elastic cache keeps two copies of each entry while members come and 
     end)
   end
   local function each_key(fn)
-    local client = world:node("client" .. #world.nodes, function()
-      require("lunode.task").spawn(function()
-        local peer <close> = require("lunode.rpc").peer(cluster.addresses[1])
-        for i = 1, KEYS do
-          fn(peer, "key " .. i, i)
-        end
-      end)
+    world:call(function()
+      local peer <close> = require("lunode.rpc").peer(cluster.addresses[1])
+      for i = 1, KEYS do
+        fn(peer, "key " .. i, i)
+      end
     end)
-    assert(world:run_until(function() return client.state == "ended" end, 10))
   end
 
   world:run(1)

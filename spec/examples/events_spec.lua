@@ -32,22 +32,14 @@ local function request(target, token, events)
   end
 end
 
-local function start(world, fn)
-  local addresses, is_done = service.simulate(world, SCRIPT, 3, { settings = { key = KEY } }), false
-  world:node("client", function()
-    require("lunode.task").spawn(function()
-      fn(addresses)
-      is_done = true
-    end)
-  end)
-  return function()
-    return is_done
-  end
+local function start(world)
+  return service.simulate(world, SCRIPT, 3, { settings = { key = KEY } })
 end
 
 describe(SCRIPT, function()
   sim_it("stores each event once and in order under faults", { seeds = 2, full = 100, strict = true }, function(world)
-    local is_done = start(world, function()
+    start(world)
+    world:spawn(function()
       for second = 20, 1, -1 do
         local time = ("2027-01-02T14:00:%02d+01:00"):format(second)
         assert.equal(200, (request("/events", ANN, { { time = time, n = second } })))
@@ -61,11 +53,11 @@ describe(SCRIPT, function()
       assert.same({ 200, {} }, { request("/events", BO) })
     end)
     world:explore { duration = 8, nodes = { "n1", "n2", "n3" } }
-    world:eventually("the events are listed", is_done, 120)
   end)
 
   sim_it("serves nobody without a valid token", { seeds = 1, strict = true }, function(world)
-    world:eventually("the requests are answered", start(world, function(addresses)
+    local addresses = start(world)
+    world:call(function()
       local sign = require("lunode.jwt").sign
       local brief = sign({ sub = "ann", aud = "events", exp = require("lunode.loop").time() + 30 }, KEY)
       assert.equal(200, (request("/events", brief)))
@@ -83,7 +75,7 @@ describe(SCRIPT, function()
       end
       local client <close> = require("lunode.service").connect(addresses)
       assert.equal("ENOMETHOD", select(2, client:call("list", { "", "1970-01-01T00:00:00Z" })).code)
-    end), 120)
+    end)
   end)
 
   it("takes gzip from curl", function()

@@ -30,19 +30,13 @@ sim_it("line_store.lua is linearizable, and its backups catch up", options, func
   world:explore { duration = 5 }
   workload:check()
 
-  local lengths = {}
-  world:node("observer", function()
-    local task = require "lunode.task"
-    task.spawn(function()
-      while true do
-        for _, name in ipairs { "n1", "n2", "n3" } do
-          lengths[name] = (ask(name, "INFO") or ""):match "%d+"
-        end
-        task.sleep(0.5)
-      end
-    end)
-  end)
-  world:eventually("all logs have the same length", function()
-    return lengths.n1 ~= nil and lengths.n1 == lengths.n2 and lengths.n1 == lengths.n3
+  world:call(function() -- all logs reach the same length
+    local function length_of(host)
+      return (ask(host, "INFO") or ""):match "%d+"
+    end
+    repeat
+      require("lunode.task").sleep(0.5)
+      local length = length_of "n1"
+    until length and length == length_of "n2" and length == length_of "n3"
   end)
 end)

@@ -12,20 +12,14 @@ describe("examples/orders.lua", function()
     for name, text in pairs(files) do
       files[name] = text:gsub('"127%.0%.0%.1:7100"', ("%q"):format(bank[1]))
     end
-    local function run(name, fn)
-      local has_ended = false
-      world:node(name, function()
-        local services, task = require "lunode.service", require "lunode.task"
-        task.spawn(function()
-          local orders <close> = services.connect(shop, { timeout = 120 })
-          local payments <close> = services.connect(bank, { timeout = 120 })
-          fn(orders, payments, task.sleep)
-          has_ended = true
-        end)
-      end)
-      assert(world:run_until(function() return has_ended end, 600))
+    local function run(fn)
+      world:spawn(function()
+        local orders <close> = service.connect(shop, { timeout = 120 })
+        local payments <close> = service.connect(bank, { timeout = 120 })
+        fn(orders, payments, require("lunode.task").sleep)
+      end):join(600)
     end
-    run("setup", function(_, payments) assert(payments:deposit("good", 100000)) end)
+    run(function(_, payments) assert(payments:deposit("good", 100000)) end)
 
     for i = 1, 3 do -- a leader is then likely to fail between a charge and its answer
       world:fault { kind = "latency", nodes = { "bank", "n" .. i }, latency = { min = 0.3, max = 0.5 } }
@@ -37,7 +31,7 @@ describe("examples/orders.lua", function()
       end)
     end
     local expected, spent = {}, 0
-    run("customer", function(orders, _, sleep)
+    run(function(orders, _, sleep)
       for n = 1, ORDERS do
         local card = ({ "good", "good", "empty" })[n % 4]
         assert(orders:place(n, n, SECONDS))
@@ -53,7 +47,7 @@ describe("examples/orders.lua", function()
     end)
 
     local states, balance, revenue, refusal = {}, nil, nil, nil
-    run("auditor", function(orders, payments, sleep)
+    run(function(orders, payments, sleep)
       sleep(SECONDS)
       for n = 1, ORDERS do
         repeat

@@ -23,22 +23,16 @@ local function subscribers(posts)
 end
 
 local function start(world, members, attempts)
-  local posts, count = {}, 0
+  local posts = {}
   local addresses = service.simulate(world, "examples/relay.lua", members, {
     settings = { signing_key = KEY, attempts = attempts },
   })
   world:node("hooks", subscribers, { posts })
   return posts, function(fn)
-    local results
-    count = count + 1
-    world:node("client" .. count, function()
-      require("lunode.task").spawn(function()
-        local relay <close> = require("lunode.service").connect(addresses, { timeout = 120 })
-        results = { fn(relay) }
-      end)
-    end)
-    assert(world:run_until(function() return results end, 300))
-    return table.unpack(results)
+    return world:spawn(function()
+      local relay <close> = service.connect(addresses, { timeout = 120 })
+      return fn(relay)
+    end):join(300)
   end
 end
 

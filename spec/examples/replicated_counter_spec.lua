@@ -17,28 +17,24 @@ describe("examples/replicated_counter.lua", function()
   sim_it("counts on, right, while its nodes crash one after the other", { seeds = 1, full = 50 }, function(world)
     local names = world:cluster(SCRIPT, 3).ids
     local h, adds = history.new { world = world }, 0
-    world:node("client", function()
-      local rpc_of_node = require "lunode.rpc"
-      local task_of_node = require "lunode.task"
-      task_of_node.spawn(function()
-        local peers, at = {}, 1
-        for i, name in ipairs(names) do
-          peers[i] = rpc_of_node.peer(name .. ":7000")
-        end
-        for i = 1, 60 do
-          local name = i % 3 == 0 and "read" or "add"
-          local _, err = h:attempt("client", name, nil, name == "add" and { 1 } or {}, function()
-            return peers[at]:call(name == "add" and "add" or "get", name == "add" and { "k", 1 } or { "k" },
-              { timeout = 1 })
-          end)
-          adds = adds + (name == "add" and not err and 1 or 0)
-          at = err and at % #names + 1 or at
-          task_of_node.sleep(0.3)
-        end
-        for _, peer in ipairs(peers) do
-          peer:close()
-        end
-      end)
+    world:spawn(function()
+      local peers, at = {}, 1
+      for i, name in ipairs(names) do
+        peers[i] = require("lunode.rpc").peer(name .. ":7000")
+      end
+      for i = 1, 60 do
+        local name = i % 3 == 0 and "read" or "add"
+        local _, err = h:attempt("client", name, nil, name == "add" and { 1 } or {}, function()
+          return peers[at]:call(name == "add" and "add" or "get", name == "add" and { "k", 1 } or { "k" },
+            { timeout = 1 })
+        end)
+        adds = adds + (name == "add" and not err and 1 or 0)
+        at = err and at % #names + 1 or at
+        require("lunode.task").sleep(0.3)
+      end
+      for _, peer in ipairs(peers) do
+        peer:close()
+      end
     end)
     for i = 1, 6 do
       world:run(4)

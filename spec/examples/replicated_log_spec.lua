@@ -6,17 +6,15 @@ local EXAMPLE = "examples/replicated_log.lua"
 -- Appends entries one after the other. Returns the acknowledged ones by index, and `is_done` at the end.
 local function append(world, count, padding)
   local log = {}
-  world:node("client", function()
-    require("lunode.task").spawn(function()
-      local peer = require("lunode.rpc").peer("n1:7000", { timeout = 2 })
-      for i = 1, count do
-        local entry = i .. ("x"):rep(padding)
-        local index = peer:call("append", { entry })
-        if index then log[index] = entry end
-        require("lunode.task").sleep(0.03)
-      end
-      log.is_done = true
-    end)
+  world:spawn(function()
+    local peer = require("lunode.rpc").peer("n1:7000", { timeout = 2 })
+    for i = 1, count do
+      local entry = i .. ("x"):rep(padding)
+      local index = peer:call("append", { entry })
+      if index then log[index] = entry end
+      require("lunode.task").sleep(0.03)
+    end
+    log.is_done = true
   end)
   return log
 end

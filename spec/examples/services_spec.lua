@@ -9,19 +9,14 @@ local COUNTS = { seeds = 1, full = 100 }
 
 -- Runs a task of a client's while the members fail, and until it has ended.
 local function while_all_fails(world, members, ...)
-  local left = select("#", ...)
+  local clients = {}
   for i, fn in ipairs { ... } do
-    world:node("client" .. i, function()
-      require("lunode.task").spawn(function()
-        fn(require "lunode.service", require "lunode.task", require "lunode.loop")
-        left = left - 1
-      end)
-    end)
+    clients[i] = world:spawn(fn, service, require "lunode.task", require "lunode.loop")
   end
   world:explore { duration = 10, kinds = FAULTS, nodes = members }
-  assert(world:run_until(function()
-    return left == 0
-  end, 300))
+  for _, client in ipairs(clients) do
+    client:join(300)
+  end
 end
 
 local THREE = { "n1", "n2", "n3" }

@@ -3,20 +3,16 @@ local M = {}
 
 -- Makes the calls one after the other, and returns their results.
 local function call_all(world, protocol, id, calls)
-  local results
-  world:node("client" .. #world.nodes, function()
-    require("lunode.task").spawn(function()
-      local list, address = {}, id .. ":7000"
-      local peer <close> = protocol == "rpc" and require("lunode.rpc").peer(address)
-        or assert(require("lunode.redis").connect(address))
-      for i, call in ipairs(calls) do
-        list[i] = protocol == "rpc" and assert(peer:call(call[1], { table.unpack(call, 2) }))
-          or peer:call(table.unpack(call))
-      end
-      results = list
-    end)
+  return world:call(function()
+    local list, address = {}, id .. ":7000"
+    local peer <close> = protocol == "rpc" and require("lunode.rpc").peer(address)
+      or assert(require("lunode.redis").connect(address))
+    for i, call in ipairs(calls) do
+      list[i] = protocol == "rpc" and assert(peer:call(call[1], { table.unpack(call, 2) }))
+        or peer:call(table.unpack(call))
+    end
+    return list
   end)
-  return assert(world:run_until(function() return results end))
 end
 
 function M.rpc(world, id, calls)

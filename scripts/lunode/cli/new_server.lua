@@ -52,34 +52,16 @@ print("listening on " .. address)
 ]]
 
 M["NAME_spec.lua"] = [[
-sim_it("NAME answers each request", function(world)
-  local replies = {}
-  world:node("server", "NAME.lua", { "data", "0.0.0.0:7000" })
-  world:node("client", function()
-    local task = require "lunode.task"
-    task.spawn(function()
-      local stream
-      repeat -- until the server has started
-        task.sleep(0.1)
-        stream = task.connect("server", 7000)
-      until stream
-      stream:write "SET fruit red apple\nGET fruit\n"
-      replies[1] = stream:read_line()
-      replies[2] = stream:read_line()
-      stream:write "DEL fruit\nGET fruit\n"
-      replies[3] = stream:read_line()
-      replies[4] = stream:read_line()
-      stream:close()
-    end)
-  end)
-  world:eventually("all replies arrive", function() return replies[4] ~= nil end)
-  assert.same({ "OK", "VALUE red apple", "OK", "NONE" }, replies)
-end)
+local task = require "lunode.task"
 
--- One call of the workload. It returns the value that it has read, or nil and an error.
+local function start(world)
+  world:node("server", "NAME.lua", { "data", "0.0.0.0:7000" })
+  world:run(1)
+end
+
+-- One operation of a client. It returns the value that it has read, or nil and an error.
 local function call(address, operation, key, value)
-  local host, port = address:match "^(.+):(%d+)$"
-  local stream <close>, err = require("lunode.task").connect(host, port, { connect_timeout = 1, read_timeout = 1 })
+  local stream <close>, err = task.connect(address, { connect_timeout = 1, read_timeout = 1 })
   if not stream then return nil, { message = err, definite = true } end
   stream:write(operation == "write" and ("SET %s %s\n"):format(key, value) or ("GET %s\n"):format(key))
   local reply, why = stream:read_line()
@@ -89,59 +71,47 @@ local function call(address, operation, key, value)
   return reply:match "^VALUE (.*)"
 end
 
+sim_it("NAME answers each request", function(world)
+  start(world)
+  world:call(function() -- runs as a client, in the simulated network
+    local stream <close> = assert(task.connect "server:7000")
+    stream:write "SET fruit red apple\nGET fruit\n"
+    assert.same({ "OK", "VALUE red apple" }, { stream:read_line(), stream:read_line() })
+    stream:write "DEL fruit\nGET fruit\n"
+    assert.same({ "OK", "NONE" }, { stream:read_line(), stream:read_line() })
+  end)
+end)
+
 sim_it("NAME is linearizable, whatever fails", function(world)
-  world:node("server", "NAME.lua", { "data", "0.0.0.0:7000" })
+  start(world)
   local workload = world:workload({ "server:7000" }, "register", { protocol = call })
   world:explore { duration = 5 }
   workload:check()
 end)
 
--- Sends a request from a new node, and returns the reply.
-local function ask(world, name, request)
-  local reply
-  world:node(name, function()
-    local task = require "lunode.task"
-    task.spawn(function()
-      local stream <close> = assert(task.connect("server", 7000))
-      stream:write(request .. "\n")
-      reply = stream:read_line()
-    end)
-  end)
-  return world:eventually("the reply to " .. name, function() return reply end)
-end
-
 sim_it("NAME serves others while a client does not read", { seeds = 1 }, function(world)
-  world:node("server", "NAME.lua", { "data", "0.0.0.0:7000" })
-  world:run(1)
-  assert.equal("OK", ask(world, "writer", "SET big " .. ("x"):rep(4000)))
-  world:node("stuck", function()
-    local conn = require("lunode.tcp_client").connect("server", 7000, { on_connect = function(conn) conn:pause() end })
-    conn:write(("GET big\n"):rep(3000)) -- the replies fill all buffers
+  start(world)
+  world:call(call, "server:7000", "write", "big", ("x"):rep(4000))
+  world:call(function()
+    local stuck = assert(task.connect "server:7000")
+    stuck:write(("GET big\n"):rep(3000)) -- the replies fill all buffers
+    task.sleep(1)
+    assert.equal(4000, #assert(call("server:7000", "read", "big")))
   end)
-  world:run(1)
-  assert.equal("NONE", ask(world, "reader", "GET small"))
 end)
 
 sim_it("NAME ignores a step of the wall clock", { seeds = 1 }, function(world)
-  world:node("server", "NAME.lua", { "data", "0.0.0.0:7000" })
-  world:run(1)
-  local reply
-  world:node("client", function()
-    local task = require "lunode.task"
-    task.spawn(function()
-      local stream <close> = assert(task.connect("server", 7000))
-      stream:write "SET fruit apple\n"
-      stream:read_line()
-      task.sleep(4) -- a timeout that uses the wall clock ends the connection now
-      stream:write "GET fruit\n"
-      reply = stream:read_line() or "no reply"
-    end)
+  start(world)
+  world:spawn(function() -- the test waits for it at its end
+    local stream <close> = assert(task.connect "server:7000")
+    task.sleep(4) -- a timeout that uses the wall clock ends the connection now
+    stream:write "GET fruit\n"
+    assert.equal("NONE", (stream:read_line()))
   end)
   for _, seconds in ipairs { 86400, -2 * 86400 } do
     world:run(1.5)
     world:jump_clock("server", seconds)
   end
-  assert.equal("VALUE apple", world:eventually("a reply", function() return reply end))
 end)
 ]]
 
