@@ -28,6 +28,7 @@ local FILES = [[
 
 local IGNORED = "input that would be ignored raises an error"
 local GAP = "a test fails by default if it seems to check less than it says"
+local NO_GRACE = "the option `grace` of `install` is gone"
 
 programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["tutorial-server.md quotes the template and the example"] = "the template no longer needs `group_commit`",
@@ -65,6 +66,11 @@ programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["warns of a route that another one hides"] = IGNORED,
   ["warns of a route with a method that no request can have"] = IGNORED,
   ["and reports the fields that it ignores"] = IGNORED,
+  ["and is unwound at its next wait"] = NO_GRACE,
+  ["keeps the socket's own timeout"] = NO_GRACE,
+  ["because the new code takes over its work"] = NO_GRACE,
+  ["refuses a grace that is no duration"] = NO_GRACE,
+  ["because it may hold a lock"] = "a dropped LuaSocket connection is always collected",
 }, steps = {
   -- This helper replaces an internal module, which has another function now. It also overwrites package.searchers,
   -- which a simulated `require` now uses.
@@ -75,6 +81,13 @@ programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["spec/docs/cluster_guide_spec.lua"] = { ':gsub%("cluster %%x%+"', ':gsub("release %%x+", "release")%0' },
   ["spec/service/tables/tables_spec.lua"] = { '{ "", "AA", "____" }', "{}" }, -- text that is no cursor is refused
   ["spec/node/custom/forwarding_spec.lua"] = { "on_rome = print, [^\n]*", "" },
+  ["spec/workers/workers_spec.lua"] = { "call:cancel%(%)", "pool.workers[1].process:kill()" },
+  ["docs/guide/replication.md"] = { "cancel_timers = true,", "" },
+  ["docs/guide/libraries.md"] = { "install { [%w ,=]*collect = true }", "install()" },
+  ["spec/socket/tcp_spec.lua"] = { "socket%.install { collect = true }", "" },
+  -- A handler's sleep outlasts its client.
+  ["spec/rpc/rpc_spec.lua"] = { "task%.sleep%(60%)", "task.while_connected(task.sleep, 60)" },
+  ["spec/http/server_spec.lua"] = { "pcall%(task%.sleep, 50%)", "pcall(task.while_connected, task.sleep, 50)" },
   ["docs/guide/security.md"] = { "%-%-data tls %-%-tls%-clients yes", "%0 --tls-auth-clients no" },
 } }
 
