@@ -113,6 +113,16 @@ sim_it("raft:wait returns after the entry that makes its test true", { seeds = 1
   assert.same({ "three", "three" }, { cluster:get "n1".state.seen, cluster:get "n2".state.seen })
 end)
 
+sim_it("a reload ends a task that on_connect of the peers has started at once", { seeds = 1 }, function(simulated)
+  local cluster = simulated:cluster(tmp.write(tmp.dir() .. "/node.lua", CUSTOM:format [[
+    self.peers:listen { on_connect = function() self.state.sender = task.spawn(task.sleep, 60) end }]]), 2)
+  simulated:run(2)
+  local sender = cluster:get "n1".state.sender
+  assert(cluster:reload())
+  simulated:run(0.1)
+  assert.equal("cancelled", sender:status())
+end)
+
 describe("a real node", function()
   local SERVING = "self:serve { ping = function() end } "
   local dir, page
