@@ -52,7 +52,7 @@ end
 ---@class lunode.node.call_options
 ---@field timeout? number  seconds (default 1)
 ---@field inherit_deadline? boolean  the call ends on the other member when the calling task reaches its deadline or is
----  cancelled, as a handler is whose client gives up (default false: the call continues)
+---  cancelled, or its client leaves (default false: the call continues)
 ---@field members? string[]  `all` and `quorum`: the ids to call (default: all members)
 ---@field count? integer  `quorum`: the number of successful replies to wait for (default: a majority of `members`;
 ---  required with `discover`)
@@ -185,10 +185,13 @@ end
 -- `to` is also for the prompt's tasks().
 local function wait(member, request, waiter, to, options)
   request.task, request.to, waiter.object = waiter, to, request
-  if options and options.inherit_deadline then
+  local outcome
+  if options and options.inherit_deadline then -- only the caller's client needs the result
     request.links = member.links.outgoing
+    outcome = task.while_connected(scheduler.park, waiter, leave)
+  else
+    outcome = scheduler.park(waiter, leave)
   end
-  local outcome = scheduler.park(waiter, leave)
   waiter.object = false
   return outcome
 end
