@@ -14,7 +14,7 @@ local LAYERS = {
   "raft replica",
   "metrics page repl",
   "rpc http redis etcd socket openresty dns file process worker_io crypto jwt sim",
-  "task wall_clock",
+  "task wall_clock open_hook",
 }
 local SIBLINGS = { kv = "service", service = "kv" }
 

@@ -225,7 +225,7 @@ describe("the stall log", function()
       io.stderr:write "computed"]])
     node.eval 'local fn = loadfile "own.lua" package.loaded["lunode.loop"].timer(0.1, fn)'
     node.logs "computed"
-    assert.matches("ago +own.lua:1\n", node.eval "stalls()")
+    assert.matches("ago +own.lua:1[^\n<]*\n", node.eval "stalls()")
   end)
 
   it("is off with LUNODE_STALL_LOG=no", function()
