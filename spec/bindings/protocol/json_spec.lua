@@ -34,6 +34,30 @@ describe("json", function()
     end
   end)
 
+  it("does so for any mantissa, and beside the powers of two and of ten", function()
+    local random, floats = prng.new(2), {}
+    for exponent = -20, 55 do
+      for _, base in ipairs { 2.0 ^ exponent, 10.0 ^ (exponent // 3) } do
+        local bits = string.unpack("i8", string.pack("d", base))
+        for step = -3, 3 do
+          floats[#floats + 1] = string.unpack("d", string.pack("i8", bits + step))
+        end
+      end
+      for _ = 1, 100 do
+        floats[#floats + 1] = -random:int(1 << 52, 1 << 53) * 2.0 ^ (exponent - 52)
+      end
+    end
+    for _, float in ipairs(floats) do
+      local expected
+      for digits = 17, 15, -1 do
+        local text = ("%." .. digits .. "g"):format(float)
+        text = text:find "[.e]" and text or text .. ".0"
+        expected = tonumber(text) == float and text or expected
+      end
+      assert(json.encode(float) == expected, expected)
+    end
+  end)
+
   it("gives each text again as it was, numbers to the letter", function()
     for _, text in ipairs {
       "null", "true", "false", "0", "-1", "9007199254740993", "9223372036854775807", "-9223372036854775808", "1.0",
