@@ -42,6 +42,13 @@ function M.split(second)
   return year, month, day, second // 3600 % 24, second // 60 % 60, second % 60
 end
 
+---@param text string
+---@return integer, integer, integer
+local function three_numbers(text)
+  local first, second, third = text:match "^(%d+).(%d+).(%d+)$"
+  return tonumber(first, 10), tonumber(second, 10), tonumber(third, 10)
+end
+
 ---Converts a date, if it exists. A leap second counts as the second after it.
 ---@param day string  "YYYY-MM-DD"
 ---@param clock string  "hh:mm:ss"
@@ -49,13 +56,16 @@ end
 ---@return integer? time
 ---@return string? err, lunode.code? code
 function M.time_of(day, clock, offset)
-  local midnight = M.seconds(day:gsub("%-", "") .. "000000")
-  if ("%04d-%02d-%02d"):format(M.split(midnight)) ~= day then
+  local year, month, of_month = three_numbers(day)
+  local midnight = M.days(year, month, of_month) * DAY
+  local _, actual_month, actual_day = M.split(midnight)
+  if actual_month ~= month or actual_day ~= of_month then
     return nil, ("the day %s does not exist"):format(day), "EINVAL"
   end
-  local time = M.seconds(((day .. clock):gsub("%D", ""))) - offset
-  local is_leap_second = clock:find ":[0-5]%d:60$" and time % DAY == 0
-  if tonumber(clock:sub(1, 2)) > 23 or not (clock:find ":[0-5]%d:[0-5]%d$" or is_leap_second) then
+  local hour, minute, second = three_numbers(clock)
+  local time = midnight + hour * 3600 + minute * 60 + second - offset
+  local is_leap_second = second == 60 and time % DAY == 0
+  if hour > 23 or minute > 59 or second > 59 and not is_leap_second then
     return nil, ("the time of day %s does not exist"):format(clock), "EINVAL"
   end
   return time
