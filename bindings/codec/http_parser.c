@@ -612,6 +612,29 @@ static int unescape(lua_State *L) {
     return 1;
 }
 
+static bool is_unreserved(unsigned char byte) {
+    bool is_letter = (byte | 0x20) >= 'a' && (byte | 0x20) <= 'z';
+    bool is_mark = byte == '-' || byte == '.' || byte == '_' || byte == '~';
+    return is_letter || is_mark || (byte >= '0' && byte <= '9');
+}
+
+static int escape(lua_State *L) {
+    static const char digits[] = "0123456789ABCDEF";
+    size_t len;
+    luaL_checktype(L, 1, LUA_TSTRING);
+    const unsigned char *text = (const unsigned char *)lua_tolstring(L, 1, &len);
+    luaL_Buffer buffer;
+    luaL_buffinitsize(L, &buffer, len);
+    for (size_t i = 0; i < len; i++) {
+        if (is_unreserved(text[i]))
+            luaL_addchar(&buffer, (char)text[i]);
+        else
+            luaL_addlstring(&buffer, (char[]){'%', digits[text[i] >> 4], digits[text[i] & 15]}, 3);
+    }
+    luaL_pushresult(&buffer);
+    return 1;
+}
+
 static const luaL_Reg methods[] = {{"feed", parser_feed},
                                    {"next", parser_next},
                                    {"finish", parser_finish},
@@ -623,7 +646,8 @@ static const luaL_Reg methods[] = {{"feed", parser_feed},
                                    {"close", parser_close},
                                    {NULL, NULL}};
 
-static const luaL_Reg functions[] = {{"new", parser_new}, {"unescape", unescape}, {NULL, NULL}};
+static const luaL_Reg functions[] = {
+    {"new", parser_new}, {"escape", escape}, {"unescape", unescape}, {NULL, NULL}};
 
 int luaopen_lunode_http_parser(lua_State *L) {
     ln_new_type(L, PARSER_TYPE, methods, parser_close);

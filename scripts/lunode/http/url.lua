@@ -15,7 +15,7 @@ end
 ---@param text string
 ---@return string
 function M.escape(text)
-  return (text:gsub("[^A-Za-z0-9._~-]", escape_byte))
+  return http_parser.escape(text)
 end
 
 ---Decodes "%2F" and the like. A "%" that starts no escape is kept.
