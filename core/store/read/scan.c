@@ -235,6 +235,9 @@ static int read_ahead(struct ln_scan *scan, struct bound limit, struct ln_detail
     struct bound start = position(scan);
     struct bound stop = rc == LN_EOF ? limit : (struct bound){c->last.data, c->last_len};
     struct bound from = c->reverse ? stop : start, to = c->reverse ? start : stop;
+    /* Programs test at their start whether a store is empty. That page would copy every write. */
+    if (count == 0 && from.len == 0 && !to.key)
+        return LN_OK;
     ln_range_cache_commit(
         cache,
         &(struct ln_range){.from = from.key, .from_len = from.len, .to = to.key, .to_len = to.len});

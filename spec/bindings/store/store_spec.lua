@@ -34,6 +34,27 @@ local function rows(s, from, to, options)
   return table.concat(met, " ")
 end
 
+describe("a store that was scanned while it was empty", function()
+  it("does not copy its later writes into the cache", function()
+    local dir = new_dir()
+    local s = assert(store.open(dir, { group_commit = false }))
+    finally(function()
+      s:close()
+      remove_dir(dir)
+    end)
+    assert.same({}, s:collect("", nil, "keys", 1))
+    for i = 1, 2000 do
+      local key = tostring(i * 7919 % 2000)
+      assert.is_nil(s:get(key))
+      s:put(key, ("x"):rep(500))
+    end
+    assert(s:commit(false))
+    local before_scan = s:stats().cache_bytes
+    assert.equal(2000, s:count "")
+    assert.is_true(s:stats().cache_bytes - before_scan > 500000) -- only the scan has brought them there
+  end)
+end)
+
 describe("a store that grows", function()
   it("keeps its row cache within a size that was given, even the default one", function()
     local dir, size, count, value = new_dir(), 64 << 20, 80000, ("x"):rep(1000)
