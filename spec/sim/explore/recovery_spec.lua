@@ -44,6 +44,13 @@ describe("the default run", function()
     assert.not_matches("injected %l", (out:gsub("injected pause", "")))
   end)
 
+  it("hides a member from invariants once SIGTERM has closed its store", function()
+    local invariant = [[local cluster = %0
+      world:always("it reads", function() return not cluster:get "n1" or cluster:get("n1").store:get "k" ~= 1 end)]]
+    local text = spec("seeds = 2", 'kinds = { "terminate" }'):gsub("world:cluster%b()", invariant)
+    kit.passes(text, "1 passed")
+  end)
+
   it("names the successor of idle_reload", function()
     kit.fails(spec("", 'also = { "idle_reload" }'), 'is now part of "reload"', "0 passed")
   end)
