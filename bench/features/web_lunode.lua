@@ -6,7 +6,7 @@ local http = require "lunode.http"
 local large = arg[2] .. "/large"
 local upstream = http.client("http://" .. arg[3], { max_connections = 64 })
 
-assert(http.listen(arg[1], {
+local routes = {
   ["GET /hello"] = function()
     return "hello\n"
   end,
@@ -24,4 +24,5 @@ assert(http.listen(arg[1], {
       end
     end)
   end,
-}))
+}
+assert(http.listen(arg[1], routes))
