@@ -82,6 +82,10 @@ programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["spec/service/tables/tables_spec.lua"] = { '{ "", "AA", "____" }', "{}" }, -- text that is no cursor is refused
   ["spec/node/custom/forwarding_spec.lua"] = { "on_rome = print, [^\n]*", "" },
   ["spec/workers/workers_spec.lua"] = { "call:cancel%(%)", "pool.workers[1].process:kill()" },
+  -- A `put` raises an error on a full disk.
+  ["examples/line_store.lua"] = {
+    'last = last %+ 1\n  db:put%("last", tostring%(last%)%)', 'db:put("last", tostring(last + 1)) last = last + 1',
+  },
   ["docs/guide/replication.md"] = { "cancel_timers = true,", "" },
   ["docs/guide/libraries.md"] = { "install { [%w ,=]*collect = true }", "install()" },
   ["spec/socket/tcp_spec.lua"] = { "socket%.install { collect = true }", "" },
