@@ -180,6 +180,22 @@ function new_stand_in(timeline, name, find)
         return (find(clients) or {})[key]
       end)
     end,
+    __newindex = function(_, key, value)
+      value = M.copy(value)
+      call(timeline, function(clients)
+        current(clients)[key] = resolve(value, clients)
+      end)
+    end,
+    __len = function()
+      return #current(clients_of[timeline.world])
+    end,
+    __pairs = function(self)
+      local shown = {}
+      for key in pairs(current(clients_of[timeline.world])) do -- into another table: the order does not show
+        shown[key] = self[key]
+      end
+      return pairs(shown)
+    end,
     __call = function(_, ...)
       local args = M.copy(table.pack(...))
       return call_and_keep(timeline, name .. "(…)", function(clients)
