@@ -138,6 +138,29 @@ describe("the type of a message", function()
     end
     error "no fault has followed a message of the protocol"
   end)
+
+  it("names the message of a client that has triggered a fault", function()
+    for seed = 1, 40 do
+      local world = sim.new { seed = seed }
+      world:node("server", serve, { "none", { decoded = 0 } })
+      world:explore { duration = 3 }
+      world:call(function()
+        for _ = 1, 30 do
+          task.with_timeout(0.1, function()
+            local stream <close> = task.connect("server:7000", { decoder = adder })
+            if stream then
+              stream:send { type = "q", a = 1, b = 1 }
+            end
+            task.sleep(1)
+          end)
+        end
+      end)
+      for _, entry in ipairs(world.schedule) do
+        if (entry.text or ""):find 'receives "q"' then return end
+      end
+    end
+    error "no fault has followed a request"
+  end)
 end)
 
 describe("a protocol of a member", function()

@@ -2,6 +2,7 @@
 -- It knows no protocol: messages and log lines are of one kind if they have the same words.
 
 local hash = require "lunode.hash"
+local wires = require "lunode.sim.net.wires"
 local set = require("lunode.sim.fields").set
 
 local M = {}
@@ -51,7 +52,11 @@ function M.listener(plan, triggers, on_send)
   for _, node in ipairs(plan.nodes) do
     last_seen[node] = {}
   end
+  local kind_of, types = wires.follow_kinds(), setmetatable({}, { __mode = "k" }) -- by segment
   return function(node, what, at, data, to, segment)
+    if segment and what == "send" and at < plan.to then -- a protocol must see each segment once, also a client's
+      types[segment] = kind_of(data --[[@as string]], segment)
+    end
     local seen = at < plan.to and last_seen[node]
     if seen and on_send and data and to then
       on_send(node, at, data, to, segment)
@@ -59,7 +64,7 @@ function M.listener(plan, triggers, on_send)
     if not seen or not wanted[what] then
       return
     end
-    local kind = data and VERBS[what] .. ' "' .. M.words_of(data) .. '"' or VERBS[what]
+    local kind = data and VERBS[what] .. ' "' .. (types[segment] or M.words_of(data)) .. '"' or VERBS[what]
     local gap = at - (seen[kind] or -math.huge)
     seen[kind] = at
     for _, trigger in ipairs(wanted[what]) do
