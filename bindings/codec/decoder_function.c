@@ -88,6 +88,10 @@ static int refuse_long(struct function_decoder *d, size_t max) {
     return -EPROTO;
 }
 
+static const char *name_of(const struct function_decoder *d) {
+    return d->base.protocol.is_declared ? "the protocol's `frame`" : "the decoder";
+}
+
 /* It returned a value, at -2, and where the next message begins. */
 static int take_value(lua_State *L, struct function_decoder *d, size_t len, size_t max,
                       size_t *taken) {
@@ -97,9 +101,10 @@ static int take_value(lua_State *L, struct function_decoder *d, size_t len, size
                 high = (lua_Integer)d->position + (lua_Integer)len;
     if (!is_integer || next < low || next > high)
         luaL_error(L,
-                   "the decoder must return the next message's position as its second result, an "
-                   "integer from %I to %I; it returned %s",
-                   (LUAI_UACINT)low, (LUAI_UACINT)high, luaL_tolstring(L, -1, NULL));
+                   "%s must return the next message's position as its second result, an "
+                   "integer from %I to %I; it returned %s%s",
+                   name_of(d), (LUAI_UACINT)low, (LUAI_UACINT)high, luaL_tolstring(L, -1, NULL),
+                   next > high ? ". Return nil until the whole message has arrived" : "");
     size_t n = (size_t)next - d->position;
     if (n > max)
         return refuse_long(d, max);
@@ -121,9 +126,8 @@ static int take_nil(lua_State *L, struct function_decoder *d, size_t len, size_t
     lua_Integer wanted = lua_tointegerx(L, -1, &is_integer);
     if (!lua_isnil(L, -1) && (!is_integer || wanted <= (lua_Integer)len))
         luaL_error(
-            L,
-            "the decoder asks for %s bytes and has %I: it must return the message's total size in bytes",
-            luaL_tolstring(L, -1, NULL), (LUAI_UACINT)len);
+            L, "%s asks for %s bytes and has %I: it must return the message's total size in bytes",
+            name_of(d), luaL_tolstring(L, -1, NULL), (LUAI_UACINT)len);
     size_t size = is_integer ? (size_t)wanted : len + 1;
     drop_text(L, d);
     if (size > max)

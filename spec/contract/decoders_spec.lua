@@ -430,6 +430,11 @@ local function contract(world)
       assert.matches("the decoder is wrong\nstack traceback", err)
     end)
 
+    it("names a protocol's `frame` that does not wait for the whole message", function()
+      local _, err = outcome({ frame = function() return "value", 5 end }, "x")
+      assert.matches("the protocol's `frame` must return .* Return nil until the whole message has arrived", err)
+    end)
+
     it("must go forward, and stay within the bytes", function()
       for _, position in ipairs { 1, 0, 3, 1.5, "x", false } do
         local code, err = outcome(function()

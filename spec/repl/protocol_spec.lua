@@ -25,12 +25,12 @@ local FILES = {
     local task = require "lunode.task"
     local methods = {}
     function methods:say(text)
-      self.stream:send { code = 2, a = text }
+      self.stream:send { code = 2, a = self.prefix .. text }
       return self.stream:receive().a
     end
     return { open = function(address)
       local stream = assert(task.connect(address, { decoder = require "protocol" }))
-      return setmetatable({ stream = stream }, { __index = methods })
+      return setmetatable({ address, stream = stream, prefix = "" }, { __index = methods })
     end }]],
 }
 
@@ -81,6 +81,20 @@ describe("the real prompt", function()
     assert.not_matches("hunter", out)
     assert.matches("calls 10\n", out)
   end)
+
+  it("traces why a message was rejected", function()
+    assert.matches('closed error "[^\n]*data string too short', repl({ "repl" }, [[
+      local server <close> = assert(tcp_server.listen("127.0.0.1", 0, {
+        decoder = require "protocol", on_message = print,
+      }))
+      task.spawn(function()
+        task.sleep(0.001)
+        local stream <close> = assert(task.connect(server:sock()))
+        stream:write "\1\2"
+        stream:read()
+      end)
+      trace("closed", { count = 2, seconds = 60 })]]))
+  end)
 end)
 
 describe("the simulated prompt", function()
@@ -91,6 +105,12 @@ describe("the simulated prompt", function()
   it("runs the user's client in the simulated network, also after a replay", function()
     assert.matches('"hi"\n.*say {a="hi", b=""}.*"again"\n$', simulated(
       'c = require("client").open "n1:7000"', 'c:say "hi"', "trace(10)", "back(1)", "step(1)", 'c:say "again"'))
+  end)
+
+  it("sets and lists the fields of the client's objects", function()
+    assert.matches('"oh, hi"\n.*"oh, again"\n1, 3\n$', simulated(
+      'c = require("client").open "n1:7000"', 'c.prefix = "oh, "', 'c:say "hi"', "back(1)", "step(1)", 'c:say "again"',
+      "count = 0 for _ in pairs(c) do count = count + 1 end", "#c, count"))
   end)
 
   it("takes the protocol for `tcp`", function()
