@@ -33,6 +33,7 @@ local NO_GRACE = "the option `grace` of `install` is gone"
 programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["tutorial-server.md quotes the template and the example"] = "the template no longer needs `group_commit`",
   ["ends the process without a reply on disk_enospc"] = "`self.store:put` raises an error, and the process goes on",
+  ["and its backups catch up"] = "`db:put` raises an error on a full disk, after the script has counted the write",
   ["prompt.md does what it says, in line 61"] = "`-e` exits with 1 after a read that has timed out",
   ["is accepted exactly if Python accepts it, whoever has signed it"] = NO_EXP,
   ["past the keys for other purposes"] = NO_EXP,
