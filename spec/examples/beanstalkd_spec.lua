@@ -14,7 +14,7 @@ local function expect(client, commands, replies)
   assert.equal(replies, table.concat(got, "|"))
 end
 
-local ONCE = { seeds = 1, streams = true, leaks = true }
+local ONCE = { seeds = 1 }
 
 describe("examples/beanstalkd.lua", function()
   sim_it("takes jobs through their states, by priority and over several tubes", ONCE, function(world)

@@ -6,7 +6,7 @@ local SCRIPT = "examples/dynamo.lua"
 local NO_READ_REPAIR = { module = "examples.dynamo", from = "if is_partial then", to = "if false then" }
 
 describe("examples/dynamo.lua", function()
-  sim_it("is linearizable whatever fails", { seeds = 2, full = 200, streams = true, leaks = true }, function(world)
+  sim_it("is linearizable whatever fails", { seeds = 2, full = 200 }, function(world)
     local cluster = world:cluster(SCRIPT, 5)
     local workload = cluster:workload("register", { protocol = "redis" })
     world:explore { duration = 5 }

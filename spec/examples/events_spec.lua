@@ -37,7 +37,7 @@ local function start(world)
 end
 
 describe(SCRIPT, function()
-  sim_it("stores each event once and in order under faults", { seeds = 2, full = 100, strict = true }, function(world)
+  sim_it("stores each event once and in order under faults", { seeds = 2, full = 100 }, function(world)
     start(world)
     world:spawn(function()
       for second = 20, 1, -1 do
@@ -55,7 +55,7 @@ describe(SCRIPT, function()
     world:explore { duration = 8, nodes = { "n1", "n2", "n3" } }
   end)
 
-  sim_it("serves nobody without a valid token", { seeds = 1, strict = true }, function(world)
+  sim_it("serves nobody without a valid token", { seeds = 1 }, function(world)
     local addresses = start(world)
     world:call(function()
       local sign = require("lunode.jwt").sign

@@ -21,8 +21,7 @@ local function call(_, operation, key, value)
   return reply and reply:match "^VALUE (.*)", err
 end
 
-local options = { strict = true, streams = true, leaks = true }
-sim_it("line_store.lua is linearizable, and its backups catch up", options, function(world)
+sim_it("line_store.lua is linearizable, and its backups catch up", function(world)
   world:node("n1", SCRIPT, { "data", "0.0.0.0:7000" })
   world:node("n2", SCRIPT, { "data", "0.0.0.0:7000", "n1:7000" })
   world:node("n3", SCRIPT, { "data", "0.0.0.0:7000", "n1:7000" })

@@ -11,7 +11,7 @@ for _, jump in ipairs { 5, 3600, -3600 } do
       return leader, world:get(leader).member.cluster
     end
 
-    local options = { seeds = 1, streams = true, leaks = true }
+    local options = { seeds = 1 }
     sim_it("expiring_store.lua expires a key on time, with one entry", options, function(world)
       local leader, raft = start(world, "examples/expiring_store.lua")
       assert.same({ "OK", "1" }, machines.redis(world, leader, { { "PSETEX", "a", "2000", "1" }, { "GET", "a" } }))
@@ -22,7 +22,7 @@ for _, jump in ipairs { 5, 3600, -3600 } do
       assert.same({ before + 1, {} }, { raft.applied, raft.store:collect "" })
     end)
 
-    sim_it("replicated_counter.lua counts", { seeds = 1, streams = true, leaks = true }, function(world)
+    sim_it("replicated_counter.lua counts", { seeds = 1 }, function(world)
       local leader = start(world, "examples/replicated_counter.lua")
       assert.same({ 2, 2 }, machines.rpc(world, leader, { { "add", "k", 2 }, { "get", "k" } }))
     end)

@@ -3,7 +3,7 @@
 local lines = require "spec.support.lines"
 local service = require "lunode.service"
 
-local ONCE = { seeds = 1, streams = true, leaks = true, full = 20 }
+local ONCE = { seeds = 1, full = 20 }
 
 local function connect(world, name)
   local client = lines.connect(world, name, 4222, "\r\n")

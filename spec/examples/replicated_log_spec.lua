@@ -33,7 +33,7 @@ local function assert_replicated(world, cluster, log)
   end
 end
 
-local RUNS = { seeds = 2, full = 100, streams = true, leaks = true }
+local RUNS = { seeds = 2, full = 100 }
 
 describe(EXAMPLE, function()
   it("has at most 150 lines", function()

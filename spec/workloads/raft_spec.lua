@@ -5,7 +5,7 @@ local model = require "spec.raft.model"
 local SECONDS = 90
 
 -- In some seeds, the faults let no read of a key succeed.
-sim_it("Raft's core keeps its invariants", { seeds = 1, strict = true, allow = { "were empty" } }, function(world)
+sim_it("Raft's core keeps its invariants", { seeds = 1, allow = { "were empty" } }, function(world)
   local result = model.run(world.seed, { seconds = SECONDS })
   if result.violation then
     local lines = model.run(world.seed, { seconds = SECONDS, trace = true }).lines

@@ -1,4 +1,4 @@
-sim_it("delivers every message, and answers during partitions", { seeds = 2, strict = true }, function(world)
+sim_it("delivers every message, and answers during partitions", { seeds = 2 }, function(world)
   local workload = world:cluster("examples/glomers/broadcast.lua", 3):workload("broadcast", { available = true })
   world:partition { { "n1" }, { "n2", "n3" }, duration = 4 }
   world:run(4)

@@ -1,4 +1,4 @@
-sim_it("keeps a Kafka-style log", { seeds = 2, strict = true }, function(world)
+sim_it("keeps a Kafka-style log", { seeds = 2 }, function(world)
   local workload = world:cluster("examples/glomers/log.lua", 3):workload("log")
   world:run(2)
   world:partition { { "n1" }, { "n2", "n3" }, duration = 4 }

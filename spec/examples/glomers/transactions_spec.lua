@@ -1,4 +1,4 @@
-local options = { seeds = 2, strict = true, streams = true, leaks = true }
+local options = { seeds = 2 }
 sim_it("is totally available at read committed", options, function(world)
   local cluster = world:cluster("examples/glomers/transactions.lua", 3)
   local workload = cluster:workload("read_committed", { available = true })

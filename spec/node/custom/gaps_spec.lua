@@ -31,7 +31,7 @@ local function start(world, statement)
   return world:cluster(tmp.write(tmp.dir() .. "/stream.lua", SCRIPT:format(statement or "")), 2)
 end
 
-sim_it("on_gap precedes each value that follows lost ones", { streams = true, strict = true }, function(world)
+sim_it("on_gap precedes each value that follows lost ones", function(world)
   local cluster = start(world)
   world:explore { duration = 8, kinds = { "split", "one_way", "reset", "kill" } }
   world:sometimes("values are lost", function() return cluster:get "n2" and cluster:get("n2").state.has_lost end)

@@ -47,7 +47,7 @@ function M.seeds(options)
   elseif run.share then
     seeds = math.maxinteger
   end
-  return function(index) return first + index end, seeds
+  return function(index) return first + index end, seeds --[[@as integer]]
 end
 
 local function is_integer(value)
