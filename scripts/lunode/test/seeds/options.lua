@@ -38,7 +38,7 @@ function M.seeds(options)
   if type(seeds) == "table" and not (run.seed or run.seeds) then
     return function(index) return seeds[index + 1] end, #seeds
   elseif type(seeds) == "number" and os.getenv "LUNODE_FULL" == "1" then
-    seeds = options.full or 10 * seeds
+    seeds = options.full or (10 * seeds)
   end
   if run.seed then
     seeds = 1
