@@ -283,7 +283,7 @@ describe("a live tool", function()
       wait.till(function() return node.eval(HOOK) == "nil\n" end, 30) -- before another probe can remove it
       wait.till(function() return not node.eval(code:format(0.01)):find "already running" end, 30)
     end
-    assert.equal('nil, "", 0, {}\n', node.eval(HOOK .. ', require("lunode.probe").take_tapped()'))
+    assert.equal('nil, "", 0, nil\n', node.eval(HOOK .. ', require("lunode.probe").take_tapped()'))
     node.eval 'patch("limit", 100)'
     assert.equal("109\n", node.during("", '(c:work "k1")'))
   end)
