@@ -45,8 +45,7 @@ end
 -- Returns true if it was interrupted. Raises an error at a row that cannot be read.
 local function read_on(self, yield)
   local report = self.report
-  local snapshot <close> = assert(self.store:snapshot()) -- its scan does not copy the rows into a cache
-  for row, value in snapshot:scan(self.last) do
+  for row, value in self.store:scan(self.last) do
     self.last = row
     report.rows, report.bytes = report.rows + 1, report.bytes + #row + #value
     self:check_row(row, value)
