@@ -106,7 +106,7 @@ describe("lunode.meta.lua", function()
     "score",
     "script",
     "slot",
-    "socket_bytes",
+    "cjson_encoder", "socket_bytes",
     "store",
     "stream",
     "supervisor",

@@ -1,29 +1,7 @@
 -- The parts of `install` that Debian's nginx cannot serve as a reference for, in each kind of program.
 
-local cjsons = require "lunode.openresty.cjson"
 local lunode = require "spec.support.lunode"
 local tmp = require "lunode.test.tmp"
-
-describe("OpenResty's additions to cjson", function()
-  it("tell empty arrays from empty objects", function()
-    local cjson = cjsons.new(false)
-    local tagged = { cjson.empty_array, setmetatable({}, cjson.array_mt), setmetatable({}, cjson.empty_array_mt), {} }
-    assert.equal("[[],[],[],{}]", cjson.encode(tagged))
-    cjson.decode_array_with_array_mt(true)
-    assert.equal("[[],{}]", cjson.encode(cjson.decode "[[],{}]"))
-    cjson.encode_empty_table_as_object "off"
-    cjson.encode_escape_forward_slash(false)
-    assert.equal('[[],"/"]', cjson.encode { {}, "/" })
-    assert.equal('[{},"\\/"]', cjson.new().encode { {}, "/" })
-  end)
-
-  it("keep all digits of an integer, and refuse a setting that they cannot follow", function()
-    local cjson = cjsons.new(false)
-    assert.equal("[9007199254740993]", cjson.encode(cjson.decode "[9007199254740993]"))
-    assert.error_matches(function() cjson.encode_invalid_numbers(true) end, "always refused")
-    assert.error_matches(function() cjson.encode_max_depth "deep" end, "number expected")
-  end)
-end)
 
 describe("after install, a library", function()
   local SCRIPT = [[

@@ -1,13 +1,15 @@
--- OpenResty's `cjson` and `cjson.safe`, on lunode.json. Debian's cjson decodes every number as a float, which Lua 5.4
--- prints as "7.0" where LuaJIT prints "7".
+-- OpenResty's `cjson` and `cjson.safe`. Debian's cjson decodes every number as a float, which Lua 5.4 prints as "7.0"
+-- where LuaJIT prints "7".
 
+local cjson_encoder = require "lunode.cjson_encoder"
 local json = require "lunode.json"
 
 local M = {}
 
-local math_type, next, type = math.type, next, type
+local next, type = next, type
 local null = json.null
 local MAX_DEPTH = 100 -- the limit of lunode.json
+local MAX_WHOLE = 1e14 -- LuaJIT prints larger numbers with an exponent, and as integers their products could overflow
 
 local ARRAY, EMPTY_ARRAY = {}, {} -- the metatables `array_mt` and `empty_array_mt`
 local empty_array = setmetatable({}, ARRAY)
@@ -59,6 +61,24 @@ end
 
 -- ---------------------------------------------------------------- decoding
 
+---cjson accepts a raw tab, line break or other control character in a string, and lunode.json needs an escape.
+---@param text string
+---@return string
+local function escape_controls(text)
+  local is_in_string, escaped_position = false, 0
+  return (text:gsub('()([\\"\1-\31])', function(position, character)
+    if position == escaped_position then
+      return nil
+    elseif character == "\\" then
+      escaped_position = position + 1
+    elseif character == '"' then
+      is_in_string = not is_in_string
+    elseif is_in_string then
+      return ("\\u%04x"):format(character:byte())
+    end
+  end))
+end
+
 ---Changes a result of json.decode in place.
 ---@param value any
 ---@param array_metatable table?
@@ -66,7 +86,7 @@ end
 local function adapt(value, array_metatable)
   local kind = type(value)
   if kind == "number" then
-    return math.tointeger(value) or value
+    return value > -MAX_WHOLE and value < MAX_WHOLE and math.tointeger(value) or value
   elseif kind == "table" then
     setmetatable(value, not getmetatable(value) and array_metatable or nil) -- only objects have a tag
     for key, item in next, value do -- replaces each
@@ -102,8 +122,15 @@ local function decode(settings, text)
   end
   local options = { max_depth = math.min(settings.decode_max_depth[1], MAX_DEPTH) }
   local value, err = json.decode(text, options)
-  if err and not utf8.len(text) then
-    value, err = json.decode(hide_bytes(text), options)
+  local hides_bytes = err and not utf8.len(text)
+  if hides_bytes then
+    text = hide_bytes(text)
+    value, err = json.decode(text, options)
+  end
+  if err and err:find("invalid character inside string", 1, true) then
+    value, err = json.decode(escape_controls(text), options)
+  end
+  if hides_bytes then
     value = restore_strings(value)
   end
   if err then
@@ -114,122 +141,20 @@ end
 
 -- ---------------------------------------------------------------- encoding
 
----@class lunode.openresty.cjson_encoding
----@field settings lunode.openresty.cjson_settings
----@field max_depth integer
----@field hides_bytes boolean  a string was not UTF-8 at the first attempt
-
-local function refuse(value, reason)
-  error(("Cannot serialise %s: %s"):format(type(value), reason), 0)
-end
-
 ---@param settings lunode.openresty.cjson_settings
----@param number number
----@return any
-local function convert_number(settings, number)
-  if math_type(number) == "integer" then -- LuaJIT would round an id of more than 14 digits
-    return number
-  elseif number == number and math.abs(number) < math.huge then
-    return tonumber(("%%.%dg"):format(settings.encode_number_precision[1]):format(number))
-  elseif settings.encode_invalid_numbers[1] ~= "null" then
-    refuse(number, "must not be NaN or Infinity")
-  end
-  return null
-end
-
----@param settings lunode.openresty.cjson_settings
----@param value table
----@return integer? length  nil: it is an object
-local function array_length(settings, value)
-  local metatable = getmetatable(value)
-  if metatable == ARRAY or type(metatable) == "table" and metatable.__len then
-    return #value
-  end
-  local length, count = 0, 0
-  for key in next, value do -- the result does not depend on the order
-    if math_type(key) ~= "integer" or key < 1 then
-      return nil
-    end
-    length, count = key > length and key or length, count + 1
-  end
-  local converts, ratio, safe = table.unpack(settings.encode_sparse_array)
-  if ratio > 0 and length > count * ratio and length > safe then
-    if not converts then
-      refuse(value, "excessively sparse array")
-    end
-    return nil
-  elseif length == 0 and settings.encode_empty_table_as_object[1] and metatable ~= EMPTY_ARRAY then
-    return nil
-  end
-  return length
-end
-
----Returns a copy that json.encode writes as cjson writes the value.
----@param encoding lunode.openresty.cjson_encoding
----@param value any
----@param depth integer  of the tables around it
----@return any
-local function convert(encoding, value, depth)
-  local kind, settings = type(value), encoding.settings
-  if kind == "string" then
-    return encoding.hides_bytes and hide_bytes(value) or value
-  elseif kind == "number" then
-    return convert_number(settings, value)
-  elseif kind == "boolean" then
-    return value
-  elseif value == nil or value == null or kind == "userdata" and pcall(json.encode, value) then
-    return null
-  elseif kind ~= "table" then
-    refuse(value, "type not supported")
-  elseif depth >= encoding.max_depth then
-    error(("Cannot serialise, excessive nesting (%d)"):format(depth + 1), 0)
-  end
-  local copy, length = {}, array_length(settings, value)
-  if length then
-    for i = 1, length do
-      copy[i] = convert(encoding, value[i], depth + 1)
-    end
-    return copy
-  end
-  for key, item in next, value do -- into another table
-    if type(key) ~= "string" or encoding.hides_bytes then
-      if type(key) ~= "string" and type(key) ~= "number" then
-        refuse(key, "table key must be a number or string")
-      end
-      key = tostring(convert(encoding, key, depth))
-    end
-    copy[key] = convert(encoding, item, depth + 1)
-  end
-  return json.object(copy)
-end
-
----@param escape string  a backslash, a character, and any hexadecimal digits after it
----@return string?
-local function lower_escape(escape)
-  return escape:find "^\\u" and escape:lower() or nil
-end
-
----@param settings lunode.openresty.cjson_settings
----@param value any
----@return string
-local function encode(settings, value)
-  local max_depth = math.min(settings.encode_max_depth[1], MAX_DEPTH)
-  local encoding = { settings = settings, max_depth = max_depth, hides_bytes = false }
-  local is_utf8, text = pcall(json.encode, convert(encoding, value, 0))
-  if not is_utf8 then
-    encoding.hides_bytes = true
-    text = json.encode(convert(encoding, value, 0))
-  end
-  if text:find("\\u", 1, true) then
-    text = text:gsub("\\.%x?%x?%x?%x?", lower_escape)
-  end
-  if text:find("\127", 1, true) then
-    text = text:gsub("\127", "\\u007f")
-  end
-  if settings.encode_escape_forward_slash[1] and text:find("/", 1, true) then
-    text = text:gsub("/", "\\/")
-  end
-  return encoding.hides_bytes and restore_bytes(text) or text
+---@return fun(value: any): string
+local function new_encoder(settings)
+  local converts_sparse, sparse_ratio, sparse_safe = table.unpack(settings.encode_sparse_array)
+  return cjson_encoder.new({
+    max_depth = settings.encode_max_depth[1],
+    precision = settings.encode_number_precision[1],
+    sparse_ratio = sparse_ratio,
+    sparse_safe = sparse_safe,
+    converts_sparse = converts_sparse,
+    empty_is_object = settings.encode_empty_table_as_object[1],
+    escapes_slash = settings.encode_escape_forward_slash[1],
+    invalid_is_null = settings.encode_invalid_numbers[1] == "null",
+  }, ARRAY, EMPTY_ARRAY)
 end
 
 -- ---------------------------------------------------------------- instances
@@ -238,8 +163,9 @@ local SWITCHES = { on = true, off = false }
 
 ---@param name string
 ---@param values any[]  of the instance
+---@param on_change fun()
 ---@return function  sets the values that it gets, and returns all of them
-local function setting(name, values)
+local function setting(name, values, on_change)
   return function(...)
     for i, default in ipairs(SETTINGS[name]) do
       local value = select(i, ...)
@@ -252,6 +178,7 @@ local function setting(name, values)
         error(("cjson.%s: NaN and infinities are not JSON, and are always refused"):format(name), 2)
       elseif value == "null" and name == "encode_invalid_numbers" or type(value) == type(default) then
         values[i] = value
+        on_change()
       elseif value ~= nil then
         error(("bad argument #%d to '%s' (%s expected)"):format(i, name, type(default)), 2)
       end
@@ -269,23 +196,29 @@ function M.new(is_safe)
     _NAME = "cjson", _VERSION = "2.1.0.10",
     null = null, empty_array = empty_array, array_mt = ARRAY, empty_array_mt = EMPTY_ARRAY,
   }
+  local encode
+  local function renew_encoder()
+    encode = new_encoder(settings)
+  end
   for name, defaults in pairs(SETTINGS) do -- into other tables
     settings[name] = { table.unpack(defaults) }
-    instance[name] = setting(name, settings[name])
+    instance[name] = setting(name, settings[name], renew_encoder)
   end
+  renew_encoder()
   local function entry(fn)
     return function(value)
       if not is_safe then
-        return fn(settings, value)
+        return fn(value)
       end
-      local ok, result = pcall(fn, settings, value)
+      local ok, result = pcall(fn, value)
       if not ok then
         return nil, result
       end
       return result
     end
   end
-  instance.encode, instance.decode = entry(encode), entry(decode)
+  instance.encode = entry(function(value) return encode(value) end)
+  instance.decode = entry(function(text) return decode(settings, text) end)
   function instance.new()
     return M.new(is_safe)
   end

@@ -1,0 +1,61 @@
+-- The behaviour of `cjson` that nginx_spec.lua does not compare with Debian's nginx.
+
+local cjsons = require "lunode.openresty.cjson"
+
+describe("OpenResty's additions to cjson", function()
+  it("tell empty arrays from empty objects", function()
+    local cjson = cjsons.new(false)
+    local tagged = { cjson.empty_array, setmetatable({}, cjson.array_mt), setmetatable({}, cjson.empty_array_mt), {} }
+    assert.equal("[[],[],[],{}]", cjson.encode(tagged))
+    cjson.decode_array_with_array_mt(true)
+    assert.equal("[[],{}]", cjson.encode(cjson.decode "[[],{}]"))
+    cjson.encode_empty_table_as_object "off"
+    cjson.encode_escape_forward_slash(false)
+    assert.equal('[[],"/"]', cjson.encode { {}, "/" })
+    assert.equal('[{},"\\/"]', cjson.new().encode { {}, "/" })
+  end)
+
+  it("keep all digits of an integer, and refuse a setting that they cannot follow", function()
+    local cjson = cjsons.new(false)
+    assert.equal("[9007199254740993]", cjson.encode(cjson.decode "[9007199254740993]"))
+    assert.error_matches(function() cjson.encode_invalid_numbers(true) end, "always refused")
+    assert.error_matches(function() cjson.encode_max_depth "deep" end, "number expected")
+  end)
+end)
+
+describe("cjson", function()
+  local cjson = cjsons.new(false)
+
+  it("decodes raw control characters in strings", function()
+    assert.same({ 'a"\t\\', "\n\255" }, cjson.decode '[\n"a\\"\t\\\\",\t"\n\255"]')
+    assert.has_error(function() cjson.decode '["\t", \1]' end)
+  end)
+
+  it("leaves a large float a float, so that its products do not overflow", function()
+    assert.equal(1e19, cjson.decode "1e18" * 10)
+    assert.equal("[1e+14,-0,2]", cjson.encode { cjson.decode "1e14", -0.0, 2.0 })
+  end)
+
+  it("encodes the fields of a map that has a length", function()
+    assert.equal('{"a":1}', cjson.encode(setmetatable({ a = 1 }, { __len = function() return 1 end })))
+  end)
+
+  it("sorts the keys of small and large objects", function()
+    assert.equal('{"":true,"1":3,"1":4,"1.5":false,"a":null}',
+      cjson.encode { a = cjson.null, 3, ["1"] = 4, [1.5] = false, [""] = true })
+    local object = {}
+    for i = 1, 500 do
+      object["key" .. i] = { i, ("x"):rep(i * 3), { text = 'a"\n' } }
+    end
+    assert.equal(require("lunode.json").encode(object), cjson.encode(object))
+  end)
+
+  it("refuses a cycle, and an array with too many holes", function()
+    local cycle = {}
+    cycle.next = cycle
+    assert.error_matches(function() cjson.encode(cycle) end, "excessive nesting %(101%)")
+    assert.error_matches(function() cjson.encode { [math.maxinteger] = 1 } end, "excessively sparse")
+    assert.error_matches(function() cjson.encode { 1, 2, 3, 4, 5, [13] = 6 } end, "excessively sparse")
+    assert.equal(12, #cjson.decode(cjson.encode { 1, 2, 3, 4, 5, [12] = 6 }))
+  end)
+end)
