@@ -43,6 +43,13 @@ describe("a file as the body of a response", function()
         reader:read()
         return reader
       end,
+      ["GET /resized/:name/:size"] = function(request)
+        local path = dir .. "/" .. request.params.name
+        local reader = assert(file.open(path))
+        local in_place <close> = assert(io.open(path, "w"))
+        in_place:write(contents(math.tointeger(request.params.size)))
+        return reader, 200, { ["Content-Type"] = "text/plain" }
+      end,
     }, options))
     cleanup.add(function() server:close() end)
     return server:address()
@@ -156,6 +163,18 @@ describe("a file as the body of a response", function()
       assert.is_true(piece == ("x"):rep(#piece))
     end
     assert.is_true(size < 24 << 20)
+    wait.till(function() return not is_any_open() end)
+  end)
+
+  it("is compressed up to the size that it had when opened, and fails if it has become shorter", function()
+    local errors = {}
+    local before = loop.on_error(function(err) errors[#errors + 1] = tostring(err) end)
+    cleanup.add(function() loop.on_error(before) end)
+    local client = client_of("http://" .. serve { compress = true })
+    tmp.write(dir .. "/a", contents(100000))
+    assert.is_true(client:get("/resized/a/150000").body == contents(100000))
+    assert.is_nil((client:get "/resized/a/70000"))
+    assert.matches("has become shorter", errors[1])
     wait.till(function() return not is_any_open() end)
   end)
 

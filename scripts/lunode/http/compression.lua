@@ -5,6 +5,7 @@
 
 local compress = require "lunode.compress"
 local exchanges = require "lunode.http.exchange"
+local file_body = require "lunode.http.file_body"
 local file_reader = require "lunode.file.reader"
 local loop = require "lunode.loop"
 local requests = require "lunode.http.request"
@@ -81,9 +82,8 @@ end
 ---@return function produce
 local function writing_chunks(reader)
   return function(write)
-    for chunk in reader:chunks() do
-      write(chunk)
-    end
+    local _ <close> = reader
+    file_body.send(reader, file_reader.remaining(reader), write)
   end
 end
 

@@ -1,5 +1,5 @@
 -- Sends an open file (lunode.file.open) as the body of a response. On a plain connection, the kernel takes the bytes
--- from its page cache. With TLS and in the simulator, they are read and written in chunks.
+-- from its page cache. With TLS, with compression and in the simulator, they are read and written in chunks.
 
 local file_reader = require "lunode.file.reader"
 
@@ -23,11 +23,11 @@ end
 ---Raises an error if the file cannot be read, or has become shorter.
 ---@param reader lunode.file.reader
 ---@param length integer  bytes to send
----@param conn lunode.conn
 ---@param write fun(data: string)  waits while the client is behind, and raises an error if it has left
-function M.send(reader, length, conn, write)
+---@param conn? lunode.conn  may take the bytes instead of `write`
+function M.send(reader, length, write, conn)
   while length > 0 do
-    local count = queue_directly(reader, conn, length)
+    local count = conn and queue_directly(reader, conn, length)
     if count then
       write ""
     else
