@@ -264,3 +264,32 @@ describe("a timer of wall_clock.at in leader_task", function()
     assert.equal(5, runs_in(5))
   end)
 end)
+
+for _, name in ipairs { "on_role", "apply" } do
+  describe("a task that " .. name .. " starts", function()
+    local STARTER = [[
+      local task = require "lunode.task"
+      return require("lunode.node").define { name = "test", start = function(self)
+        local state = self.state
+        state.events = state.events or {}
+        local machine = { state = {}, apply = function() end, leader_task = function(raft) raft:propose {} end }
+        function machine.%s()
+          state.task = state.task or task.spawn(function()
+            local _ <close> = setmetatable({}, { __close = function() table.insert(state.events, "ended") end })
+            task.sleep(math.huge)
+          end)
+        end
+        self:replicate(machine)
+        task.spawn(table.insert, state.events, "started")
+      end }]]
+
+    it("has ended before the tasks of the next version start", function()
+      local world = sim.new { seed = 1 }
+      local cluster = world:cluster(tmp.write(tmp.dir() .. "/node.lua", STARTER:format(name)), 2)
+      world:run(4)
+      assert(cluster:reload())
+      world:run(4)
+      assert.same({ "started", "ended", "started" }, cluster:get "n1".state.events)
+    end)
+  end)
+end
