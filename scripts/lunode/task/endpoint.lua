@@ -128,11 +128,16 @@ end
 
 local function serve(handler, stream)
   local open <close> = stream -- luacheck: ignore 211
-  handler(stream)
+  assert(scheduler.current()).stream = stream -- for `while_connected`
+  local ok, err = xpcall(handler, scheduler.on_raise, stream)
+  if not (ok or streams.is_departure(stream, err)) then
+    scheduler.rethrow(err)
+  end
 end
 
 ---Listens, and runs `handler(stream)` as a task for each connection. The stream is closed when the handler returns. If
----the handler raises an error, the stream is aborted and the error goes to loop.on_error.
+---the handler raises an error, the stream is aborted and the error goes to loop.on_error. A client that leaves
+---interrupts the handler only inside `task.while_connected`.
 ---@param host string
 ---@param port integer  0 lets the kernel choose
 ---@param options table?  the options of lunode.tcp_server, without callbacks, and `read_limit` in bytes (default 64

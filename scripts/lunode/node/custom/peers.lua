@@ -9,6 +9,7 @@ local loop = require "lunode.loop"
 local membership = require "lunode.node.custom.membership"
 local rpc_options = require "lunode.rpc.options"
 local scheduler = require "lunode.task.scheduler"
+local scope = require "lunode.task.scope"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 
@@ -188,7 +189,7 @@ local function wait(member, request, waiter, to, options)
   local outcome
   if options and options.inherit_deadline then -- only the caller's client needs the result
     request.links = member.links.outgoing
-    outcome = task.while_connected(scheduler.park, waiter, leave)
+    outcome = scope.call_for_client(waiter, scheduler.park, waiter, leave)
   else
     outcome = scheduler.park(waiter, leave)
   end
