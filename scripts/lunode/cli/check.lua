@@ -1,5 +1,6 @@
--- `lunode check`: looks for damage in a data directory, and changes nothing.
+-- `lunode check`: looks for damage and upgrade steps in a data directory, and changes nothing.
 
+local advice = require "lunode.migrations.cli.advice"
 local arguments = require "lunode.cli.arguments"
 local check = require "lunode.datadir.check"
 
@@ -19,6 +20,10 @@ itself, in $TMPDIR.
 
 For the output of `lunode backup --continuous`, the command checks every base backup and prints the time ranges that can
 be restored. For the directory of `lunode up` or `lunode cluster backup`, it checks every member or group.
+
+For the data of an earlier version, lines that start with `upgrade:` name the steps that the directory needs; they do
+not affect the exit code. The command runs the top level of the stored script for that, so use the member's environment
+and working directory. It cannot see the member's options, or files that were never stored.
 
 options:
   --format text|json  output format (default text)
@@ -40,7 +45,7 @@ exit codes:
 function M.main(words)
   local names, given = arguments.read(words, { format = arguments.choice { "text", "json" }, config = arguments.TEXT })
   arguments.expect(words, #names, "DATA is", 1)
-  return check.run(names[1], given.format, given.config)
+  return check.run(names[1], given.format, given.config, advice.steps)
 end
 
 return M

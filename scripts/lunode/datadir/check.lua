@@ -26,6 +26,19 @@ local M = {}
 ---@field foreign integer?    entries of a cluster's log that are no commands of keys
 ---@field not_checked string[]
 ---@field span lunode.datadir.span?  the moments to which it can be restored
+---@field upgrade string[]?   the steps that the data of an earlier version need
+
+---What the search for upgrade steps knows of a directory.
+---@class lunode.datadir.upgrade_subject
+---@field dir string  of the node
+---@field is_script boolean?
+---@field is_service boolean?
+---@field is_saved boolean?  it is a backup, or comes from one
+---@field bytes integer?  of the rows
+---@field logged_code string?  of a service
+---@field has_edition boolean?  the service has recorded the edition of some code
+
+---@alias lunode.datadir.adviser fun(subject: lunode.datadir.upgrade_subject): string[]?
 
 local function place(found)
   return ("segment %016x at offset %d"):format(found.segment, found.offset)
@@ -166,6 +179,13 @@ local function print_text(report, is_script)
       print(("%s: %s"):format(kind:gsub("_", " "):gsub("s$", ""), text))
     end
   end
+  if report.upgrade then
+    for _, step in ipairs(report.upgrade) do
+      print("upgrade: " .. step)
+    end
+    print(("upgrade: the directory needs %s; see the changelog for options and plain files"):format(
+      report.upgrade[1] and files.count(#report.upgrade, "step") or "no step"))
+  end
   local only_indexes = true
   for _, text in ipairs(report.damages) do
     only_indexes = only_indexes and text:find "^store: the index %S+ of .* the record " ~= nil
@@ -214,10 +234,22 @@ local function start_of(path)
   return ok and start or nil
 end
 
+local function read_subject(found, opened, report)
+  local rows = report.store
+  local subject = {
+    dir = found.node or found.path, is_service = opened.kind_name == "service", bytes = rows and rows.bytes,
+    is_saved = rows and rows.saved and not found.is_online,
+  }
+  if subject.is_service and rows and rows.unreadable == 0 then
+    subject.logged_code, subject.has_edition = opened.rows:get "c", opened.rows:get "\xFFedition" ~= nil
+  end
+  return subject
+end
+
 -- Returns the exit code, and the span of a base backup whose store and log can be read.
-local function run(found, format, config, is_base)
+local function run(found, format, config, is_base, advise)
   local report = { dir = found.path, damages = {}, notes = {}, not_checked = {} }
-  local kind, start, is_script
+  local kind, start, is_script, subject
   local code = each_store.open(found, function(opened, poll)
     if not (opened.info or found.node or opened.code == "ECORRUPT") then
       return files.complain(opened.err)
@@ -225,6 +257,8 @@ local function run(found, format, config, is_base)
     kind, start = opened.kind, is_base and start_of(found.path)
     is_script = opened.kind_name == "script" or directory.has_running_script(found.path)
     check_store(report, opened, config, poll, found.refusal)
+    subject = read_subject(found, opened, report)
+    subject.is_script = is_script
     return 0
   end)
   if code ~= 0 then
@@ -246,6 +280,9 @@ local function run(found, format, config, is_base)
   report.dir = found.name
   describe_store(report)
   report.ok = #report.damages == 0
+  if advise and report.ok and (found.node or not parts.is_replicated(found.path)) then
+    report.upgrade = advise(subject)
+  end
   if format == "json" then
     print((require("lunode.repl.json").encode(report)))
   else
@@ -278,13 +315,14 @@ end
 ---@param dir string  of a node, of `lunode up`, or any backup
 ---@param format "text"|"json"|nil
 ---@param config string?  a service's config file
+---@param advise lunode.datadir.adviser?
 ---@return integer code
-function M.run(dir, format, config)
+function M.run(dir, format, config, advise)
   if history.is_one(dir) then
     return run_history(dir, format, config)
   end
   return each_store.run(dir, function(found)
-    return (run(found, format, config))
+    return (run(found, format, config, false, advise))
   end)
 end
 

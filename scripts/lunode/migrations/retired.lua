@@ -27,6 +27,7 @@ M.EDITION = 1
 ---@field step string  the upgrade step, which ends the error message
 ---@field meaning string  what it does in earlier code
 ---@field successor string?  of a key in a table: `rename` moves its value there (default: it drops it)
+---@field pattern string?  finds it in a script's text, for `lunode check`, which runs only the top level
 
 ---By the subject of the error message. That of a key is "FUNCTION: KEY".
 ---@type table<string, lunode.migrations.retirement>
@@ -39,15 +40,18 @@ M.NAMES = {
   },
   ["replicate: cancel_timers"] = {
     step = "remove it: all that `leader_task` starts ends with it", meaning = "nothing",
+    pattern = "cancel_timers%s*=",
   },
   ["replicate: cancel_reads"] = {
     step = "remove it, and keep the data in `state` or `self.state`, or repeat a read that fails with ECANCELED",
-    meaning = "nothing",
+    meaning = "nothing", pattern = "cancel_reads%s*=",
   },
   ["install: grace"] = { step = "remove it: an interrupted call returns \"closed\"", meaning = "nothing" },
   ["install: collect"] = { step = "remove it: dropped sockets are always collected", meaning = "nothing" },
-  ["workers.start: let_finish"] = { step = "remove it: a running call always continues", meaning = "nothing" },
-  ["member:figures"] = { step = "call `member:metrics`", meaning = "`member:metrics`" },
+  ["workers.start: let_finish"] = {
+    step = "remove it: a running call always continues", meaning = "nothing", pattern = "let_finish%s*=",
+  },
+  ["member:figures"] = { step = "call `member:metrics`", meaning = "`member:metrics`", pattern = ":figures%s*%(" },
 }
 
 ---What a version of a script may still rely on.
@@ -57,6 +61,10 @@ M.NAMES = {
 
 ---Whether the `apply` of a script's state machine is running. raft/driver/applier sets it.
 M.is_applying = false
+
+---Is told each of the NAMES that earlier code uses.
+---@type fun(name: string)?
+M.on_use = nil
 
 local ask ---@type (fun(): boolean?, boolean?)?
 
@@ -85,10 +93,11 @@ end
 ---@return string? err  nil if the running code may use it
 function M.refusal(name)
   local step = M.NAMES[name].step
-  if M.is_earlier() then
-    return nil
+  if not M.is_earlier() then
+    return ("%s was removed; %s"):format(name, step)
+  elseif M.on_use then
+    M.on_use(name)
   end
-  return ("%s was removed; %s"):format(name, step)
 end
 
 ---Raises the error of `refusal`.

@@ -56,6 +56,13 @@ function M.would_admit(dir, text)
   return upgrade.is_open or upgrade.hashes[hash_of(text)] == true
 end
 
+---Whether a member of this edition has started from a directory.
+---@param dir string
+---@return boolean
+function M.is_done(dir)
+  return read(dir).is_recorded
+end
+
 ---Makes this process the member of a directory. REQUIRES: it has not opened the store yet.
 ---@param dir string
 function M.open(dir)
