@@ -1,4 +1,4 @@
--- The programs of 0.11.0 pass unedited with this binary, except for the breaks that CHANGELOG.md lists.
+-- The programs of 0.11.0 pass with this binary after the steps of CHANGELOG.md, except for tests of the old behavior.
 local fs = require "lunode.fs"
 local lunode = require "spec.support.lunode"
 local process = require "lunode.test.process"
@@ -8,7 +8,6 @@ local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 
 local RELEASE = "828fdf7e"
-local NO_EXP = "it expects a token without `exp` to verify"
 
 local FILES = [[
   docs/guide docs/readme docs/testing_guide docs/cluster_guide docs/rpc_guide docs/service_guide docs/repl_tutorial
@@ -30,29 +29,22 @@ local IGNORED = "input that would be ignored raises an error"
 local GAP = "a test fails by default if it seems to check less than it says"
 local NO_GRACE = "the option `grace` of `install` is gone"
 
+-- Adds `require_exp = false` to a call of `jwt.verify` with these arguments, unless it has literal options or `...`.
+local function waive_exp(arguments)
+  local list = arguments:sub(2, -2)
+  if list:find "cases%[i%]%[4%]$" then
+    return ("jwt.verify(%s)"):format(list:gsub("cases%[i%]%[4%]$", "with(%0, { require_exp = false })"))
+  elseif list ~= "..." and not list:find "SECRET, {[^}]*}$" then
+    return ("jwt.verify(%s, { require_exp = false })"):format(list)
+  end
+end
+
 programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["tutorial-server.md quotes the template and the example"] = "the template no longer needs `group_commit`",
   ["ends the process without a reply on disk_enospc"] = "`self.store:put` raises an error, and the process goes on",
   ["and its backups catch up"] = "`db:put` raises an error on a full disk, after the script has counted the write",
   ["prompt.md does what it says, in line 61"] = "`-e` exits with 1 after a read that has timed out",
-  ["is accepted exactly if Python accepts it, whoever has signed it"] = NO_EXP,
-  ["past the keys for other purposes"] = NO_EXP,
-  ["but not kept without limit"] = NO_EXP,
-  ["and takes null for a missing member"] = NO_EXP,
-  ["which outlives an impatient one"] = NO_EXP,
-  ["and drops a withdrawn one"] = NO_EXP,
-  ["which delay no known one"] = NO_EXP,
-  ["through each kind of failure, also for new code"] = NO_EXP,
-  ["has no usable one, and says so once"] = NO_EXP,
-  ["although its key is newer than the last fetch"] = NO_EXP,
-  ["but always as EAUTH"] = NO_EXP,
-  ["by an unusable one without an id"] = NO_EXP,
-  ["retries its first fetch until the timeout"] = NO_EXP,
-  ["and first after an idle time"] = NO_EXP,
-  ["imports each key once"] = NO_EXP,
-  ["events.lua stores each event once and in order under faults"] = NO_EXP,
-  ["events.lua serves nobody without a valid token"] = NO_EXP,
-  ["events.lua takes gzip from curl"] = NO_EXP,
+  ["but always as EAUTH"] = "it expects a fetched secret to be used, with a warning",
   ["building.md does what it says, in line 20"] = "`lunode version` prints Lua's release",
   ["install.md does what it says, in line 9"] = "`lunode version` prints Lua's release",
   ["histories.md does what it says, in line 86"] = GAP,
@@ -63,7 +55,6 @@ programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["may check refused connects with an invariant"] = GAP,
   ["may assert that no connect has succeeded"] = GAP,
   ["in a client that never ends"] = GAP,
-  ["thinks the other one dead"] = "a violated history fails a test that does not allow it",
   ["warns of a route that another one hides"] = IGNORED,
   ["warns of a route with a method that no request can have"] = IGNORED,
   ["and reports the fields that it ignores"] = IGNORED,
@@ -83,6 +74,12 @@ programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["spec/service/tables/tables_spec.lua"] = { '{ "", "AA", "____" }', "{}" }, -- text that is no cursor is refused
   ["spec/node/custom/forwarding_spec.lua"] = { "on_rome = print, [^\n]*", "" },
   ["spec/workers/workers_spec.lua"] = { "call:cancel%(%)", "pool.workers[1].process:kill()" },
+  -- A token needs `exp`, unless its verifier waives that.
+  ["spec/jwt/jwt_spec.lua"] = { "jwt%.verify(%b())", waive_exp },
+  ["spec/jwt/key_set_spec.lua"] = { "jwt%.verify(%b())", waive_exp },
+  ["examples/events.lua"] = { 'audience = "events"', "%0, require_exp = false" },
+  -- A violated history fails a test that does not allow it.
+  ["spec/examples/primary_backup_spec.lua"] = { 'other one dead", {', '%0 allow = { "had a violation" },' },
   -- A `put` raises an error on a full disk.
   ["examples/line_store.lua"] = {
     'last = last %+ 1\n  db:put%("last", tostring%(last%)%)', 'db:put("last", tostring(last + 1)) last = last + 1',
