@@ -68,11 +68,87 @@ describe("a recovery run", function()
     return times
   end
 
+  it("turns on buggify and slows the flushes for its power cuts", function()
+    local world, threshold, flushed_at = sim.new { keep = recovery.power_cuts() }, nil, nil
+    world:node("a", function()
+      threshold = require("lunode.buggify").value("snapshot", 1000, 2)
+      local db = assert(require("lunode.store").open("data", { group_commit = false }))
+      db:put("k", "v")
+      db:advance(1)
+      db:flush(function() flushed_at = flushed_at or world.now end)
+    end)
+    world:explore()
+    world:run(1)
+    assert.equal(2, threshold)
+    assert.is_true(flushed_at >= 0.05)
+  end)
+
+  it("keeps the clients busy between its power cuts", function()
+    local world, acknowledged = sim.new { keep = recovery.power_cuts() }, 0
+    world:node("a", function()
+      local db = assert(require("lunode.store").open "data")
+      assert(require("lunode.rpc").serve("0.0.0.0:7000", {
+        write = function(_, key, value) db:put(key, value) end,
+        read = function(_, key) return db:get(key) end,
+      }))
+    end)
+    local workload = world:workload({ "a:7000" }, "register")
+    world:explore { duration = 4, quiet = 0 }
+    world:run(4)
+    for _, record in ipairs(world:records()) do
+      acknowledged = acknowledged + (record.kind == "ok" and 1 or 0)
+    end
+    workload:check()
+    assert.is_true(acknowledged > 120, acknowledged)
+  end)
+
+  it("restarts a node after its disk errors", function()
+    local world = sim.new { keep = recovery.tour_with_restart { "pause" } }
+    local node = world:node("a", function() require("lunode.loop").timer(100, print) end)
+    world:explore()
+    world:run(10)
+    local kinds = {}
+    for _, fault in ipairs(world.fault_log) do
+      kinds[fault.kind] = fault.began_at
+    end
+    assert.is_true(kinds.crash > math.max(kinds.disk_eio, kinds.disk_enospc))
+    assert.equal(2, node.boot)
+  end)
+
   it("keeps a fault in place when shrinking drops the others", function()
     for _, keep in ipairs { recovery.tour { "pause", "disk_eio" }, recovery.power_cuts() } do
       local id = keep[4]
       assert.same({ [id] = assert(times_of(keep)[id]) }, times_of { id })
     end
+  end)
+end)
+
+describe("an unfinished write of lunode.file", function()
+  -- Returns the set of the texts that a file has after a fault has hit the write in many seeds.
+  local function texts_after(name, kind)
+    local texts = {}
+    for seed = 1, 40 do
+      local world = sim.new { seed = seed }
+      local node = world:node("a", function()
+        require("lunode.file")[name]("state", "12", { callback = function() end })
+      end, {}, { files = { state = "old" } })
+      world:run(0.0001)
+      world:fault { kind = kind, nodes = { "a" } }
+      world:run(1)
+      texts[node.disk.files.state] = true
+    end
+    return texts
+  end
+
+  for _, kind in ipairs { "crash", "kill", "disk_enospc", "disk_eio" } do
+    it("may leave a part of an append after " .. kind, function()
+      assert.same({ old = true, old1 = true, old12 = true }, texts_after("append", kind))
+    end)
+  end
+
+  it("leaves the old or the new file", function()
+    assert.same({ old = true, ["12"] = true }, texts_after("write", "crash"))
+    assert.same({ old = true }, texts_after("write", "disk_enospc"))
   end)
 end)
 

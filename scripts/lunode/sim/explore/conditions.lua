@@ -92,9 +92,14 @@ condition("pairs", 0.7, "each process has its own order of pairs", function(plan
   end
 end)
 
--- What each name gets depends on the seed and the name alone, and not on the order in which nodes ask.
-condition("buggify", 0.8, "buggify", function(plan, rng, entry)
-  local world, share, salt = plan.world, rng:pick { 0.3, 0.6, 1 }, rng:integer(0, math.maxinteger)
+---Turns on the marks of lunode.buggify. What each name gets depends on the seed and the name alone, and not on the
+---order in which nodes ask.
+---@param plan lunode.sim.plan
+---@param rng lunode.sim.random
+---@param entry lunode.sim.planned  its text gets the names that have had an effect
+---@param share number  of the names that are turned on
+function M.buggify(plan, rng, entry, share)
+  local world, salt = plan.world, rng:integer(0, math.maxinteger)
   local reported = {}
   local function draw(name, purpose)
     return (hash.of(salt, name, purpose) >> 11) * 2.0 ^ -53
@@ -124,6 +129,10 @@ condition("buggify", 0.8, "buggify", function(plan, rng, entry)
       return true
     end,
   }
+end
+
+condition("buggify", 0.8, "buggify", function(plan, rng, entry)
+  M.buggify(plan, rng, entry, rng:pick { 0.3, 0.6, 1 })
 end)
 
 local function offset_wall_clocks(plan, rng, entry)

@@ -5,7 +5,9 @@
 -- is replayed and shrunk like any run.
 
 local collections = require "lunode.collections"
+local conditions = require "lunode.sim.explore.conditions"
 local kinds = require "lunode.sim.kinds"
+local sorted = require "lunode.sorted"
 local triggers = require "lunode.sim.explore.triggers"
 
 local M = {}
@@ -14,6 +16,9 @@ local TOUR, POWER_CUTS, LAST_ID = 600000, 610000, 610099 -- ids that neither a s
 local SLOTS = 10 -- of a tour; the last two digits of an id are the kind, and the two before them the slot
 local LENGTH = 0.7 -- of a fault, in slots
 local CUTS, DOWNTIME = 30, 0.003 -- seconds; too short for any peer's timeout to notice
+local BUGGIFY, SLOW_FLUSHES = 610050, 610051 -- the ids of two conditions of the run with power cuts
+local FINAL_CUT = 610052 -- the id of the power cut that ends a tour
+local FLUSH_DELAY = 0.05 -- seconds
 local UPTIME = 86400 -- seconds
 local SEVERAL = 0.3 -- the share of faults that may hit more than one node
 
@@ -46,12 +51,26 @@ function M.tour(names)
   return keep
 end
 
+---Returns the `keep` of a tour that also has the disk errors, and ends with a power cut. What a failed write has left
+---on the disk does harm only when a restart reads it.
+---@param names string[]
+---@return integer[]
+function M.tour_with_restart(names)
+  local set = collections.set_of(names)
+  set.disk_eio, set.disk_enospc = true, true
+  local keep = M.tour(sorted.keys(set))
+  table.insert(keep, FINAL_CUT)
+  return keep
+end
+
 ---@return integer[] keep
 function M.power_cuts()
   local keep = {}
   for step = 0, CUTS do
     table.insert(keep, POWER_CUTS + step)
   end
+  table.insert(keep, BUGGIFY)
+  table.insert(keep, SLOW_FLUSHES)
   return keep
 end
 
@@ -97,6 +116,42 @@ local function add_uptime(plan)
   end
 end
 
+-- With its default thresholds, a program takes no snapshot and compacts no log that a power cut could interrupt.
+local function add_buggify(plan)
+  local entry = { id = BUGGIFY, at = plan.world.now, kind = "buggify", text = "buggify", is_condition = true }
+  plan:enlist(entry)
+  conditions.buggify(plan, plan.world:stream "explore buggify", entry, 1)
+end
+
+-- A real flush writes whole tables, so many syncs of a log overtake it.
+local function add_slow_flushes(plan)
+  local text = ("the background flushes of stores take %d ms"):format(FLUSH_DELAY * 1000)
+  plan:enlist { id = SLOW_FLUSHES, at = plan.world.now, kind = "slow_flushes", text = text, is_condition = true }
+  for _, node in ipairs(plan.nodes) do
+    node.disk.flush_delay = FLUSH_DELAY
+  end
+end
+
+-- A client whose call was cut off would wait for its timeout, and the following power cuts would hit an idle node.
+local function reset_clients_after_cuts(plan)
+  local world = plan.world
+  local function reset(socket)
+    socket:reset_by_peer()
+  end
+  world:on_crash(function(node, how)
+    if how ~= "crash" then
+      return
+    end
+    for _, client in ipairs(world.nodes) do
+      for _, socket in ipairs(client.is_client and world.net:host(client):list_sockets() or {}) do
+        if socket.peer and socket.peer.host.node == node then
+          world:at(world.now + DOWNTIME, reset, socket)
+        end
+      end
+    end
+  end)
+end
+
 ---Adds the faults that the world's option `keep` names.
 ---@param plan lunode.sim.plan
 function M.add(plan)
@@ -107,10 +162,17 @@ function M.add(plan)
       add_stop(plan, id)
     elseif id == POWER_CUTS then
       add_uptime(plan)
+    elseif id == BUGGIFY then
+      add_buggify(plan)
+    elseif id == SLOW_FLUSHES and plan.allowed.disk_latency then
+      add_slow_flushes(plan)
+    elseif id == FINAL_CUT and plan.allowed.crash then
+      plan:add_fault({ kind = "crash", several = 1 }, math.max(plan.from, plan.to - DOWNTIME), DOWNTIME, 0, id)
     elseif id > POWER_CUTS and id <= POWER_CUTS + CUTS and plan.allowed.crash then
       add_power_cut(plan, id, at_sync)
     end
   end
+  reset_clients_after_cuts(plan)
   world.plans:follow_activity(triggers.listener(plan, { at_sync }))
 end
 

@@ -23,6 +23,8 @@ local SYNC_MIN, SYNC_MAX = 0.0005, 0.002 -- seconds
 ---@field faults table[]  active ones: { kind, seconds, effect }
 ---@field flipped integer  bits that have flipped, and that no read has met yet
 ---@field unsynced table<string, {old: string?, safe_at: number, safe_size: integer}>  changes of plain files
+---@field writing {path: string, text: string, is_append: boolean, began_at: number}?  of `lunode.file`, in progress
+---@field flush_delay number?  seconds that each background flush of a store takes longer
 ---@field free integer?  bytes that remain for log entries; unlimited by default
 ---@field accesses integer  reads, writes and syncs so far
 ---@field has_reserve boolean?  a store has just freed its reserve, so its commit finds space on a full disk
@@ -287,10 +289,11 @@ end
 
 ---Begins to put all records on the disk; the node goes on meanwhile.
 ---@param journal lunode.sim.journal
+---@param delay? number  seconds that it takes longer than other syncs
 ---@return number seconds  until they are there
 ---@return string? code    or until it fails
-function methods:begin_sync(journal)
-  local seconds, now = self:delay "sync", self.node.loop:time()
+function methods:begin_sync(journal, delay)
+  local seconds, now = self:delay "sync" + (delay or 0), self.node.loop:time()
   report(self, "sync", now + seconds)
   if self:is_broken() then
     drop_unsynced(self, journal)
@@ -298,6 +301,60 @@ function methods:begin_sync(journal)
   end
   add_sync(self, journal, now + seconds)
   return seconds
+end
+
+---Begins a write of `lunode.file`, which ends with a sync; the node goes on meanwhile.
+---@param path string
+---@param text string
+---@param is_append boolean
+---@return number seconds  until `end_file_write` is due
+function methods:begin_file_write(path, text, is_append)
+  local seconds, now = self:delay "sync", self.node.loop:time()
+  report(self, "sync", now + seconds)
+  self.writing = { path = path, text = text, is_append = is_append, began_at = now }
+  return seconds
+end
+
+local function write_synced(self, write, text)
+  local kept = write.is_append and self.files[write.path] or ""
+  self.files[write.path], self.unsynced[write.path] = kept .. text, nil
+end
+
+local function append_part(self, write)
+  local size = self.rng:integer(0, #write.text)
+  if size > 0 then
+    write_synced(self, write, write.text:sub(1, size))
+    self.node:note("disk", ("%s: an unfinished append has left %d of its %d bytes"):format(write.path, size,
+      #write.text))
+  end
+end
+
+---Completes the write that `begin_file_write` has begun. An append that fails may leave some of its bytes.
+---@return string? code
+function methods:end_file_write()
+  local write, code = assert(self.writing), self:failure "write"
+  self.writing = nil
+  if not code then
+    write_synced(self, write, write.text)
+  elseif write.is_append then
+    append_part(self, write)
+  end
+  return code
+end
+
+-- A write whose process ends may have got any distance, but a file is replaced atomically.
+local function interrupt_file_write(self)
+  local write = self.writing
+  self.writing = nil
+  if not write or write.began_at > self.node.world.now then
+    return
+  end
+  if self.rng:chance(0.5) then
+    write_synced(self, write, write.text)
+    self.node:note("disk", write.path .. ": a write is complete, but has not returned")
+  elseif write.is_append then
+    append_part(self, write)
+  end
 end
 
 ---Whether reads and writes fail.
@@ -421,6 +478,7 @@ end
 
 ---The process has ended: what it had open is closed.
 function methods:release()
+  interrupt_file_write(self)
   for _, name in ipairs(self.names) do
     local journal = self.journals[name]
     journal.holder = nil

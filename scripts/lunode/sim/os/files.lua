@@ -49,33 +49,47 @@ function M.module(node)
 
   local queue = {} -- operations run one at a time, in the order of the calls
 
-  -- Tells the outcome when the disk has done it; where the process has ended by then, nothing was done.
+  -- `begin` returns how long the disk takes for an operation, and then `finish` returns its result, or nil and a code.
   local function run_first()
-    node.loop:internal_timer(disk:delay "sync", function()
-      local path, what, callback, fn = table.unpack(table.remove(queue, 1))
+    local operation = queue[1]
+    node.loop:internal_timer(operation.begin(), function()
+      local result, code = operation.finish()
+      table.remove(queue, 1)
       if queue[1] then
         run_first()
       end
-      local code = disk:failure(what)
-      local result
-      if not code then
-        result, code = fn()
-      end
       if code then
-        return callback(nil, describe(path, code), code)
+        return operation.callback(nil, describe(operation.path, code), code)
       end
-      callback(result)
+      operation.callback(result)
     end)
   end
 
-  local function finish(path, what, callback, fn)
+  local function enqueue(path, callback, begin, finish)
     if #queue > MAX_QUEUED then
-      error("too many file operations are queued (1000)", 3)
+      error("too many file operations are queued (1000)", 4)
     end
-    queue[#queue + 1] = { path, what, callback, fn }
+    queue[#queue + 1] = { path = path, callback = callback, begin = begin, finish = finish }
     if #queue == 1 then
       run_first()
     end
+  end
+
+  local function enqueue_read(path, callback, fn)
+    enqueue(path, callback, function() return disk:delay "sync" end, function()
+      local code = disk:failure "sync"
+      if code then
+        return nil, code
+      end
+      return fn()
+    end)
+  end
+
+  local function enqueue_write(path, text, is_append, callback)
+    enqueue(path, callback, function() return disk:begin_file_write(path, text, is_append) end, function()
+      local code = disk:end_file_write()
+      return not code or nil, code
+    end)
   end
 
   local function read(path, max)
@@ -86,7 +100,7 @@ function M.module(node)
 
   return {
     read = function(path, max, callback)
-      finish(path, "sync", callback, function()
+      enqueue_read(path, callback, function()
         return read(path, max)
       end)
     end,
@@ -117,16 +131,10 @@ function M.module(node)
       return path
     end,
     write = function(path, text, _, callback)
-      finish(path, "write", callback, function()
-        files[path], disk.unsynced[path] = text, nil
-        return true
-      end)
+      enqueue_write(path, text, false, callback)
     end,
     append = function(path, text, _, callback)
-      finish(path, "write", callback, function()
-        files[path], disk.unsynced[path] = (files[path] or "") .. text, nil
-        return true
-      end)
+      enqueue_write(path, text, true, callback)
     end,
     open = function(path, callback)
       local function on_read(text, err, code)
@@ -135,12 +143,12 @@ function M.module(node)
         end
         callback({ text = text, close = function() end }, #text)
       end
-      finish(path, "sync", on_read, function()
+      enqueue_read(path, on_read, function()
         return read(path, math.maxinteger)
       end)
     end,
     read_at = function(path, handle, offset, max, callback)
-      finish(path, "sync", callback, function()
+      enqueue_read(path, callback, function()
         local code = disk:read()
         if code then
           return nil, code

@@ -95,7 +95,8 @@ function methods:save(sync, version)
     disk:will_write(journal)
     journal.records[#journal.records + 1] = version
   end
-  local seconds = sync and not code and disk:begin_sync(journal) or disk:delay(sync and "sync" or "write")
+  local seconds = sync and not code and disk:begin_sync(journal, disk.flush_delay)
+    or disk:delay(sync and "sync" or "write")
   step.ends = math.max(step.ends, self.loop:time() + seconds)
   return code
 end

@@ -172,10 +172,11 @@ function methods:run_recoveries(seed, is_thorough)
       table.insert(names, name)
     end
   end
+  local has_cuts = is_thorough and plan.allowed.crash
   if names[1] then
-    self:run_with("recovery", seed, recovery.tour(names))
+    self:run_with("recovery", seed, has_cuts and recovery.tour_with_restart(names) or recovery.tour(names))
   end
-  if is_thorough and plan.allowed.crash then
+  if has_cuts then
     self:run_with("recovery", seed, recovery.power_cuts())
   end
 end
