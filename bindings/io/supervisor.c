@@ -8,7 +8,11 @@
 
 #include <dirent.h>
 #include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
 #include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -90,12 +94,69 @@ static int supervisor_activity(lua_State *L) {
     return 2;
 }
 
+/* Pushes the words of the command line, each of which ends in a NUL byte. */
+static const char *push_command_line(lua_State *L, size_t *len) {
+    luaL_Buffer words;
+    luaL_buffinit(L, &words);
+    ssize_t n = 0;
+    do {
+        char *space = luaL_prepbuffer(&words); /* it may raise, so no descriptor is open */
+        int fd = open("/proc/self/cmdline", O_RDONLY | O_CLOEXEC);
+        n = fd < 0 ? -1 : pread(fd, space, LUAL_BUFFERSIZE, (off_t)luaL_bufflen(&words));
+        if (fd >= 0)
+            (void)close(fd);
+        luaL_addsize(&words, n > 0 ? (size_t)n : 0);
+    } while (n > 0);
+    luaL_pushresult(&words);
+    return n < 0 ? NULL : lua_tolstring(L, -1, len);
+}
+
+/* The binary is found by its path, because an upgrade may have replaced it, with its scripts. */
+static int supervisor_restart(lua_State *L) {
+    static const char deleted[] = " (deleted)";
+    char path[PATH_MAX] = {0};
+    size_t len = 0;
+    const char *line = push_command_line(L, &len);
+    ssize_t size = readlink("/proc/self/exe", path, sizeof path - 1);
+    if (!line || size < 0)
+        return ln_push_failure(L, -errno, NULL);
+    char *suffix = strstr(path, deleted);
+    if (suffix && suffix[sizeof deleted - 1] == '\0')
+        *suffix = '\0';
+
+    char **words = lua_newuserdatauv(L, (len + 1) * sizeof *words, 0);
+    size_t count = 0;
+    for (size_t at = 0; at < len; at += strlen(line + at) + 1)
+        words[count++] = (char *)(uintptr_t)(line + at);
+    words[count] = NULL;
+
+    (void)fflush(NULL);
+    ln_error_stream_flush();
+    /* Libraries open files, and lock them, without O_CLOEXEC. */
+    DIR *dir = opendir("/proc/self/fd");
+    for (const struct dirent *entry = dir ? readdir(dir) : NULL; entry; entry = readdir(dir)) {
+        int fd = (int)strtol(entry->d_name, NULL, 10);
+        if (fd > STDERR_FILENO)
+            (void)fcntl(fd, F_SETFD, FD_CLOEXEC);
+    }
+    if (dir)
+        (void)closedir(dir);
+    (void)execv(path, words);
+    return ln_push_failure(L, -errno, NULL);
+}
+
 static const luaL_Reg functions[] = {
-    {"notify", supervisor_notify},         {"log", supervisor_log},
-    {"use_json", supervisor_use_json},     {"log_errors_with", supervisor_log_errors_with},
-    {"activity", supervisor_activity},     {"dropped", supervisor_dropped},
-    {"hide_signal", ln_hide_signal},       {"open_files", supervisor_open_files},
-    {"set_urgent", supervisor_set_urgent}, {NULL, NULL},
+    {"notify", supervisor_notify},
+    {"log", supervisor_log},
+    {"use_json", supervisor_use_json},
+    {"log_errors_with", supervisor_log_errors_with},
+    {"activity", supervisor_activity},
+    {"dropped", supervisor_dropped},
+    {"hide_signal", ln_hide_signal},
+    {"open_files", supervisor_open_files},
+    {"set_urgent", supervisor_set_urgent},
+    {"restart", supervisor_restart},
+    {NULL, NULL},
 };
 
 int luaopen_lunode_supervisor(lua_State *L) {

@@ -202,6 +202,12 @@ describe("a member's releases", function()
     assert.is_nil(assert(stores.decode(tmp.read "spec/formats/releases-1-boundary-1")).is_forward)
   end)
 
+  it("have the notes of a machine, and the mark of its own files", function()
+    local store = assert(stores.decode(assert(tmp.read "spec/formats/releases-1-machine")))
+    assert.same({ settings = { fee = 2 }, unnamed = store.name, is_unnamed = true }, store.notes)
+    assert.same({ true, "return 1" }, { store.current.is_own, store.current.modules.rate })
+  end)
+
   it("have a predecessor in the log only after a forward deploy", function()
     local configs, text = require "lunode.raft.core.config", tmp.read "spec/formats/config-predecessor-1"
     local config = assert(configs.decode(text))
@@ -552,20 +558,6 @@ describe("lunode deploy on a cluster of lunode up", function()
     assert.matches("^0 .*done", run("attach", "cluster/n1", "-e", 'self.state.raft:propose "x"'))
   end)
 
-  it("accepts a `version` for stopped members that comes from one of their settings", function()
-    local dir = project { ["c.lua"] = [[return require("lunode.node").define { name = "c",
-      settings = { mode = { type = "string", default = "new" } }, start = function(self)
-        local version = self.settings.mode == "new" and 2 or 1
-        self.state.raft = self:replicate { version = version, state = {}, apply = function() return "done" end }
-      end }]] }
-    local run, _, cluster = up(dir, "c.lua", "--members", "1")
-    assert.matches("^0 ", run("deploy", "c.lua", "cluster"))
-    assert.matches("^0 .*done", run("attach", "cluster/n1", "-e", 'self.state.raft:propose "x"'))
-    cluster:kill "TERM"
-    cluster:wait()
-    assert.matches("^0 .*warning: .*has version 1", run("deploy", "c.lua", "cluster"))
-  end)
-
   it("applies --include and --exclude once, unless --remember is given", function()
     local dir = project {
       ["c.lua"] = NODE, ["value.lua"] = 'require("lunode.file").read "b.txt" return 1', ["a.txt"] = "",
@@ -655,7 +647,7 @@ describe("lunode deploy on a cluster of lunode up", function()
       return require("lunode.node").define { name = file and file:read() or "default", start = function(self)
         self:replicate { state = {}, apply = function() end }
       end }]]
-    for fallback, expected in pairs { ["os.exit(7)"] = "does not load here", ["nil"] = "will start" } do
+    for fallback, expected in pairs { ["os.exit(7)"] = "does not load here", ["nil"] = "will offer" } do
       local dir = project { ["c.lua"] = SCRIPT:format(fallback), name = "c" }
       local run, _, cluster = up(dir, "c.lua", "--members", "1")
       assert.matches("^0 ", run("deploy", "c.lua", "cluster"))

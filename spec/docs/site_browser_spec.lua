@@ -67,7 +67,7 @@ describe("the manual in a browser", function()
         "repair a member": "guide/operations.html#repairing-a-member",
         "rollback": "guide/tables.html#rollback-of-a-deploy",
         "leak": "guide/incidents.html#finding-a-memory-leak",
-        "upgrade apply": "guide/machine-changes.html#changing-apply",
+        "change a state machine": "guide/deploy.html#changing-a-state-machine",
         "webho": "guide/workflows.html#effects",
       })) {
         input.value = query;

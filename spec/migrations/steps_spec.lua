@@ -3,9 +3,7 @@
 local copy = require "lunode.datadir.copy"
 local data = require "spec.support.data"
 local directory = require "lunode.datadir.directory"
-local histories = require "lunode.node.custom.release_history"
 local machines = require "lunode.service.state.machine"
-local metadata = require "lunode.raft.storage.metadata"
 local migrations = require "lunode.migrations"
 local stores = require "lunode.node.release.store"
 local tmp = require "lunode.test.tmp"
@@ -53,16 +51,6 @@ local OPEN = {
     local dir = tmp.dir()
     tmp.write(dir .. stores.NEXT, tmp.read(file))
     assert(stores.read_next(dir))
-  end,
-  fingerprints = function(archive, releases)
-    local dir, kept = extract(archive), {}
-    local history = histories.new {
-      note = function(_, name) return kept[name] or metadata.copied_row(dir, "note/" .. name) end,
-      keep_note = function(_, name, value) kept[name] = value end,
-    }
-    local store = assert(stores.decode(tmp.read(releases)))
-    history:begin(store)
-    assert.same({ "", 0 }, { history:find(store.name) })
   end,
 }
 

@@ -569,7 +569,7 @@ describe("the state of a Raft driver", function()
   it("is not used by its parts, which get their collaborators instead", function()
     local found = {}
     for name, code in raft_sources() do
-      found[name] = not (OWN[name] or name == "driver/facade")
+      found[name] = not (OWN[name] or name == "driver/facade" or name == "driver/script_guard") -- they wrap it
         and code:gsub('"[^"\n]*"', ""):match "%f[%w_]driver%f[^%w_]" or nil
     end
     assert.same({}, found)

@@ -62,6 +62,7 @@ programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["keeps the socket's own timeout"] = NO_GRACE,
   ["because the new code takes over its work"] = NO_GRACE,
   ["refuses a grace that is no duration"] = NO_GRACE,
+  ["docs/guide/replication.md does what it says"] = "an entry names the first release, so the indexes rise by one",
   ["because it may hold a lock"] = "a dropped LuaSocket connection is always collected",
 }, steps = {
   -- This helper replaces an internal module, which has another function now. It also overwrites package.searchers,

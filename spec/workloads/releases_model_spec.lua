@@ -2,16 +2,12 @@
 -- each interruption once:
 --
 --   LUNODE_HISTORIES=all lunode test spec/workloads/releases_model_spec.lua
---
--- With LUNODE_MIXED=1, one member of each machine runs the Lua files of 0.11.0.
 
 local body = require "lunode.test.body"
 local common = require "spec.workloads.common"
 local histories = require "spec.workloads.releases.histories"
 local operators = require "spec.workloads.releases.operator"
-local releases = require "spec.support.releases"
 local sim = require "lunode.sim"
-local tmp = require "lunode.test.tmp"
 
 local OPTIONS = common.options(3, 30, "had exited")
 
@@ -38,10 +34,6 @@ describe("an interrupted deploy", function()
       declare_all(kind)
     else
       sim_it("agrees with the model: " .. kind.name, OPTIONS, function(world)
-        if kind.is_machine and os.getenv "LUNODE_MIXED" == "1" then
-          kind.old_scripts = tmp.dir() .. "/scripts"
-          assert(releases.extract("828fdf7e", kind.old_scripts:match "^(.*)/", "scripts"))
-        end
         histories.run(world, kind, histories.draw(world, kind))
       end)
     end

@@ -17,8 +17,9 @@ kept. If a member's script is invalid or differs from the others, all members ke
 that member. The command waits for `serve` to start and for a data migration to finish. Ctrl-C abandons a reload that
 is not committed, even while `migrate` runs. In a sharded service it reloads only the group of that member.
 
-A custom node switches one member at a time, and keeps its connections and `self.state`. A key-value node runs its
---load files again. The member that is asked also applies a changed --requirepass-file or --aclfile.
+A custom node keeps its connections and `self.state`. With `self:replicate`, changed files take over once all running
+members have been reloaded with them; until then the command exits with 3. A key-value node runs its --load files again.
+The member that is asked also applies a changed --requirepass-file or --aclfile.
 
 DATA is the directory of one member, or that of `lunode up` for all members and groups; if one of them refuses, all keep
 their code. The progress and what has changed are printed to standard error. USER@HOST:DIR is such a directory on

@@ -15,6 +15,7 @@ local HEAD_BYTES = core.HEAD:packsize()
 ---@field version integer  of that entry
 ---@field entries lunode.log_finding[]  the later ones
 ---@field release lunode.raft.release?  that the log names for all of their commands, if there is one
+---@field has_two_releases boolean?  their commands belong to different code
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.datadir.member_log" }
 
@@ -29,13 +30,16 @@ local function release_of_commands(meta, found, applied, last)
     if entry.type == core.CONFIG then
       current = release_in(entry.payload)
     elseif entry.type == core.COMMAND and index > applied then
-      if not current or owner and owner.name ~= current.name then
-        return nil
+      if owner ~= nil and (owner and owner.name) ~= (current and current.name) then
+        return nil, true
       end
       owner = current
     end
   end
-  return owner or current or nil
+  if owner == nil then
+    owner = current
+  end
+  return owner or nil
 end
 
 ---@param dir string  of the member
@@ -68,7 +72,7 @@ function M.read(dir, meta, applied, limit)
       self.time, self.version = math.max(self.time, clock), math.max(self.version, format)
     end
   end
-  self.release = release_of_commands(meta, found, applied, self:commit_index())
+  self.release, self.has_two_releases = release_of_commands(meta, found, applied, self:commit_index())
   return self
 end
 

@@ -76,19 +76,18 @@ end
 ---What any kind of node reports of its script.
 ---@class lunode.code_report
 ---@field running string?  names the code that runs; members with the same code have the same name for it
----@field is_returning boolean?  a machine applies earlier entries with their release, and then runs the current one
+---@field is_changing boolean?  a machine is about to switch to other code or settings
 ---@field rollback string?  the name of what the release has replaced, or "unfinished" during another deploy
 ---@field rollback_obstacle string?  why a rollback to that release would be refused
----@field deploy "pending"|"rejected"|"stuck"|"mixed"|nil  the state of other code, or of the running code's data
+---@field deploy "pending"|"rejected"|"stuck"|nil  the state of other code, or of the running code's data
 ---@field reason string?  for that state
 ---@field failure string?  of background work that has stopped, or makes no progress
----@field is_unequal boolean?  it is "mixed", and the members have compared their states and found a difference
 
 ---@param writer lunode.metrics.writer
 ---@param report lunode.code_report
 function M.code(writer, report)
   writer:put("lunode_code_info", "gauge", "The code that this member runs", 1, { code = report.running or "" })
-  for _, state in ipairs { "pending", "rejected", "stuck", "mixed" } do
+  for _, state in ipairs { "pending", "rejected", "stuck" } do
     writer:put("lunode_deploy", "gauge", "Whether a deploy is in this state on this member",
       report.deploy == state and 1 or 0, { state = state })
   end

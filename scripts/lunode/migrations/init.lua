@@ -9,7 +9,7 @@ local M = {}
 ---@class lunode.migrations.step
 ---@field name string  what the earlier data are like
 ---@field before string  the first version that does not write them
----@field at "service"|"releases"|"next release"|"fingerprints"|"unknown directory"|"copy"  what is being opened
+---@field at "service"|"releases"|"next release"|"unknown directory"|"copy"  what is being opened
 ---@field samples string[]  in spec/formats/
 ---@field run fun(...: any): any  returns a true value if the data were of that form
 
@@ -103,24 +103,6 @@ M.STEPS = {
         copy.snapshot = require("lunode.raft.admin.machine_backup").with_release(snapshot, copy.releases)
       end
       return copy.snapshot ~= snapshot
-    end,
-  },
-  {
-    -- After a deploy while it was stopped, its releases cannot be compared. They get the version 0, so that the new one
-    -- takes their entries, as it would have in the version that has logged them.
-    name = "a custom machine that has run without keeping fingerprints", before = "0.11.0", at = "fingerprints",
-    samples = { "custom/machine/code-1/member.tar.gz", "releases-1-forward" },
-    ---@param history lunode.node.custom.release_history
-    ---@param store lunode.node.release_store
-    run = function(history, store)
-      if history.is_incomplete and store.is_forward then
-        for _, release in ipairs(store.kept) do
-          if not history:find(release.name) then
-            history:add(release.name, "", 0)
-          end
-        end
-        return true
-      end
     end,
   },
 }

@@ -287,6 +287,14 @@ function methods:load(dir)
   return dir and self.history:load(dir)
 end
 
+---Accepts the settings of a script that has yet to run.
+---@param declared lunode.node.setting[]
+function methods:expect(declared)
+  for _, setting in ipairs(declared) do
+    self.history.types[setting.name] = setting.type
+  end
+end
+
 ---Records the settings in the data directory from now on. REQUIRES: `load` was called, and the directory exists.
 ---@param dir string?
 function methods:keep(dir)

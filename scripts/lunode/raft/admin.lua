@@ -32,14 +32,10 @@ local RETRY_TRANSFER = 1.5 -- election timeouts after which a stopping leader as
 ---@field code? fun(): lunode.code_report
 ---@field listeners? fun(): string?, string?  why the script's listeners are not open yet; why they have failed
 ---@field running? fun(): lunode.raft.machine, string  for the simulator: a script's current machine, and its code's id
----@field on_apply_failure? fun(save_earlier: fun(machine: table), message: string, frames: string): boolean?  the first
----  argument restores and saves the state before that entry, or raises an error. True keeps the member running
+---@field on_apply_failure? fun(text: string)  ends the process
 ---@field origin? fun(): string?  the release of the code that is calling `propose`
----@field fingerprint? fun(origin: string?): string?  of that release, for a leader that may not have run it
----@field accepts? fun(origin: string, fingerprint: any): boolean  whether a leader may log its proposal now
----@field takes_earlier? fun(name: string, has_boundary: boolean?): boolean?  whether the release that a leader is about
----  to log may get the commands of the one that it replaces
----@field may_apply? fun(version: integer): boolean  whether the machine's code is right for the next command
+---@field accepts? fun(origin: string): boolean  whether a leader may log a proposal of that release now
+---@field may_apply? fun(term: integer): boolean  whether the machine's code is right for the next command
 ---@field holds_proposals? fun(): boolean?  whether a leader keeps proposals out of its log for now
 ---@field before_role? fun()  called when the role changes, before any pending request ends
 
@@ -292,7 +288,7 @@ local function state_of(own, peer, lag, leads)
     return "snapshot"
   elseif not own then
     return "unreachable"
-  elseif type(own.code) == "table" and own.code.is_returning then
+  elseif type(own.code) == "table" and own.code.is_changing then
     return "catching up"
   elseif leads then
     return "ok"
@@ -340,7 +336,7 @@ local function member_row(admin, id, answers, leader, commit, map)
     "problem", unlinked or tostring(problem or ""), "warning", own and tostring(own.warning or "") or "",
     "code", tostring(code.running or ""), "deploy", tostring(code.deploy or ""),
     "deploy-reason", tostring(code.reason or ""), "compared", own and tostring(own.compared or "") or "",
-    "differs", (own and own.differs or code.is_unequal) and "yes" or "no", "rollback", tostring(code.rollback or ""),
+    "differs", own and own.differs and "yes" or "no", "rollback", tostring(code.rollback or ""),
     "rollback-obstacle", tostring(code.rollback_obstacle or ""), "slow", own and own.slow and "yes" or "no",
     "failure", tostring(code.failure or ""),
   }

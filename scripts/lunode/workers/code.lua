@@ -3,6 +3,7 @@
 
 local collections = require "lunode.collections"
 local modules = require "lunode.node.code.modules"
+local releases = require "lunode.node.release"
 local secrets = require "lunode.secrets"
 local worker_io = require "lunode.worker_io"
 
@@ -63,7 +64,8 @@ function M.new(module, max_message, version)
   return {
     find = find,
     setup = {
-      module = module, max_message = max_message, release = script.release and script.release.bytes,
+      module = module, max_message = max_message,
+      release = releases.is_deployed(script.release) and script.release.bytes or nil,
       search_path = script.package.path, path = script.base_path, cpath = package.cpath,
       standing = version and version.resources:standing() or {}, secret_variables = secrets.variables,
     },

@@ -310,8 +310,6 @@ describe("the data of a custom node", function()
       .. "return self.state.s end, restore = function(pieces) self.state.s = pieces() end }",
       "--id", "n1", "--cluster-listen", "127.0.0.1:" .. ports.free())
     says(0, '"a2"', "attach", "data", "-e", "self.state.s .. getmetatable(self.state.raft).driver:applied_version()")
-    says(0, "^2\n", "attach", "data", "-e",
-      'require("lunode.msgpack").decode(getmetatable(self.state.raft).driver:note "code").previous.last')
     stop(member)
   end)
 
@@ -319,8 +317,8 @@ describe("the data of a custom node", function()
     local DRIVER = "getmetatable(self.state.raft).driver"
 
     local function run(data, is_new)
-      local bus = "127.0.0.1:" .. ports.free()
-      local member = lunode.start { "run", "sum.lua", "--listen", "127.0.0.1:0", "--data", data, "--id", "n1",
+      local bus, address = "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free() -- a member may restart itself
+      local member = lunode.start { "run", "sum.lua", "--listen", address, "--data", data, "--id", "n1",
         "--cluster-listen", bus, is_new and "--cluster-init=n1=" .. bus or nil, cwd = dir }
       return member, "127.0.0.1:" .. lunode.port_of(member)
     end
@@ -344,16 +342,14 @@ describe("the data of a custom node", function()
     end)
 
     it("gives them to the backup's own release if the header names none, as in a backup of 0.10.0", function()
-      says(0, "is stopped", "deploy", "--rollback", "starting")
       says(0, "backed up", "backup", "starting", "old")
       local rows = assert(store.open(dir .. "/old", { create = false, for_node = true }))
       rows:put("machine", msgpack.encode { table.unpack(msgpack.decode(rows:get "machine"), 1, 5) })
       assert(rows:commit(true))
       rows:close()
       says(0, "restored", "restore", "old", "data")
-      says(0, "is stopped", "deploy", "sum.lua", "data")
       local member, address = run("data", true)
-      assert.equal(5, call(address, "add", 0))
+      assert.equal(500, call(address, "add", 0))
       stop(member)
     end)
 
@@ -364,22 +360,23 @@ describe("the data of a custom node", function()
         "halted")
     end)
 
-    it("knows which release has ended the process in `start`", function()
+    it("starts the release of a pending deploy's earlier entries, until --force replaces it", function()
+      tmp.write(dir .. "/fatal", "") -- the `start` of that release then ends the process
       local member = run "starting"
-      await_status("starting", "need release %x+, but its `start` has ended the process")
+      member:wait(60)
+      says(0, "is stopped", "deploy", "--force", "sum.lua", "starting")
+      member = run "starting"
+      await_status("starting", " ok")
       stop(member)
     end)
 
-    it("knows the failed entry, the skipped release and the fingerprints", function()
+    it("knows the skipped release, and gives the failed entry to a correction only with --force", function()
       local member, address = run "halted"
-      await_status("halted", "`apply` has failed at entry %d+: see the log before the last restart")
-      says(0, '^"%d+ again", "%d+"\n', "attach", "halted", "-e",
-        ('return %s:note "failed entry", %s:note "skipped release"'):format(DRIVER, DRIVER))
-      says(0, '^"%x+ %S+", 1\n', "attach", "halted", "-e",
-        ('table.unpack(require("lunode.msgpack").decode(%s:note "fingerprints")[2], 2)'):format(DRIVER))
+      await_status("halted", "`apply` has failed at entry %d+: .*a client may have its result")
+      says(0, '^"%d+"\n', "attach", "halted", "-e", ('return %s:note "skipped release"'):format(DRIVER))
       local corrected = tmp.read(dir .. "/sum.lua"):gsub("return state.sum", "state.sum = state.sum + n %0")
       tmp.write(dir .. "/sum.lua", corrected)
-      says(0, "changed", "deploy", "sum.lua", "halted")
+      says(0, "changed", "deploy", "--force", "sum.lua", "halted")
       assert.equal(13, call(address, "add", 1))
       stop(member)
     end)

@@ -62,7 +62,7 @@ local function summary()
   inside("n1", function(raft)
     raft:get_admin():status(function(status)
       for i, row in ipairs(status.members) do
-        list[i] = row.deploy .. (row.differs == "yes" and "!" or "")
+        list[i] = row.deploy
       end
     end, require("lunode.collections").map_of)
   end)
@@ -89,13 +89,14 @@ for _, kind in ipairs { "snapshot", "store" } do
       cluster:stop "n3"
       write(kind, 2)
       restart "n3"
-      assert.equal("99pending 99pending 99pending", summary())
-      assert.matches("n3 runs a different script", cluster:get "n1".state.log)
+      deposit()
+      assert.equal("198 198 198pending", summary())
       assert(cluster:reload())
-      assert.equal("99 99 99", summary())
+      deposit()
+      assert.equal("296 296 296", summary())
     end)
 
-    it("is not reported for an entry that was only in the log at a clean stop", function()
+    it("does not get an entry that was only in the log at a clean stop", function()
       local leader = cluster:get "n1".state.raft:status().leader
       local first, second = ("n1n2n3"):gsub(leader, ""):match "(..)(..)"
       cluster:stop(first)
@@ -106,74 +107,31 @@ for _, kind in ipairs { "snapshot", "store" } do
       for _, id in ipairs { leader, first, second } do -- the first two can only elect the one that has the entry
         restart(id)
       end
-      assert.equal("197 197 197", summary())
-    end)
-
-    it("is reported if it replays entries after a crash", function()
-      cluster:get "n1".state.job = function(raft) raft:propose("", function() end) end
-      assert(world:run_until(function() return cluster:get "n3".state.get() == 198 end, 5))
-      world:crash "n3"
-      write(kind, 2)
-      restart "n3"
-      local balance = kind == "store" and "198" or "19[67]" -- a store that differs is rebuilt
-      assert.matches("^198pending 198pending " .. balance .. "mixed!?$", summary())
-      assert.matches("n3 may have applied entries", cluster:get "n3".state.log)
-    end)
-
-    it("is reported on a member that has lagged, until that is rebuilt", function()
-      cluster:stop "n3"
-      deposit()
-      write(kind, 2)
-      assert(cluster:reload())
-      restart "n3"
-      cluster:stop "n3"
-      restart "n3"
-      world:run(30)
-      if kind == "store" then -- it has repaired itself
-        assert.matches("the data of n3 have diverged", world:get("n3"):output())
-      else
-        assert.equal("198 198 197mixed!", summary())
-        inside("n1", function(raft) raft:get_admin():change({ kind = "rebuild", id = "n3" }, function() end) end)
-      end
       assert.equal("198 198 198", summary())
     end)
 
-    it("is no longer reported once the states are found equal, also under load", function()
+    it("does not get the entries that a lagging member lacks", function()
       cluster:stop "n3"
       deposit()
-      write(kind, "2 - 1")
+      write(kind, 2)
       assert(cluster:reload())
+      deposit()
       restart "n3"
-      assert.equal("198 198 198mixed", summary())
-      world:fault { kind = "disk_latency", nodes = cluster.ids, seconds = 0.02, duration = 10 }
-      inside("n1", function(raft)
-        local left = 300
-        local function propose()
-          left = left - 1
-          return left >= 0 and raft:propose("", propose)
-        end
-        propose()
-      end)
-      world:run(10)
-      assert.equal("29898 29898 29898", summary())
-      cluster:stop "n3"
-      restart "n3"
-      assert.equal("29898 29898 29898", summary())
+      assert.equal("296 296 296", summary())
     end)
 
-    it("stops a member that receives a snapshot of a higher version", function()
-      write(kind, "entry.version", "version = 2")
-      assert(cluster:reload())
-      world:run(1)
+    it("must be on a member before that takes its snapshot", function()
       cluster:stop "n3"
+      write(kind, "entry.version + 1", "version = 2")
+      assert(cluster:reload())
       deposit()
       for _, id in ipairs { "n1", "n1", "n2", "n2" } do -- the first call saves the state
         inside(id, function(raft) raft.state:drop_log(raft.applied) end)
       end
       write(kind, 1)
       restart "n3"
-      assert.equal(1, world:get "n3".exit_code)
-      write(kind, "entry.version", "version = 2")
+      assert.matches("this member lacks that code", cluster:get "n3".state.raft:status().problem)
+      write(kind, "entry.version + 1", "version = 2")
       restart "n3"
       assert.equal("197 197 197", summary())
     end)
@@ -196,9 +154,7 @@ for _, kind in ipairs { "snapshot", "store" } do
       restart "n3"
       write(kind, 1)
       assert.matches("cannot be lowered", select(2, cluster:reload()))
-      assert.equal("592rejected 592 592", summary())
-      cluster:stop "n3"
-      assert.error_matches(function() restart "n3" end, "cannot be lowered")
+      assert.equal("592rejected 592rejected 592rejected", summary())
     end)
   end)
 end
@@ -235,41 +191,32 @@ describe("a snapshot machine", function()
 
     it("keeps its old text after a reload that finds a syntax error in it", function()
       module "return return"
-      assert.matches("module fee:1:", select(2, cluster:reload()))
+      assert.matches("fee[.lua]*:1:", select(2, cluster:reload()))
       deposit()
       module "return 2"
       assert(cluster:reload())
       assert.equal("197 197 197", summary())
     end)
 
-    it("is reported if it replays entries with another text of it", function()
+    it("applies its entries again with the text that they have had", function()
       deposit()
       world:crash "n3"
       module "return 3"
       restart "n3"
-      assert.equal("197pending 197pending 196mixed", summary())
+      assert.equal("197 197 197pending", summary())
     end)
   end)
 
-  it("stays reported if every member has applied the entries again", function()
-    for _, id in ipairs(cluster.ids) do
-      world:crash(id)
-    end
-    write("snapshot", 2)
-    for _, id in ipairs(cluster.ids) do
-      world:restart(id)
-    end
-    world:run(20)
-    assert.equal("98mixed 98mixed 98mixed", summary())
-  end)
-
-  it("drops the rows of a failed move", function()
-    cluster:stop "n3"
+  it("drops the rows of a failed move, and keeps its snapshot", function()
     write("store", 1, "restore = function() set(5) rows:commit(true) error 'a typo' end")
-    assert.error_matches(function() restart "n3" end, "a typo")
+    cluster:reload()
+    world:run(10)
+    assert.matches("cannot be moved into a store: .*a typo", world:get("n3"):output())
+    assert.matches("^99%l* 99%l* 99%l*$", summary())
     write("store", 1, "restore = function(pieces) set(get() + tonumber(pieces())) end")
-    restart "n3"
-    assert.equal(99, cluster:get "n3".state.get())
+    assert(cluster:reload())
+    world:run(4)
+    assert.equal("99 99 99", summary())
   end)
 
   it("moves into a store in a rolling restart", function()
@@ -297,15 +244,6 @@ describe("a snapshot machine", function()
     cluster:stop "n3"
     restart "n3"
     world:run(10)
-    assert.equal("99 99 99", summary())
-  end)
-
-  it("keeps its snapshot if the move fails", function()
-    cluster:stop "n3"
-    write("store", 1, "restore = function() set(5) error 'a typo' end")
-    assert.error_matches(function() restart "n3" end, "cannot be moved into a store: .*a typo")
-    write("snapshot", 1)
-    restart "n3"
     assert.equal("99 99 99", summary())
   end)
 end)

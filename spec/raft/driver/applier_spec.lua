@@ -41,9 +41,9 @@ describe("a member", function()
   end)
 
   it("names the entry at which `apply` fails, the remedy, and the script's frames on lines of their own", function()
-    local code, _, err = run("function(entry) return entry.payload + 1 end", "raft:propose '1' raft:propose 'x'")
-    assert.equal(1, code)
-    assert.matches("node.lua:3: [^\n]*\n +apply has failed at entry 3%..*change `apply`.*\n +[^\n]*node.lua:3: in ",
+    local _, _, err = run("function(entry) return entry.payload + 1 end", [[
+      loop.timer(2, function() os.exit(0) end) raft:propose '1' raft:propose 'x']])
+    assert.matches("node.lua:3: [^\n]*\n +apply has failed at entry 4%..*\n +[^\n]*node.lua:3: in .*correct the code",
       err)
     assert.not_matches("applier%.lua", err)
   end)

@@ -67,7 +67,9 @@ describe("the table in the script", function()
     start "{ price = 10, sum = 0 }"
     propose "state.sum = 100 * state.price"
     write "{ price = 12, sum = 0 }"
-    restart "n2"
+    for _, id in ipairs(cluster.ids) do
+      restart(id)
+    end
     assert.matches("state.price is changed in `state`", world:get("n2"):output())
     assert(cluster:reload(nil, { id = "n2", members = { "n1", "n2", "n3", "n4" } }))
     world:run(5)
@@ -203,6 +205,6 @@ describe("the members", function()
     world:run(12)
     local admin, report = getmetatable(seen("n1").raft).driver.admin, nil
     within("n1", function() report = admin.repair.integrity:last_comparison() end)
-    assert.equal("0 min ago, at entry 2", report)
+    assert.equal("0 min ago, at entry 3", report)
   end)
 end)

@@ -62,12 +62,11 @@ describe("a custom node's machine", function()
     assert.same({}, run(kit.WRONG["the member's role"], { compare = false }).failures)
   end)
 
-  it("fails the run if apply changes and its version does not", function()
+  it("does not diverge if only one member reloads another apply", function()
     local world, cluster = run { kind = "store", apply = "rows:put('fee', '1')" }
-    assert.error_matches(function()
-      cluster:reload(kit.script { kind = "store", apply = "rows:put('fee', '2')" }, { id = "n1" })
-      world:run(1)
-    end, 'diverged at entry %d+: the row "fee"')
+    assert(cluster:reload(kit.script { kind = "store", apply = "rows:put('fee', '2')" }, { id = "n1" }))
+    world:run(1)
+    assert.same({}, world.failures)
   end)
 
   it("may get another format of snapshots, with a header, in a rolling reload", function()

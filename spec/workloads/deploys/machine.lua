@@ -1,4 +1,4 @@
--- Draws deploys of a replicated machine, member by member and under load: edits, new versions, rollbacks, refused
+-- Draws deploys of a replicated machine, by reloads or restarts and under load: edits, new versions, rollbacks, refused
 -- scripts, and the move from snapshots into a store. The state must be the sum of the entries on every member.
 
 local collections = require "lunode.collections"
@@ -21,10 +21,7 @@ return require("lunode.node").define { name = "sum", start = function(self)
       set(("%%d %%d"):format(count + 1, sum + entry.version))
       seen.apply(entry, get(), release, version)
     end,
-    restore = function(pieces)
-      set(pieces())
-      assert(flaw ~= "restore", "a typo")
-    end,
+    restore = function(pieces) set(pieces()) end,
     snapshot = not has_store and get or nil,
     attach = has_store and function(store) rows = store return true end or nil,
   }
@@ -35,9 +32,8 @@ return require("lunode.node").define { name = "sum", start = function(self)
   assert(flaw ~= "start", "a typo")
 end }]]
 
-local function install(run, id, app)
-  run.cluster.configs[id].file = tmp.write(("%s/%s.lua"):format(run.dir, id),
-    SOURCE:format(app.release, app.version, app.has_store, app.flaw or ""))
+local function install(run, app)
+  return tmp.write(run.dir .. "/sum.lua", SOURCE:format(app.release, app.version, app.has_store, app.flaw or ""))
 end
 
 -- What the script of a member reports. `saved` is the last entry before its latest reload or clean stop.
@@ -55,14 +51,16 @@ local function observer(run)
   return seen
 end
 
-local function expect_running(run, what, id, app)
-  local seen, last = run.seen[id], run.last
-  seen.release = nil
-  run.world:eventually(id .. " applies entries", function() return seen.release and seen.applied > last end)
-  expect(what, app.release, seen.release)
+local function expect_running(run, what, app)
+  for _, id in ipairs(run.cluster.ids) do
+    local seen, last = run.seen[id], run.last
+    seen.release = nil
+    run.world:eventually(id .. " applies entries", function() return seen.release and seen.applied > last end)
+    expect(what, app.release, seen.release)
+  end
 end
 
-local function restart(run, id, app)
+local function restart(run, id)
   local world, seen, how = run.world, run.seen[id], run.random:pick { "stop", "kill", "crash" }
   if how == "stop" then
     run.cluster:stop(id)
@@ -71,46 +69,45 @@ local function restart(run, id, app)
     world[how](world, id)
   end
   world:run(run.random:pick { 0, 0, 2 })
-  install(run, id, app)
   world:restart(id)
 end
 
-local function reload(run, id, app, refusal)
-  local seen, applied = run.seen[id], run.seen[id].applied
-  install(run, id, app)
-  local ok, err = run.cluster:reload(nil, { id = id })
-  assert(refusal and (err or ""):find(refusal, 1, true) or ok and not refusal,
-    "a reload has the wrong outcome: " .. tostring(err))
-  seen.saved = ok and applied or seen.saved
-  if run.random:chance(0.3) then
-    restart(run, id, ok and app or run.app)
+local function reload(run, app, refusal)
+  local applied = {}
+  for id, seen in pairs(run.seen) do -- in any order
+    applied[id] = seen.applied
   end
-  expect_running(run, ok and "exit code 0 was wrong" or "a refused deploy took effect", id, ok and app or run.app)
+  local ok, err = run.cluster:reload()
+  assert(refusal and (err or ""):find(refusal, 1, true) or ok and not refusal,
+    ("a reload has the outcome %s, not %s"):format(err, refusal))
+  for id, seen in pairs(run.seen) do -- in any order
+    seen.saved = ok and applied[id] or seen.saved
+  end
+  install(run, ok and app or run.app)
+  if run.random:chance(0.3) then
+    restart(run, run.random:pick(run.cluster.ids))
+  end
+  expect_running(run, ok and "exit code 0 was wrong" or "a refused deploy took effect", ok and app or run.app)
 end
 
--- A move may fail, and the power may fail at any moment of it.
-local function move(run, id, app)
+-- The power may fail at any moment of a move.
+local function restart_all(run, app, crashes)
   local world = run.world
-  reload(run, id, app, "restart")
-  if run.random:chance(0.3) then
-    run.cluster:stop(id)
-    install(run, id, collections.merge({ flaw = "restore" }, app))
-    world:get(id).options.errors = "record"
-    world:restart(id)
-    world:eventually("the move fails", function() return world.failures[1] end)
-    assert(table.remove(world.failures).text:find "cannot be moved into a store", "a failed move has another error")
-    world:get(id).options.errors = nil
-    install(run, id, run.app)
-    world:restart(id)
-    expect_running(run, "a failed move took effect", id, run.app)
+  for _, id in ipairs(run.cluster.ids) do
+    restart(run, id)
   end
-  restart(run, id, app)
-  for _ = 1, run.random:integer(0, 3) do
-    world:run(run.random:between(0, run.random:pick { 0.002, 0.02, 0.2 }))
+  for _ = 1, crashes do
+    local id = run.random:pick(run.cluster.ids)
+    world:run(run.random:between(0, run.random:pick { 0.02, 0.2, 2 }))
     world:crash(id)
     world:restart(id)
   end
-  expect_running(run, "a move has failed", id, app)
+  if crashes > 0 then -- the members refuse a release whose `start` seems to have ended the leader
+    world:run(10)
+    assert(run.cluster:reload())
+  end
+  world:run(10)
+  expect_running(run, "a restart keeps the old code", app)
 end
 
 local function deploy(run, release, is_move)
@@ -123,17 +120,13 @@ local function deploy(run, release, is_move)
     app.flaw, refusal, run.refused[release] = "start", "a typo", true
   elseif kind == "roll back" and run.before then
     app = run.before
-    refusal = app.has_store ~= run.app.has_store and "restart" or app.version < run.version and "cannot be lowered"
+    refusal = app.version < run.version and "cannot be lowered"
   end
-  for _, id in ipairs(run.cluster.ids) do
-    if is_move then
-      move(run, id, app)
-    elseif refusal or run.random:chance(0.7) then
-      reload(run, id, app, refusal)
-    else
-      restart(run, id, app)
-      expect_running(run, "a restart keeps the old code", id, app)
-    end
+  install(run, app)
+  if refusal or not is_move and run.random:chance(0.7) then
+    reload(run, app, refusal)
+  else
+    restart_all(run, app, is_move and run.random:integer(0, 3) or 0)
   end
   if not refusal then
     run.before, run.app = run.app, app
@@ -153,14 +146,11 @@ return function(world)
     end
   end)
   world:always("the machine is consistent", function() return not run.violation, run.violation end)
-  run.cluster = world:cluster(tmp.write(run.dir .. "/first.lua", SOURCE:format(0, 1, false, "")),
-    run.random:pick { 1, 3, 3, 3 })
+  run.cluster = world:cluster(install(run, run.app), run.random:pick { 1, 3, 3, 3 })
   for _, id in ipairs(run.cluster.ids) do
     run.seen[id] = observer(run)
   end
-  for _, id in ipairs(run.cluster.ids) do
-    expect_running(run, "the first script does not run", id, run.app)
-  end
+  expect_running(run, "the first script does not run", run.app)
   local moves_at = run.random:integer(1, DEPLOYS + 1)
   for release = 1, DEPLOYS do
     deploy(run, release, release == moves_at)

@@ -28,7 +28,7 @@ return {
   {
     name = "a reloaded state machine that does not get its store",
     module = "lunode.node.custom.member",
-    from = "self.replicated:load(machine)",
+    from = "self.replicated:load(checked)",
     to = "",
     violation = "upvalue 'rows'",
   },
@@ -39,17 +39,6 @@ return {
     to = "",
     violation = "an outdated snapshot is read",
     directed = { "spec/node/code/host_spec.lua", "reads the driver's snapshot to its end", "an outdated snapshot" },
-  },
-  {
-    name = "a restart that applies old entries with new code",
-    module = "lunode.node.custom.replicated",
-    from = "return self.driver:save_state(pieces)",
-    to = "",
-    violation = "^entries are applied again",
-    directed = {
-      "spec/node/release/machine_code_spec.lua",
-      "snapshot machine applies no entry again after a reload", "to be equal",
-    },
   },
   {
     name = "a timer that a running handler sets again after a reload",

@@ -116,9 +116,6 @@ local function custom_script(script, app)
     script = script:gsub("self:serve", function(rest) return commands .. rest end)
   end
   script = script:gsub("machine.forward =", ("machine.version = %d %%0"):format(app.version))
-  if app.skips_checks then
-    script = script:gsub("machine.forward =", "machine.check_proposals = false %0")
-  end
   script = script:gsub("local function apply%(entry%)", "%0 version = entry.version")
   if app.has_new_snapshot then -- it reads both formats
     script = script:gsub("msgpack.encode%(map%)", "msgpack.encode { map }")
@@ -148,7 +145,7 @@ end
 ---@param kind table  of spec/guarantees/kinds
 ---@param app { number: integer, version: integer, is_sharded: boolean?, step: string?, flaw: string?,
 ---  has_library: boolean?, has_plugin: boolean?, shares: string?, has_new_snapshot: boolean?, weight: integer?,
----  skips_checks: boolean?, dialects: integer[]? }  a machine proposes the first of its dialects, and applies all.
+---  dialects: integer[]? }  a machine proposes the first of its dialects, and applies all.
 ---  `append` adds `weight` times "+" to its text, and a machine one more for each version after the first
 ---@return table<string, string> files  by path
 function M.files(kind, app)

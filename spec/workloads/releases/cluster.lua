@@ -32,9 +32,7 @@ local function launch(self, member, option, value, is_bare)
   local files = is_bare and {} or apps.files(self.kind, self.first)
   files["/shards.json"], member.env = member.group and shard_map(self), {}
   member.words, member.host = words, member.host or member.id
-  local is_old = self.kind.old_scripts ~= nil and member.id == "n" .. self.world.seed % 3 + 1
-  member.options = { files = files, env = member.env, scripts = is_old and self.kind.old_scripts or nil }
-  member.node = cli.start(self.world, member.host, words, member.options)
+  member.node = cli.start(self.world, member.host, words, { files = files, env = member.env })
   local function add(name, text)
     return text and table.move({ name, text }, 1, 2, #words + 1, words)
   end
@@ -109,14 +107,11 @@ function methods:command_on(member, words, files)
       own_files[path], node.disk.files[path] = node.disk.files[path], new_files[path]
     end
   end
-  local scripts = member.options.scripts
-  member.options.scripts = nil -- the command is always of this version
   use(words, files)
   node.lines = { print = {}, stderr = {} }
   self.world:restart(node)
   assert(self.world:run_until(function() return node.exit_code end), "a command hangs")
   use(own_words, collections.merge({}, own_files))
-  member.options.scripts = scripts
   return node.exit_code, node:output() .. node:output "stderr"
 end
 

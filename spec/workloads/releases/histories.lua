@@ -90,7 +90,7 @@ local COMMANDS = {
 -- ---------------------------------------------------------------- interruptions
 
 -- By command: it waits after the reply to a step, from its first or its last member. The early steps hardly depend on
--- the release. A service has no `try`, and its `reload` is the commit.
+-- the release. A service has no `try`, and its `reload` is the commit. A machine has `offer` in place of both.
 local POINTS = {
   ["an edit"] = { "stage first", "prepare last", "try first", "commit first" },
   ["a higher version"] = { "try first", "try last", "commit first" },
@@ -100,11 +100,7 @@ local POINTS = {
   ["an objection"] = { "try first" },
   ["a failing worker"] = { "stage first" },
 }
-local OF_MACHINES = { -- further ones
-  ["an edit"] = { "catch_up last", "hold first", "commit last" },
-  ["a rollback"] = { "catch_up last", "hold first", "confirm first" },
-  ["an objection"] = { "try last", "abort first" },
-}
+local OF_MACHINES = { ["try first"] = "offer first", ["try last"] = "offer first", ["commit first"] = "offer last" }
 local OF_SERVICES = { ["try first"] = "reload first", ["try last"] = "prepare last" }
 
 local function crash(run, member)
@@ -273,43 +269,10 @@ local function read_across_switch(run)
   run:start_read(member, 0)
 end
 
-local function deploy_without_quorum(run)
-  run:check()
-  run:deploy(run:new_app()) -- the log names no release for the plain files
-  run:write()
-  local survivor = run.random:pick(run.cluster.members)
-  for _, member in ipairs(run.cluster.members) do
-    if member ~= survivor then
-      run.world:kill(member.node)
-    end
-  end
-  run.world:run(3)
-  local app = run:new_app()
-  app.version = app.version + run.random:integer(0, 1)
-  assert(run:deploy(app, { is_disturbed = true }) == 0, "a deploy without a quorum fails")
-  run:start_all()
-  for _ = 1, 8 do
-    run:start_calls()
-    run.world:run(0.3)
-  end
-end
-
 -- Returns when those members have met an entry that the running release cannot apply.
 local function fail_entry(run, members)
   run:on_each(function(member) run.cluster:call(member, "touch", "") end, { members[1] })
   run:await_problem(members, "a failing entry", "has failed at entry %d+.*a failing entry")
-end
-
--- That member has not seen the entry, so it returns to the faulty release for it.
-local function correct_through_survivor(run)
-  change_apply(run, "entry")
-  local survivor, members = leave_behind(run), run.cluster.members
-  run:ask("get", { members[1], members[2] })
-  fail_entry(run, { members[1], members[2] })
-  run:cut_power()
-  run.world:restart(survivor.node)
-  run:running { survivor }
-  assert(run:deploy(run:new_app(), { is_disturbed = true }) == 0, "a correction is refused")
 end
 
 -- The members stay up, so they take a correction that fails too, and then one that works, or a rollback.
@@ -344,9 +307,7 @@ local function deploy_to_stopped(run)
   end
   run:cut_power()
   local app = run:new_app { weight = 3 }
-  if run.random:chance(0.3) then -- a higher version keeps the results of the earlier entries by itself
-    app.version, app.weight = app.version + 1, run.model:newest().weight
-  end
+  app.version = app.version + run.random:integer(0, 1)
   assert(run:deploy_stopped(app) == 0, "a deploy to a stopped member fails")
   run:start_all()
   for _ = 1, 8 do
@@ -367,24 +328,10 @@ local function deploy_over_broken(run)
   run:start_all()
   run.world:run(8)
   members[1].env.OBJECTS_TO = nil
-end
-
--- The handlers of each release outlast the next commands.
-local function keep_apply(run)
-  run:check()
-  run:deploy(run:new_app())
-  run:check()
-  run.keeps_apply = true
-  run.same_apply_since = run.world.now
-  for i = 1, 3 do
-    run:start_late_writes(0.8)
-    run:deploy(i < 3 and run:new_app() or nil)
-  end
-  run.world:run(1)
+  crash(run, members[1])
 end
 
 local SEQUELS = {
-  { "two edits and a rollback that keep apply", is_machine, keep_apply },
   { "a rollback", always, roll_back },
   { "an edit and a rollback", always, function(run)
     run:check()
@@ -413,7 +360,6 @@ local SEQUELS = {
     roll_back(run)
   end },
   { "a read that waits on a member that has missed a deploy", is_machine, read_across_switch },
-  { "a deploy without a quorum", is_machine, deploy_without_quorum },
   { "another apply, a power failure and a stopped rollback", is_machine, function(run)
     change_apply(run)
     run:cut_power()
@@ -428,37 +374,12 @@ local SEQUELS = {
     run:stop()
     assert(run:deploy_stopped(nil) == 0, "a rollback after a failing entry is refused")
   end },
-  { "a failing entry, and a correction through the survivor", is_machine, correct_through_survivor },
-  { "another apply, and a rollback of one member that lags", is_machine, function(run)
-    change_apply(run)
-    if run:deploy_on(leave_behind(run), nil) == 0 then
-      run.model:commit(run.model:after(nil), true)
-    end
-  end },
   { "a deploy to one member that lags, and the others' release again", has_followers, function(run)
     run:check()
     local app = run:new_app()
     run:deploy(app)
     run:deploy_on(leave_behind(run), run:new_app())
     run:deploy(app)
-  end },
-  { "a deploy to one member, to which another objects", is_machine, function(run)
-    run:check()
-    run:deploy(run:new_app()) -- a stopped member that runs its plain files takes no deploy
-    local app, stopped, members = run:new_app(), leave_behind(run), run.cluster.members
-    local follower = run.runtimes[members[1].node].driver:is_leader() and members[2] or members[1]
-    local function problem()
-      return run.runtimes[follower.node].health:problem() or ""
-    end
-    follower.env.OBJECTS_TO = tostring(app.number)
-    assert(run:deploy_on(stopped, app) == 0, "a deploy to a stopped member fails")
-    run:start_all()
-    run.world:run_until(function() return problem():find "does not run" end, 15)
-    if problem():find "restart the member" then
-      crash(run, follower)
-      run:ask "get"
-    end
-    run:deploy(run:new_app(), { is_quiet = true })
   end },
 }
 
@@ -472,18 +393,14 @@ local SEQUELS = {
 ---@field is_total boolean?  it fails on all members, and ends the command (default: the seed chooses)
 ---@field sequel string?  (default: the seed chooses one)
 ---@field is_absent boolean?  a member misses the second deploy and the command (default: the seed chooses)
----@field keeps_log boolean?  the members of a machine do not cut their logs after a deploy
 
 ---All histories of a kind, but for their sequels and the number of the sync.
 ---@return spec.deploy_history[]
 function M.list(kind)
   local list = {}
   for _, command in ipairs(choices(COMMANDS, kind)) do
-    local points = { table.unpack(POINTS[command]) }
-    local further = kind.is_machine and OF_MACHINES[command] or {}
-    table.move(further, 1, #further, #points + 1, points)
-    for _, point in ipairs(points) do
-      point = kind.family == "service" and OF_SERVICES[point] or point
+    for _, point in ipairs(POINTS[command]) do
+      point = kind.family == "service" and OF_SERVICES[point] or kind.is_machine and OF_MACHINES[point] or point
       for _, cut in ipairs(choices(CUTS, kind)) do
         list[#list + 1] = { command = command, point = point, cut = cut }
       end
@@ -506,7 +423,6 @@ function M.draw(world, kind)
   else
     history = random:pick(M.list(kind))
   end
-  history.keeps_log = kind.is_machine and random:chance(0.3)
   return history
 end
 
@@ -519,11 +435,10 @@ end
 
 local function play(run, history)
   local syncs = 0
-  run.keeps_log = history.keeps_log
   run:deploy(run:new_app())
   if history.is_absent then
     run.world:kill(run.cluster.members[2].node)
-    run.has_absent_member = true
+    run.has_absent_member, run.had_absent_member = true, true
     run:ask("get", { run.cluster.members[1], last_member(run) })
   end
   local unwatch = watch_syncs(run, function() syncs = syncs + 1 end)
@@ -562,8 +477,8 @@ function M.run(world, kind, given)
   }, given)
   local ok, result = xpcall(play, debug.traceback, operators.start(world, kind), history)
   if not ok then
-    error(("%s\nthe history: %s%s%s; then %s"):format(result, history.keeps_log and "no log is cut; " or "",
-      history.is_absent and "n2 is absent; " or "", M.describe(history), history.sequel), 0)
+    error(("%s\nthe history: %s%s; then %s"):format(result, history.is_absent and "n2 is absent; " or "",
+      M.describe(history), history.sequel), 0)
   end
   return result
 end

@@ -417,7 +417,7 @@ local function miss_deploy(run, number, is_replaced)
   world:kill(absent.node)
   ask_each(run, others, "append", "a", "x")
   local value = ask_each(run, others, "get", "a")[1]
-  for _, member in ipairs(others) do -- the cut of the log is then slower than a member's start
+  for _, member in ipairs(others) do
     world:fault { kind = "disk_latency", nodes = { member.node }, seconds = 0.1, duration = 10 }
   end
   local code, output = deploy(run, { number = number, version = 1, weight = number })

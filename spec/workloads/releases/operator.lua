@@ -33,7 +33,6 @@ local function append(self, member, seconds)
     self.model:acknowledge(place_of(self, member, key), token, length, self.world.now)
   elseif self.kind.is_machine and err.message:find "made this proposal" then
     assert(began < self.calm_since, "a write fails although no code was withdrawn")
-    assert(began < self.same_apply_since, "a write fails although `apply` is the same")
     self.model:refuse(token)
   end
 end
@@ -148,8 +147,7 @@ function methods:stop(members)
   end
 end
 
----Waits until the members run, but report an error of `apply` that matches the pattern. One of 0.10.0 exits instead,
----which may leave the others without a majority.
+---Waits until the members run, but report an error of `apply` that matches the pattern.
 function methods:await_problem(members, what, pattern)
   for _, member in ipairs(members) do
     local function is_reported()
@@ -186,8 +184,6 @@ function methods:check()
   local began, values = self.world.now, self:ask "get"
   for _, member in ipairs(self.cluster.members) do
     self.model:check_value(place_of(self, member, clusters.KEYS[member.shard]), values[member], began)
-    local report = self.runtimes[member.node].code()
-    assert(report.deploy ~= "mixed" or self.is_warned, ("a member is mixed: %s"):format(report.reason))
   end
 end
 
@@ -223,37 +219,29 @@ end
 
 -- ---------------------------------------------------------------- commands
 
--- A release accepts the commands of those that it may replace, and no others.
+-- A release accepts the commands of those that it may replace, and of their ancestors, but no others.
 local function new_dialects(self, is_unchanged, states)
   if is_unchanged then
     return self.model:newest().dialects
   end
   local dialects = { self.last }
   for _, state in ipairs(states or self.model.states) do
-    dialects[#dialects + 1] = state.app.dialects[1]
+    table.move(state.app.dialects, 1, #state.app.dialects, #dialects + 1, dialects)
   end
   return dialects
 end
 
----A new release with other writes. While `keeps_apply` is set, a machine has them only if `fields` has a weight.
----A machine also has other commands, except in those two cases.
+---A new release with other writes. A machine also has other commands, unless `fields` has a weight.
 ---@param states table[]?  of the model, that it may replace (default: the present ones)
 function methods:new_app(fields, states)
+  self.has_higher_version = self.has_higher_version or ((fields or {}).version or 1) > 1
   local newest = self.model:newest()
   self.last = self.last + 1
   return collections.merge({
     number = self.last, version = newest.version, step = newest.step, is_sharded = newest.is_sharded,
-    weight = self.kind.is_machine and self.keeps_apply and newest.weight or self.last % 3, shares = self.shares,
-    dialects = self.kind.is_machine and new_dialects(self, self.keeps_apply or fields and fields.weight, states) or nil,
+    weight = self.last % 3, shares = self.shares,
+    dialects = self.kind.is_machine and new_dialects(self, fields and fields.weight, states) or nil,
   }, fields or {})
-end
-
----Starts a write through each member, whose handler waits for so many seconds before it proposes.
-function methods:start_late_writes(seconds)
-  for _, member in ipairs(self.cluster.members) do
-    spawn(self, function() append(self, member, seconds) end)
-  end
-  self.world:run(0.05)
 end
 
 local function words_for(app)
@@ -274,7 +262,7 @@ local function watch_calls(self, node, rpc)
       while command.is_stalled do -- its other tasks hang too
         node:require("lunode.task").sleep(0.05)
       end
-      command.may_commit = command.may_commit or step == "commit" or step == "reload"
+      command.may_commit = command.may_commit or step == "commit" or step == "reload" or step == "offer"
       if not (command.is_quiet or step == "progress") then
         self.world:at(self.world.now, self.start_calls, self)
       end
@@ -307,7 +295,6 @@ local function conclude(self, app, command, is_disturbed)
   local is_bad = app and (app.flaw == "objection" or app.flaw == "worker")
   check_commands(self)
   assert(code ~= 2 and (is_disturbed or code == 0 or code == 1), "a command fails without a fault: " .. output)
-  self.is_warned = self.is_warned or output:find "acknowledged writes" ~= nil
   if code == 0 and not (app and app.is_dry_run) then
     assert(not is_bad, "a bad release was accepted")
     self.model:commit(self.model:after(app), true)
@@ -367,9 +354,7 @@ end
 function methods:deploy_on(member, app, option)
   local words, files = words_for(app)
   words[3], words[4] = "/" .. member.id, option
-  local code, output = self.cluster:command_on(member, words, files or apps.files(self.kind, app))
-  self.is_warned = self.is_warned or output:find "acknowledged writes" ~= nil
-  return code, output
+  return self.cluster:command_on(member, words, files or apps.files(self.kind, app))
 end
 
 ---The same for each member. REQUIRES: all are down.
@@ -384,25 +369,17 @@ function methods:deploy_stopped(app)
     assert(code ~= 1 or not app or app.flaw or has_no_release, "a command is refused without a reason: " .. output)
     refusals = refusals + (code == 1 and 1 or 0)
   end
-  -- A service keeps its code unless all members offer the same release in place of the logged one. A member that has
-  -- missed a deploy, or a part of one, does not; the command and the members' logs say so.
+  -- A service or a machine keeps its code unless all members offer the same release in place of the logged one. A
+  -- member that has missed a deploy, or a part of one, does not; the command and the members' logs say so. A machine
+  -- refuses a lower version only when it runs.
+  local is_machine = self.kind.is_machine
   local may_differ = is_service and (self.is_unfinished or self.has_absent_member)
+    or is_machine and not app and (self.had_absent_member or self.has_higher_version)
   if refusals < #self.cluster.members then
     self.model:commit(states, refusals == 0 and not may_differ)
   end
   self.is_unfinished = self.is_unfinished or refusals > 0
   return refusals
-end
-
--- A member that has missed a deploy gets the earlier entries only if the leader fails before it cuts its log. That
--- moment is so short that few seeds would meet it, so `keeps_log` extends it.
-local function watch_cuts(self, replicated)
-  local cut = replicated.cut_log_at_release
-  function replicated.cut_log_at_release()
-    if not self.keeps_log then
-      cut(replicated)
-    end
-  end
 end
 
 ---Starts a cluster from its plain files.
@@ -414,7 +391,6 @@ function M.start(world, kind)
     world = world, kind = kind, first = first, model = models.new(first), random = world:stream "operator",
     last = 0, tokens = 0, commands = {}, runtimes = {},
     calm_since = math.huge, -- when the running command began, if that is a forward deploy without faults
-    same_apply_since = math.huge, -- since when all releases have had the same `apply`
   }, { __index = methods })
   self.shares = self.random:chance(0.6) and self.random:pick(apps.SHARED) or nil
   world:on_load(function(node, name, module)
@@ -424,9 +400,6 @@ function M.start(world, kind)
       local start = module.start
       function module.start(deployer, settings, store, running)
         self.runtimes[node] = running.runtime
-        if kind.is_machine and running.replicated then
-          watch_cuts(self, running.replicated)
-        end
         return start(deployer, settings, store, running)
       end
     end

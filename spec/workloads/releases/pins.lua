@@ -6,7 +6,6 @@ return {
   ["a release that lists the member's disk"] = 1,
   ["a restart that reads the member's files"] = 1,
   ["a stuck migration that exits with 0"] = 2,
-  ["an abandoned deploy that does not switch back"] = 2,
   ["an old script that runs with the new modules"] = 1,
   ["members that keep a release to themselves"] = 15,
 }

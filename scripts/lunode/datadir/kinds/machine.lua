@@ -51,6 +51,9 @@ function M.snapshot(source, own)
     state = source.state and source.state.store
   end
   local log = assert(member_log.read(source.dir, meta, state and state:applied() or meta.index))
+  if log.has_two_releases then -- a restore would give them all to one
+    error("this member has stopped while it changed its code; start it once, or back up another member", 0)
+  end
   local failed = math.tointeger((rows:get "note/failed entry" or ""):match "^%d+")
   if failed and failed > log.index then
     files.complain(("warning: `apply` has failed at entry %d on this member; if others have applied that entry, back "

@@ -13,6 +13,7 @@ local outer_source = require "lunode.node.code.outer_source"
 local release_files = require "lunode.node.release.files"
 local retired = require "lunode.migrations.retired"
 local secrets = require "lunode.secrets"
+local sorted = require "lunode.sorted"
 local text_file = require "lunode.text_file"
 local upgraded = require "lunode.migrations.upgraded"
 
@@ -27,6 +28,7 @@ local MAX_REENTRIES = 8 -- a module may end a cycle itself, with a global
 ---@field modules table<string, any>  the values of its own modules, by name
 ---@field find lunode.node.finder
 ---@field release lunode.node.release?
+---@field is_sealed boolean?  it may load no Lua file of the project that its release lacks
 ---@field standing lunode.migrations.standing?  nil: its release decides, or else its texts as they are loaded
 ---@field late table<string, lunode.node.module>?  the modules that were read in advance
 ---@field kept_files table<string, string>?  what `loadfile` and `file.list` read in place of the disk while the script
@@ -207,6 +209,10 @@ local function add_load_functions(script, outer)
     elseif not text and type(path) == "string" and path ~= "" then
       text = read_from_disk(script, path)
     end
+    local refusal = text and script.is_sealed and release_files.refusal(script, path)
+    if refusal then
+      return nil, refusal
+    end
     text = text and text_file.unmark(text, path)
     if not text then -- Lua reads a pipe, or has the error message
       return loadfile(path, mode, not has_globals and outer or ...)
@@ -257,7 +263,7 @@ local function drop_edited(script)
     package.loaded[name] = nil -- a finder may skip what is loaded
     local now = script.find(name)
     package.loaded[name] = value
-    if now ~= text and (now or script.release) ~= nil then
+    if now ~= text and (now or script.resources.is_release) then
       has_edit = true
     end
   end
@@ -468,6 +474,10 @@ local function require_module(self, name, is_outer)
   if not chunk then
     refuse_unshipped(script, name)
   elseif chunk ~= from_process then
+    local refusal = script.is_sealed and release_files.refusal(script, tostring(data))
+    if refusal then
+      error(refusal, 0)
+    end
     return run_module(self, name, chunk, data)
   end
   bypass(name)
@@ -510,7 +520,7 @@ end
 
 -- Whether the process would load the same file by itself.
 local function is_unowned(script, name)
-  if script.release or script.package.preload[name] or not package.searchpath(name, package.path) then
+  if script.resources.is_release or script.package.preload[name] or not package.searchpath(name, package.path) then
     return false
   end
   local text = script.find(name, package.path)
@@ -546,7 +556,7 @@ function M.lend(name)
     local opened = #script.resources.opened
     local value = run_module(self, name, chunk, data)
     self.run_for_process[name] = true
-    if script.release and #script.resources.opened > opened then
+    if script.resources.is_release and #script.resources.opened > opened then
       logger.warn("the module %s is a part of the release, so the next deploy closes its timers and sockets, although "
         .. '`_G.require` has loaded it; to keep them, open them as in _G.require("lunode.loop").timer(…)', name)
     end
@@ -592,6 +602,19 @@ function M.connect_process()
   require("lunode.node.code.resources").on_dismissed = take_back
 end
 
+---From now on, the script may load no Lua file of the project that its release lacks.
+---@param script lunode.node.script
+---@return string? refusal  if it has loaded one
+function M.seal(script)
+  script.is_sealed = true
+  for _, path in ipairs(sorted.keys(script.chunks)) do
+    local refusal = release_files.refusal(script, path)
+    if refusal then
+      return refusal
+    end
+  end
+end
+
 ---Gives a version its `package`.
 ---@param script lunode.node.script
 ---@param search_path? string  (default: the process's)
@@ -612,17 +635,18 @@ function M.open(script, search_path)
     return require_module(self, name, true)
   end
   M.connect_process()
+  local is_deployed = script.release ~= nil and not script.release.is_own
+  script.resources.is_release = is_deployed
   drop_edited(script)
   if latest or not next(inherited) then
     take_back()
   end
   latest = script
-  if script.release then
+  if is_deployed then
     local is_earlier = (script.release.edition or 0) < retired.EDITION
     script.standing = { is_earlier = is_earlier, has_old_defaults = is_earlier }
   end
   script.resources:set_standing(script.standing or {})
-  script.resources.is_release = script.release ~= nil
   retired.follow(running_standing)
   return setmetatable(outer, { __index = _G, __newindex = _G }), function(name)
     return require_module(self, name, false)

@@ -87,6 +87,12 @@ function M.literals(text, fn)
   end
 end
 
+---@param before string  the code that precedes a string literal
+---@return boolean  whether that string is the argument of `dofile` or `loadfile`
+function M.is_loaded_path(before)
+  return (before:find "%f[%w_]dofile[%s(,]*$" or before:find "%f[%w_]loadfile[%s(,]*$") ~= nil
+end
+
 ---Calls `fn` for each module that a text requires by a literal name.
 ---@param text string
 ---@param fn fun(name: string, how: "required"|"optional"|"prefix")  optional: as in a line with `pcall`

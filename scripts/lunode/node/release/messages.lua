@@ -2,6 +2,7 @@
 
 local collections = require "lunode.collections"
 local releases = require "lunode.node.release"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
@@ -21,13 +22,14 @@ function M.catch_up(name, data)
   return ("lunode deploy %s %s"):format(option, data or "DATA…")
 end
 
----The warning for a custom machine whose members change their code at different entries.
----@param cause string
----@param remedy string  besides a higher version
----@return string
-function M.no_boundary(cause, remedy)
-  return ("%s, so the log cannot say which code applies an entry; if `apply` differs and its `version` does not, "
-    .. "acknowledged writes may change. Raise `version`, or %s"):format(cause, remedy)
+---Why `lunode deploy --strict` refuses code that has started.
+---@param warnings string[]  of the switch
+---@param unshipped table<string, true>  the files that the code has read from the member's disk
+---@return string?
+function M.strict_refusal(warnings, unshipped)
+  local path = sorted.keys(unshipped)[1]
+  local warning = warnings[1] or path and ("a member uses its own %s, which is not in the release"):format(path)
+  return warning and "--strict refuses this warning: " .. warning
 end
 
 ---@param old string[]  the commands of the running code

@@ -7,7 +7,7 @@ local M = {}
 
 local FIELDS = { id = true, store = true, applied = true, time = true, closed = true, failed = true, LATER = true }
 local METHODS = {
-  "begin", "change", "close", "fail", "format", "go_on", "is_leader", "leader", "make_snapshot", "now", "propose",
+  "begin", "change", "fail", "format", "go_on", "is_leader", "leader", "make_snapshot", "now", "propose",
   "read", "room", "status", "tell", "transfer",
 }
 
@@ -46,6 +46,12 @@ function M.new(driver, owned, refuse_read)
       return backlog:propose(payload, context, prefix)
     end
     return driver:propose(payload, owned and owned(fn) or fn, context, prefix)
+  end
+  function facade.close()
+    if driver.guard then
+      driver.guard:before_close()
+    end
+    driver:close()
   end
   for _, name in ipairs(METHODS) do
     facade[name] = facade[name] or function(_, ...) return driver[name](driver, ...) end

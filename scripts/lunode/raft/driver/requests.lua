@@ -29,7 +29,6 @@ M.MAX_PAYLOAD = 16 << 20
 ---@field prefix string?
 ---@field context any
 ---@field origin string?
----@field fingerprint any
 
 ---@class lunode.raft.requests
 ---@field control lunode.raft.control
@@ -120,8 +119,7 @@ M.refusal, M.later = no_leader, later
 ---@param context any
 ---@param prefix? string  of the payload
 ---@param origin? string  the release whose code has made it; nil: any code may apply it
----@param fingerprint? any  of that release, if a follower has sent one
-function methods:propose(payload, fn, context, prefix, origin, fingerprint)
+function methods:propose(payload, fn, context, prefix, origin)
   if type(payload) ~= "string" or type(fn) ~= "function" then
     error("propose needs a string and a function", 3)
   end
@@ -137,9 +135,6 @@ function methods:propose(payload, fn, context, prefix, origin, fingerprint)
   space.in_flight = space.in_flight + bytes
   self.payloads[at] = payload
   self.proposals[at] = { fn = fn, term = nil, bytes = bytes, prefix = prefix, context = context, origin = origin }
-  if fingerprint then
-    self.proposals[at].fingerprint = fingerprint
-  end
   if at == 1 then
     control.wake()
   end
@@ -193,7 +188,7 @@ local function refuse_foreign(self, accepts, payloads, proposals)
   for i = 1, #proposals do
     local payload, proposal = payloads[i], proposals[i]
     payloads[i], proposals[i] = nil, nil
-    if not proposal.origin or accepts(proposal.origin, proposal.fingerprint) then
+    if not proposal.origin or accepts(proposal.origin) then
       kept = kept + 1
       payloads[kept], proposals[kept] = payload, proposal
     else

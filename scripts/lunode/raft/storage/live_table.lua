@@ -80,7 +80,7 @@ function methods:note_delay(what, seconds)
   if seconds >= timeout / 3 and not self.has_warned then
     self.has_warned = true
     logger.warn("raft: %s of `state` has taken %.2f s, and the election timeout is %g s; the table is getting too "
-      .. 'large, so follow "Moving from snapshots to a store" in docs/guide/machine-changes.md', what, seconds, timeout)
+      .. 'large, so follow "Moving from snapshots to a store" in docs/guide/deploy.md', what, seconds, timeout)
   end
 end
 

@@ -1,0 +1,129 @@
+-- How a custom node loads and switches its code for a deploy or a reload: its lunode.node.deployer.
+
+local codes = require "lunode.node.custom.code"
+local collections = require "lunode.collections"
+local messages = require "lunode.node.release.messages"
+local secrets = require "lunode.secrets"
+local settings = require "lunode.node.settings"
+local sorted = require "lunode.sorted"
+
+local function commands(member)
+  local names = {}
+  for _, port in ipairs(member:clients()) do
+    collections.merge(names, port.handlers)
+  end
+  return sorted.keys(names)
+end
+
+-- A member keeps code that is in use, rather than wait for a restart. A machine restarts by itself.
+local function is_in_use(member)
+  return not member.replicated and (member.code.release or member:is_serving())
+end
+
+local function open_succession(release_member)
+  return release_member.node.replicated and require("lunode.node.custom.succession").open(release_member)
+end
+
+local function version(member)
+  return member.replicated and member.replicated:version()
+end
+
+local function await_start(member)
+  local failure = member.code.resources:await_start()
+  return failure and ("%s: a task of start has failed: %s"):format(member.id, secrets.redact(failure))
+end
+
+local function switch(member, release, _, is_return)
+  local values, old_commands = member.values, commands(member)
+  local err, code = member:reload { read = codes.reader(release, member.options), is_return = is_return }
+  if err then
+    if code == "ERESTART" and is_in_use(member) then
+      code = nil
+    end
+    return ("%s: %s"):format(member.id, err), { code = code }
+  end
+  local warnings = collections.merge({}, member.replicated and member.replicated.warnings)
+  warnings[#warnings + 1] = messages.removed_commands(old_commands, commands(member))
+  local report = {
+    name = member.name, member = member.id, changed = settings.changed(values, member.values), warnings = warnings,
+  }
+  return nil, { report = report, pools = member.code.pools }
+end
+
+-- The warnings of a switch and the pools of `start`, as far as they can be found without one.
+local function preview(member, code, known)
+  local machine, finish = require("lunode.node.custom.preview").begin(code, known)
+  local warnings = member.replicated and member.replicated:preview(machine) or {}
+  local handlers, pools = finish()
+  if handlers then
+    warnings[#warnings + 1] = messages.removed_commands(commands(member), sorted.keys(handlers))
+  elseif commands(member)[1] then
+    warnings[#warnings + 1] = "only the switch itself can name removed commands, because start needs a running member"
+  end
+  return warnings, pools
+end
+
+local function load(member, release, is_dry_run)
+  local given = member.options
+  local code, err = codes.load(given.file, codes.reader(release, given), member.code, given.reload_limit)
+  if not code then
+    return err
+  end
+  code.resources:discard()
+  local values, fault = given.settings:read(code.settings, true)
+  err = member:check_name(code) or fault
+  if err then
+    return err
+  end
+  local known = { id = member.id, members = sorted.keys(member.is_member), settings = values }
+  local new_version, pools = require("lunode.node.custom.preview").find_certain(code, known)
+  local outcome = { pools = code.pools, start_pools = pools[1] and pools, running_pools = member.code.pools }
+  if new_version and member.replicated then
+    err = member.replicated:check_version(new_version)
+  end
+  if is_dry_run and not err then
+    outcome.warnings, outcome.likely_pools = preview(member, code, known)
+  end
+  return err, outcome
+end
+
+-- The script, its modules and the configuration may have changed on disk since they were read.
+local function savepoint(member)
+  local code, list, values = member.code, member.is_member, member.values
+  local text, texts, find, release = code.sources[1], code.texts, code.find, code.release
+  local function read()
+    return text, find, release, texts
+  end
+  return function()
+    local refused = member.code
+    local err = member:reload { members = list, read = read, values = values, is_return = true }
+    if not err then -- only now, because the refused machine's `snapshot` may have needed them
+      refused.resources.globals:undo()
+    end
+    return err
+  end
+end
+
+local function load_stopped(release, seconds)
+  local code, err = codes.load(release.file, codes.reader(release), nil, seconds)
+  if code then
+    code.resources:discard()
+  end
+  return err, code
+end
+
+local function name_in_file(path)
+  local code = codes.load(path, codes.reader(nil))
+  if code then
+    code.resources:discard()
+    return code.name
+  end
+end
+
+return {
+  kind = "node", title = "a custom node", store_dir = "/store", raft_dir = "/raft", load_stopped = load_stopped,
+  name_in_file = name_in_file, load = load, switch = switch, savepoint = savepoint,
+  open_succession = open_succession, version = version, await_start = await_start,
+  may_define = function() return true end, -- the value that the script returns decides
+  running = function(member) return member.code.release end,
+}
