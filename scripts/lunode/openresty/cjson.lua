@@ -127,7 +127,7 @@ local function decode(settings, text)
     text = hide_bytes(text)
     value, err = json.decode(text, options)
   end
-  if err and err:find("invalid character inside string", 1, true) then
+  if err and text:find "%c" then -- cjson accepts control characters in strings
     value, err = json.decode(escape_controls(text), options)
   end
   if hides_bytes then
