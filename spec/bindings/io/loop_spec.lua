@@ -488,7 +488,7 @@ describe("loop.before_sleep", function()
       loop.defer(function() io.write "deferred " end)
     ]]
     assert.equal(0, code)
-    assert.equal("deferred hook ", out)
+    assert.equal("deferred hook hook ", out) -- the script announces its readiness in a second iteration
   end)
 end)
 
