@@ -1,7 +1,7 @@
 -- Chooses the code and the settings with which a custom node starts. A machine starts its stored release with the
 -- settings that this last had, because its log may have entries that it must apply again. New files and new settings
 -- take over later (succession.lua). If the stored release does not start, the member starts the code that it offers,
--- which applies none of the old entries.
+-- or else its cluster's later release, which applies none of the old entries.
 
 local codes = require "lunode.node.custom.code"
 local collections = require "lunode.collections"
@@ -50,9 +50,9 @@ end
 -- The release that can take the place of the stored one.
 local function find_offered(options, store)
   if not (store and store.current and store.notes) then
-    return nil
+    return store and store.upcoming
   end
-  local release = M.find_deployed(options, store, store.notes, true)
+  local release = M.find_deployed(options, store, store.notes, true) or store.upcoming
     or store.current.is_own and M.pack_files(options)
   if release and release.name ~= store.name and releases.as_earlier(release).name ~= store.name then
     return release
@@ -65,7 +65,7 @@ end
 ---@param store lunode.node.release_store?
 ---@return lunode.node.custom.code?  whose resources are discarded
 function M.inspect_offer(options, store)
-  local release = find_offered(options, store) or store and store.upcoming
+  local release = find_offered(options, store)
   return release and codes.inspect(options.file, codes.reader(release, options))
 end
 

@@ -229,10 +229,14 @@ end
 
 -- ---------------------------------------------------------------- the other members' offers
 
+local function is_connected(self, id)
+  return id == self.driver.id or self.driver:is_connected(id)
+end
+
 local function connected(self)
-  local ids, driver = {}, self.driver
-  for _, id in ipairs(driver:config().ids) do
-    if id == driver.id or driver:is_connected(id) then
+  local ids = {}
+  for _, id in ipairs(self.driver:config().ids) do
+    if is_connected(self, id) then
       ids[#ids + 1] = id
     end
   end
@@ -346,19 +350,22 @@ local function log_release(self, term, name, is_rollback)
   return is_committed and change.generation or nil
 end
 
--- Returns the error of a member on which the release does not start.
-local function await_members(self, term, generation)
-  local failure
+-- Returns the error of a member on which the release does not start. One that is lost before it has recorded the
+-- release counts too, because that `start` may have ended its process.
+local function await_members(self, term, generation, ids)
+  local name, failure = self.driver:config().release.name, nil
   await(self, term, function()
     self.succession:follow()
     self.succession:tell()
     local have_all = true
-    for _, id in ipairs(connected(self)) do
-      local fact = self.succession:fact_of(id)
+    for _, id in ipairs(ids) do
+      local fact, is_lost = self.succession:fact_of(id), not is_connected(self, id)
       if fact.failure and fact.failure.generation == generation then
         failure = fact.failure.text
+      elseif is_lost and fact.name ~= name then
+        failure = failure or id .. " was lost during the switch; see its log"
       end
-      have_all = have_all and fact.generation == generation
+      have_all = have_all and (is_lost or fact.generation == generation)
     end
     return failure or have_all
   end)
@@ -394,12 +401,12 @@ local function switch_cluster(self, offer, tokens)
   if self:current() ~= offer then -- the command was interrupted
     return nil
   end
-  local changes = succession.node.replicated.changes
+  local changes, ids = succession.node.replicated.changes, connected(self)
   local generation = log_release(self, term, offer.name, offer.is_rollback)
-  local failure = generation and await_members(self, term, generation)
+  local failure = generation and await_members(self, term, generation, ids)
   if failure and is_named(earlier) and not is_stuck and changes == succession.node.replicated.changes then
     generation = log_release(self, term, earlier.name, true)
-    return generation and (await_members(self, term, generation) or failure)
+    return generation and (await_members(self, term, generation, connected(self)) or failure)
   end
 end
 
