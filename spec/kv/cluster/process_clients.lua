@@ -367,10 +367,14 @@ end
 
 ---What they saw is linearizable.
 function methods:check()
+  local violation
   for kind, h in pairs(self.histories) do -- in any order: each by itself
     local ok, why = h:check(models[kind])
-    assert(ok, why)
+    if not ok then
+      violation = why
+    end
   end
+  assert(not violation, violation)
 end
 
 return M
