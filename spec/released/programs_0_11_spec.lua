@@ -41,6 +41,7 @@ end
 
 programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["tutorial-server.md quotes the template and the example"] = "the template no longer needs `group_commit`",
+  ["queries a server, and finds its bug"] = "it quotes the report of the template, whose spec now uses `world:call`",
   ["ends the process without a reply on disk_enospc"] = "`self.store:put` raises an error, and the process goes on",
   ["and its backups catch up"] = "`db:put` raises an error on a full disk, after the script has counted the write",
   ["prompt.md does what it says, in line 61"] = "`-e` exits with 1 after a read that has timed out",
