@@ -141,11 +141,6 @@ local function has_stand_in(value)
   return (getmetatable(value) or {}).is_stand_in == true
 end
 
--- Only a member has the members' environment and files.
-local function note_local(run)
-  run.is_guess = run.is_guess or not run.is_member
-end
-
 local function new_file_module(release, style)
   local module = {}
   function module.read(path)
@@ -153,11 +148,9 @@ local function new_file_module(release, style)
     if shipped then
       return shipped
     end
-    note_local(style.run)
     return file_io.read_now(path, resources.MAX_FILE)
   end
   function module.list(path)
-    note_local(style.run)
     if release then
       return release_files.list(release, path, file.list)
     end
@@ -210,11 +203,7 @@ local function new_globals(code, pools, style)
   function globals.getmetatable(value) -- that of strings is shared with the running code
     return type(value) == "string" and string_metatable or getmetatable(value)
   end
-  local function getenv(name)
-    note_local(run)
-    return os.getenv(name)
-  end
-  globals.os = stand_in(outer, { getenv = getenv })
+  globals.os = stand_in(outer, { getenv = os.getenv })
   globals._G, globals.math.randomseed = globals, stand_in(style)
   local function load_module(name)
     if PURE[name] then
@@ -286,13 +275,13 @@ end
 
 ---Runs `start` until it calls `self:replicate`, because it may change the machine's state afterwards.
 ---@param code lunode.node.custom.code
----@param known table  the fields of `self` that are plain values; empty if this process is not a member
+---@param known table  the fields of `self` that are plain values
 ---@return lunode.node.machine?  nil if the script needs more than stand-ins to get there
 ---@return function finish  runs the rest. Returns the handlers of all ports, unless `start` needs more than stand-ins,
 ---  and the pools that it has started
 ---@return boolean is_certain  the real `start` passes such a machine
 function M.begin(code, known)
-  local run = { count = 0, lines = {}, is_member = known.id ~= nil, is_guess = false }
+  local run = { count = 0, lines = {}, is_guess = false }
   local style = new_style(run)
   local own, state = new_style(run), {}
   function own.__index(_, key)
@@ -348,7 +337,6 @@ end
 ---@param known table  as for `begin`
 ---@return integer? version  of its machine
 ---@return lunode.workers.plan[] pools
----@return integer? likely_version  also if it is a guess
 function M.find_certain(code, known)
   local machine, finish, is_certain = M.begin(code, known)
   local version, certain = version_of(machine), {}
@@ -359,7 +347,7 @@ function M.find_certain(code, known)
     end
   end
   is_certain = is_certain or has_literal_version(code.sources[1])
-  return is_certain and version or nil, certain, version
+  return is_certain and version or nil, certain
 end
 
 return M
