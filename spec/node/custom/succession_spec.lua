@@ -127,6 +127,44 @@ describe("a deploy of a machine", function()
     run:check()
   end)
 
+  it("is taken back if its `start` ends the process of a follower", function()
+    local files = apps.files(run.kind, run:new_app())
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("self:serve", 'if os.getenv "EXITS" then os.exit(9) end %0')
+    local follower = find_leader() == members[1] and members[2] or members[1]
+    follower.env.EXITS = "yes"
+    local code, output = lunode(files, apps.SCRIPT)
+    assert.matches("^3 .*was lost during the switch", code .. " " .. output)
+    run:check()
+  end)
+
+  it("is refused if a task of its `start` fails at once, on a follower or on all members", function()
+    local files = apps.files(run.kind, run:new_app())
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("self:serve",
+      'if os.getenv "FAILS" then require("lunode.task").spawn(error, "a typo", 0) end %0')
+    for _, failing in ipairs { { find_leader() == members[1] and members[2] or members[1] }, members } do
+      for _, member in ipairs(failing) do
+        member.env.FAILS = "yes"
+      end
+      local code, output = lunode(files, apps.SCRIPT)
+      assert.matches("^1 .*a task of start has failed: a typo", code .. " " .. output)
+      run:check()
+    end
+  end)
+
+  it("runs `stop` before a restart, and stores its writes", function()
+    local files = apps.files(run.kind, run:new_app())
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub('name = "map",',
+      '%0 stop = function(self) self.store:put("stopped", "yes") end,')
+    assert.equal(0, (lunode(files, apps.SCRIPT)))
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("machine.forward =", "machine.log_keep = 1000 %0")
+      :gsub("self:serve", 'assert(self.store:get "stopped") %0')
+    keep_writing()
+    world:run(1)
+    local code, output = lunode(files, apps.SCRIPT)
+    assert.equal(0, code, output)
+    assert.same({ 2, 2, 2 }, { members[1].node.boot, members[2].node.boot, members[3].node.boot })
+  end)
+
   it("restarts the members for a change that needs that", function()
     local app = run:new_app()
     local files = apps.files(run.kind, app)
@@ -218,6 +256,41 @@ describe("a deploy of a machine", function()
     run.is_unfinished = true -- the leader still runs the withdrawn code, so its writes may fail
     assert.equal(0, run:deploy(run:new_app(), DISTURBED))
     run:check()
+  end)
+end)
+
+describe("a rollback of a machine's stopped members", function()
+  before_each(function() start() end)
+
+  it("is refused with a lower version", function()
+    run:deploy(run:new_app(), QUIET)
+    run:deploy(run:new_app { version = 2 }, QUIET)
+    run:stop()
+    local code, output = run:deploy_on(members[1], nil)
+    assert.matches("^1 .*a version cannot be lowered", code .. " " .. output)
+  end)
+
+  it("has one target although a member has missed a deploy and its rollback", function()
+    run:deploy(run:new_app(), QUIET)
+    run:stop { members[3] }
+    run:ask("get", { members[1], members[2] })
+    run:deploy(run:new_app(), QUIET)
+    run:deploy(nil, QUIET)
+    run:check()
+    run:stop()
+    local name = select(2, run:deploy_on(members[1], nil)):match "has not tried release (%x+)"
+    local code, output = run:deploy_on(members[3], nil)
+    assert.matches("^1 .*no member has the release " .. name, code .. " " .. output)
+  end)
+
+  it("undoes a rollback although no write lies between", function()
+    run:deploy(run:new_app(), QUIET)
+    run:deploy(run:new_app(), QUIET)
+    run:deploy(nil, QUIET)
+    run:stop()
+    assert.equal(0, run:deploy_stopped(nil))
+    run:check()
+    assert.same({ 2, 2, 2 }, run:running())
   end)
 end)
 

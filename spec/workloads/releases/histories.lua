@@ -438,7 +438,7 @@ local function play(run, history)
   run:deploy(run:new_app())
   if history.is_absent then
     run.world:kill(run.cluster.members[2].node)
-    run.has_absent_member, run.had_absent_member = true, true
+    run.has_absent_member = true
     run:ask("get", { run.cluster.members[1], last_member(run) })
   end
   local unwatch = watch_syncs(run, function() syncs = syncs + 1 end)

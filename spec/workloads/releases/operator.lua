@@ -234,7 +234,6 @@ end
 ---A new release with other writes. A machine also has other commands, unless `fields` has a weight.
 ---@param states table[]?  of the model, that it may replace (default: the present ones)
 function methods:new_app(fields, states)
-  self.has_higher_version = self.has_higher_version or ((fields or {}).version or 1) > 1
   local newest = self.model:newest()
   self.last = self.last + 1
   return collections.merge({
@@ -369,12 +368,9 @@ function methods:deploy_stopped(app)
     assert(code ~= 1 or not app or app.flaw or has_no_release, "a command is refused without a reason: " .. output)
     refusals = refusals + (code == 1 and 1 or 0)
   end
-  -- A service or a machine keeps its code unless all members offer the same release in place of the logged one. A
-  -- member that has missed a deploy, or a part of one, does not; the command and the members' logs say so. A machine
-  -- refuses a lower version only when it runs.
-  local is_machine = self.kind.is_machine
+  -- A service keeps its code unless all members offer the same release in place of the logged one. A member that has
+  -- missed a deploy, or a part of one, does not; the command and the members' logs say so.
   local may_differ = is_service and (self.is_unfinished or self.has_absent_member)
-    or is_machine and not app and (self.had_absent_member or self.has_higher_version)
   if refusals < #self.cluster.members then
     self.model:commit(states, refusals == 0 and not may_differ)
   end
