@@ -357,6 +357,19 @@ describe("the files of a machine", function()
     assert.matches("the first members need equal files: .*missing on n3", cluster.members[1].node:output "stderr")
   end)
 
+  it("name the members that lack the correction of a failed `apply`", function()
+    local files = apps.files(run.kind, run:new_app())
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("touch = function%(%)", "%0 error 'a bug'")
+    for _, member in ipairs(members) do
+      collections.merge(member.node.disk.files, files)
+      command("reload", "/" .. member.id)
+    end
+    run:on_each(function(member) run.cluster:call(member, "touch", "") end, { members[1] })
+    run:await_problem(members, "the error", "a bug")
+    edit(members)
+    assert.matches("^3 .*it is missing on n2, n3", command("reload", "/n1"))
+  end)
+
   it("cannot read a setting in `apply`", function()
     local files = apps.files(run.kind, run:new_app())
     files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("touch = function%(%)", "%0 pairs(self.settings)")
