@@ -1,5 +1,6 @@
 -- The switch of a custom machine at one log entry. spec/workloads/code_spec.lua has the generated histories.
 local apps = require "spec.workloads.releases.apps"
+local cli = require "spec.support.simulated_cli"
 local clusters = require "spec.workloads.releases.cluster"
 local collections = require "lunode.collections"
 local histories = require "spec.workloads.releases.histories"
@@ -346,6 +347,21 @@ describe("the files of a machine", function()
     run:ask "get"
     world:run(2)
     assert.same({ 0, 0, 0 }, run:running())
+  end)
+
+  it("include all Lua files in the directory of a script that is started by an absolute path", function()
+    local files = { ["/etc/site.lua"] = "", ["/app/fee.lua"] = "", ["/app/fees.lua"] = [[
+      return require("lunode.node").define { name = "fees", start = function(self)
+        self:replicate { state = {}, apply = function() end }
+        dofile "/etc/site.lua"
+        dofile((arg[0]:gsub("fees", "fee")))
+      end }]] }
+    local node = cli.start(world, "n4", {
+      "run", "/app/fees.lua", "--data=/n4", "--id=n4", "--cluster-listen=127.0.0.1:7001",
+      "--cluster-init=n4=127.0.0.1:7001",
+    }, { files = files })
+    world:run(1)
+    assert.matches("/app/fee.lua is not in the release", node:output "stderr")
   end)
 
   it("must be equal on the first members, which say so", function()

@@ -26,6 +26,8 @@ describe("the release of a member's own files", function()
     ['package.path = dir .. "/lib/?.lua;" .. package.path require "c"'] = "; lib/c.lua",
     ['dofile "rules/fee.lua"'] = "; rules/fee.lua",
     ['dofile(dir .. "/rules/" .. name)'] = "; rules/fee.lua",
+    ['dofile(("%s/rules/%s.lua"):format(dir, name))'] = "; rules/fee.lua",
+    ['dofile(("%s/rules/fee.lua"):format(dir))'] = "; rules/fee.lua",
     ['print "unused.lua" -- require "unused"'] = "; ",
   } do
     it("has the Lua files that the code may load: " .. text, function()

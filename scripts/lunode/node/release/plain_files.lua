@@ -100,7 +100,9 @@ local function add_possible_modules(self, literal, parent)
   end
 end
 
+-- A format such as "%s/rules/%s.lua" counts as its fixed part, "/rules/".
 local function add_possible_files(self, literal)
+  literal = literal:gsub("^%%s/", "/"):match "^[^%%]*"
   if literal:find "[%w_-]%.lua$" then
     add_file(self, literal)
   elseif literal:find "^[./]*[%w_][%w_/-]*$" then
