@@ -40,9 +40,14 @@ local function restored(given, settings, cluster, found)
   require("lunode.logger").sink = function() end
   local member = assert(require("lunode.node.custom.member").start {
     file = given.file, read = given.read, id = given.id, dir = ".", listen = "127.0.0.1:7000", on_failure = error,
-    cluster = cluster,
+    cluster = cluster, finder = given.finder,
     settings = require("lunode.node.settings").given(settings, function() end),
   })
+  if member.replicated then -- a machine applies entries only with a release
+    local deployer = setmetatable({ script = given.file }, { __index = require "lunode.node.custom.deployer" })
+    local store = require("lunode.node.release.store").new()
+    require("lunode.node.release.member").start(deployer, { data = ".", cluster = cluster }, store, member)
+  end
   require("lunode.task").spawn(function()
     local peer <close> = require("lunode.rpc").peer "127.0.0.1:7000"
     while member.cluster and not found.journal do
