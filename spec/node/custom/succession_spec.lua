@@ -260,6 +260,18 @@ describe("a deploy of a machine", function()
   end)
 end)
 
+describe("an error in a machine's `apply`", function()
+  it("reaches a majority without an election, so that a correction finds them running", function()
+    start()
+    run:deploy(run:new_app { flaw = "entry" }, QUIET)
+    local leader = find_leader()
+    run.client.loop:call(run.client:require("lunode.task").spawn, run.cluster.call, run.cluster, leader, "touch", "")
+    assert(world:run_until(function() return leader.node.boot == 2 end, 10))
+    world:run(0.3)
+    assert.is_true(members[1].node.boot + members[2].node.boot + members[3].node.boot >= 5)
+  end)
+end)
+
 describe("a rollback of a machine's stopped members", function()
   before_each(function() start() end)
 
