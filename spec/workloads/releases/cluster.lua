@@ -93,6 +93,7 @@ function methods:command(words, files)
   self.commands = self.commands + 1
   if words[2] == apps.SCRIPT and self.commands % 3 == 0 then -- so that a run has releases of both formats
     table.insert(words, "--directory")
+    self.has_directory = true
   end
   return cli.start(self.world, "operator" .. self.commands, words, { files = files or {} })
 end

@@ -361,8 +361,9 @@ end
 ---@return integer refusals
 function methods:deploy_stopped(app)
   local refusals, states, is_service = 0, self.model:after(app), self.kind.family == "service"
+  local option = app and self.cluster.has_directory and "--directory" or nil -- a member may have missed that deploy
   for _, member in ipairs(self.cluster.members) do
-    local code, output = self:deploy_on(member, app)
+    local code, output = self:deploy_on(member, app, option)
     assert(code == 1 or code == 0, "a deploy to a stopped member fails: " .. output)
     local has_no_release = output:find "console"
     assert(code ~= 1 or not app or app.flaw or has_no_release, "a command is refused without a reason: " .. output)
