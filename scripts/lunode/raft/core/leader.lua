@@ -108,6 +108,23 @@ function M:broadcast_append()
   end
 end
 
+---Empty appends, for a leader that will take no further step. Unlike a heartbeat, an append also tells the commit index
+---to a follower whose answer is still on its way.
+---@return table[] messages
+function M:last_appends()
+  local messages = {}
+  for _, p in ipairs(self.peer_list) do
+    local prev_term = p.state == "replicate" and self.log:term(p.next - 1)
+    if prev_term then
+      messages[#messages + 1] = {
+        type = "append", from = self.id, to = p.id, term = self.term, session = p.session, prev_index = p.next - 1,
+        prev_term = prev_term, entries = NONE, commit = self.commit,
+      }
+    end
+  end
+  return messages
+end
+
 -- Never more than is known to agree: the follower takes it without looking at its log.
 local function send_heartbeat(self, p, is_notice)
   p.commit_sent = math.min(p.match, self.commit)
