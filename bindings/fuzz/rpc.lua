@@ -38,8 +38,8 @@ local METHODS = {
     end
     return nil, "failed", "EINVAL"
   end,
-  wait = function()
-    task.sleep(math.huge)
+  wait = function(ctx) -- a notification outlasts its connection, so it must end by itself
+    task.while_connected(task.sleep, ctx.id and math.huge or NAP)
   end,
   back = function(ctx, ...)
     return ctx.conn:call("echo", table.pack(...))
