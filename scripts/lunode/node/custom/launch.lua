@@ -160,7 +160,10 @@ end
 ---@return string? reason  in place of the error of that release
 function M.forced_failure(store)
   local offer = store and store.notes and store.notes.offer
-  return offer and offer.is_forced and offer.name ~= store.name and "it was replaced with --force" or nil
+  if store and offer and offer.is_forced and offer.name ~= store.name then
+    return "it was replaced with --force"
+  end
+  return nil
 end
 
 return M

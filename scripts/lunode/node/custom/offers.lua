@@ -90,7 +90,7 @@ function methods:current()
   if offer and offer.refusal then
     offer = nil
   end
-  if not is_named(logged) then
+  if not logged or not is_named(logged) then
     return offer or self.initial
   end
   return offer and offer.name ~= logged.name and offer.alias ~= logged.name and offer or nil

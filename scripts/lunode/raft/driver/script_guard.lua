@@ -29,7 +29,7 @@ end
 
 ---@param driver lunode.raft.driver  whose state is open
 ---@param apply function  the script's
----@return lunode.raft.script_guard?
+---@return lunode.raft.script_guard? guard
 ---@return string? refusal
 function M.open(driver, apply)
   local path = type(apply) == "function" and debug.getinfo(apply, "S").source:match "^@(.*)"

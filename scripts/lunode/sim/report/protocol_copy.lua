@@ -35,6 +35,7 @@ end
 
 -- Returns what the copy gets in place of a process's libraries, by the original.
 local function replacements_for(environment)
+  ---@type table<any, any>
   local copies = { [environment.math.random] = nothing, [environment.math.randomseed] = nothing }
   for name, fn in next, BASICS do
     copies[environment[name]] = fn
@@ -64,7 +65,7 @@ local function replacements_for(environment)
   return copies
 end
 
-local copy
+local copy ---@type fun(value: any, copies: table): any
 
 -- Reads a global without running code of the script's, such as that of a strict mode.
 local function raw_global(globals, name)
@@ -144,7 +145,8 @@ function copy(value, copies)
   for key, field in next, value do
     result[copy(key, copies)] = copy(field, copies)
   end
-  return debug.setmetatable(result, copy(debug.getmetatable(value), copies))
+  local metatable = copy(debug.getmetatable(value), copies) --[[@as table?]]
+  return debug.setmetatable(result, metatable)
 end
 
 ---@param protocol lunode.protocol
