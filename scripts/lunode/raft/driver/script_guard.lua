@@ -41,7 +41,8 @@ function M.open(driver, apply)
   elseif own and own ~= earlier then
     driver:keep_note(NOTE, own)
   end
-  return setmetatable({ driver = driver, unsaved = unsaved }, metatable)
+  local guard = setmetatable({ driver = driver, unsaved = unsaved }, metatable)
+  return guard
 end
 
 local function save(driver)
