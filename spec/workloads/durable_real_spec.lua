@@ -78,7 +78,7 @@ end
 -- The disk fills up in the middle of the puts, so that only the reserve can pay for the last ones.
 function faults.full_disk(self)
   local ballast = fill(self)
-  await(self, function() return self.process:stderr():find "No space left on device; free some" end)
+  await(self, function() return self.process:stderr():find "No space left on device.*; free some" end)
   assert(os.remove(ballast))
 end
 
