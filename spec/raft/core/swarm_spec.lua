@@ -35,10 +35,13 @@ local function run(from, to)
   return total
 end
 
+-- In some worlds the faults let no operation succeed. PER_HUNDRED demands enough successes of all worlds together.
+local OPTIONS = { seeds = { 1 }, allow = { "histories were empty" } }
+
 describe("a swarm of random worlds", function()
   for from = 1, SEEDS, SEEDS // PARTS do
     local to = from + SEEDS // PARTS - 1
-    it(("finds no violation with the seeds %d to %d"):format(from, to), function()
+    sim_it(("finds no violation with the seeds %d to %d"):format(from, to), OPTIONS, function()
       local total = run(from, to)
       for what, count in pairs(PER_HUNDRED) do
         local least = count * (SEEDS // PARTS) / 100 / 3
