@@ -53,6 +53,11 @@ rows.real(it, "secrets stay out of the log, errors, the status page and the cons
     end
     if not is_kv then
       tmp.write(cluster.dir .. "/map.lua", ("error '<%s>' "):format(SECRET) .. cluster.script)
+      for _, other in ipairs(cluster) do -- a machine starts new code only when all members have it
+        if other ~= member then
+          assert.not_matches(SECRET, select(2, cluster:lunode("reload", other.dir)), 1, true)
+        end
+      end
       assert_redacted(select(2, cluster:lunode("reload", member.dir)))
     end
     cluster:stop(member)
