@@ -240,7 +240,7 @@ describe("the workers of a new version of a machine", function()
     self:serve { version = function() return raft:propose {} end, job = function() return pool:call "job" end }
   end }]]
   local GOOD = 'return { job = function() return "done" end }'
-  local dir, address, member
+  local dir, address, link, member
 
   local function write(version, module)
     tmp.write(dir .. "/app.lua", SCRIPT:format(version))
@@ -258,10 +258,7 @@ describe("the workers of a new version of a machine", function()
     return code .. " " .. out .. err
   end
 
-  before_each(function()
-    dir, address = tmp.dir(), "127.0.0.1:" .. ports.free()
-    write(1, GOOD)
-    local link = "127.0.0.1:" .. ports.free()
+  local function start_member()
     member = lunode.start {
       "run", "app.lua", "--listen", address, "--id=n1", "--cluster-listen", link, "--cluster-init=n1=" .. link,
       cwd = dir,
@@ -270,6 +267,12 @@ describe("the workers of a new version of a machine", function()
       assert(member:is_alive(), member:stderr())
       return call "version" == 1
     end, 120)
+  end
+
+  before_each(function()
+    dir, address, link = tmp.dir(), "127.0.0.1:" .. ports.free(), "127.0.0.1:" .. ports.free()
+    write(1, GOOD)
+    start_member()
   end)
 
   for _, command in ipairs { { "reload", "data" }, { "deploy", "app.lua", "data" } } do
@@ -289,6 +292,19 @@ describe("the workers of a new version of a machine", function()
       assert.equal(2, call "version")
     end)
   end
+
+  it("must load before the version rises: a restart", function()
+    require("spec.support.data").sh("mkfifo %s/pipe", dir)
+    member:kill "TERM"
+    member:wait()
+    write(2, 'print "connecting" error(io.open("pipe"):read())')
+    start_member()
+    wait.till(function() return member:stderr():find "worker jobs: connecting" end, 120)
+    assert(io.open(dir .. "/pipe", "w")):write("no database"):close()
+    wait.till(function() return member:stderr():find "the old code stays: [^\n]*no database" end, 120)
+    assert.equal(1, call "version")
+    assert.equal("done", call "job")
+  end)
 
   it("are tried by a dry run", function()
     write(2, 'return function(settings) error("not on " .. settings.id) end')

@@ -76,8 +76,11 @@ local function load(member, release, is_dry_run)
     return err
   end
   local known = { id = member.id, members = sorted.keys(member.is_member), settings = values }
-  local new_version, pools = require("lunode.node.custom.preview").find_certain(code, known)
-  local outcome = { pools = code.pools, start_pools = pools[1] and pools, running_pools = member.code.pools }
+  local new_version, pools, may_need_start = require("lunode.node.custom.preview").find_certain(code, known)
+  local outcome = {
+    pools = code.pools, start_pools = pools[1] and pools, running_pools = member.code.pools,
+    may_need_start = may_need_start,
+  }
   if new_version and member.replicated then
     err = member.replicated:check_version(new_version)
   end

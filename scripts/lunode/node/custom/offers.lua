@@ -14,6 +14,7 @@ local loop = require "lunode.loop"
 local messages = require "lunode.node.release.messages"
 local releases = require "lunode.node.release"
 local secrets = require "lunode.secrets"
+local steps = require "lunode.node.release.steps"
 local stores = require "lunode.node.release.store"
 local task = require "lunode.task"
 
@@ -31,6 +32,8 @@ local is_named, label = stores.is_named, messages.label
 ---@field token integer  tells it from earlier offers of the same release
 ---@field release lunode.node.release?  until it is on the member's disk
 ---@field is_kept boolean?  it is on that disk, so the log may name it
+---@field is_checking boolean?  its workers are loading
+---@field fault string?  why they cannot start on this member
 ---@field alias string?  the name of the same files as earlier code
 ---@field conn lunode.rpc.connection?  of the command that has made it; it ends with that
 ---@field is_rollback boolean?
@@ -181,6 +184,23 @@ function methods:receive(release)
   self.succession:wake()
 end
 
+-- Writes wait during a trial, and a worker may take long to fail. So the workers of files load first, as those of a
+-- deploy do in its step `prepare`. That runs the top level once more, which code without workers is spared. It takes no
+-- lock, because a restarted member must follow its log meanwhile.
+local function check_workers(self, offer, release)
+  local member = self.succession.member
+  if offer.name == member:running() or not release.bytes:find("lunode.workers", 1, true) then
+    return
+  end
+  offer.is_checking = true
+  task.spawn(function()
+    local ok, err = pcall(steps.check_offered_workers, member, release) -- the trial reports an invalid pool
+    offer.fault = ok and err and ("%s: %s"):format(self.driver.id, err:match "[^\n]*") or nil
+    offer.is_checking = nil
+    self.succession:wake()
+  end)
+end
+
 ---Writes new releases to the disk, because the log must not name one that a power cut can lose. In a task.
 ---@return string? err
 function methods:keep()
@@ -196,6 +216,9 @@ function methods:keep()
   end
   if holder and not err then
     holder.is_kept, holder.release = true, nil
+    if holder == self.files and holder == self:current() then
+      check_workers(self, holder, release)
+    end
   elseif not err then
     self.arrived = nil
   end
@@ -248,7 +271,7 @@ local function agreed_tokens(self, offer)
   local config, tokens, voters = self.driver:config(), {}, 0
   for _, id in ipairs(connected(self)) do
     local theirs = self.succession:fact_of(id).offer
-    if not (theirs and theirs.name == offer.name and theirs.is_kept) then
+    if not (theirs and theirs.name == offer.name and theirs.is_kept) or theirs.is_checking then
       return nil
     end
     tokens[id], voters = theirs.token, voters + (config:is_voter(id) and 1 or 0)
@@ -414,10 +437,22 @@ local function switch_cluster(self, offer, tokens)
   end
 end
 
+local function find_fault(self)
+  for _, id in ipairs(connected(self)) do
+    local fault = self.succession:fact_of(id).offer.fault
+    if fault then
+      return fault
+    end
+  end
+end
+
 local function lead(self)
   local offer = self:current()
   local tokens = offer and not offer.tried_by and agreed_tokens(self, offer)
-  if tokens and (self.succession:is_current() or self.driver:get_health().is_stuck) then
+  local fault = tokens and find_fault(self)
+  if fault then
+    announce(self, tokens, "refused", fault)
+  elseif tokens and (self.succession:is_current() or self.driver:get_health().is_stuck) then
     self.is_leading = true
     local ok, refusal = pcall(switch_cluster, self, offer, tokens)
     self.is_leading = false

@@ -278,7 +278,7 @@ end
 ---@param known table  the fields of `self` that are plain values
 ---@return lunode.node.machine?  nil if the script needs more than stand-ins to get there
 ---@return function finish  runs the rest. Returns the handlers of all ports, unless `start` needs more than stand-ins,
----  and the pools that it has started
+---  the pools that it has started, and whether it may prepare something for workers
 ---@return boolean is_certain  the real `start` passes such a machine
 function M.begin(code, known)
   local run = { count = 0, lines = {}, is_guess = false }
@@ -306,7 +306,7 @@ function M.begin(code, known)
     for _, pool in ipairs(pools) do
       pool.is_certain = ok and is_pool_certain(run, pool)
     end
-    return ok and handlers or nil, pools
+    return ok and handlers or nil, pools, not ok or run.is_guess or run.may_need_start
   end
   local is_certain = not (run.is_guess or may_lack_version(run, machine))
   return ok and machine or nil, finish, is_certain
@@ -337,17 +337,18 @@ end
 ---@param known table  as for `begin`
 ---@return integer? version  of its machine
 ---@return lunode.workers.plan[] pools
+---@return boolean may_need_start  the workers of the top level may depend on its effects
 function M.find_certain(code, known)
   local machine, finish, is_certain = M.begin(code, known)
   local version, certain = version_of(machine), {}
-  local _, pools = finish()
+  local _, pools, may_need_start = finish()
   for _, pool in ipairs(pools) do
     if pool.is_certain then
       certain[#certain + 1] = pool
     end
   end
   is_certain = is_certain or has_literal_version(code.sources[1])
-  return is_certain and version or nil, certain
+  return is_certain and version or nil, certain, may_need_start
 end
 
 return M
