@@ -96,7 +96,11 @@ it("an RPC handler may have a field of its own named dequeued", function()
 end)
 
 describe("with a timeout of 5 s and one slot, the other calls succeed in order", function()
-  local CLIENTS = { -- a worker's call would keep its slot
+  local CLIENTS = {
+    workers = function(require) -- a call that was given up keeps its worker for at least the pool's timeout
+      local pool = require("lunode.workers").start("job", { count = 1, timeout = 1 })
+      return function(seconds) return pool:call("sleep", { seconds }, { timeout = 5 }) end
+    end,
     RPC = function(require)
       local peer = require("lunode.rpc").peer("n1:80", { timeout = 5 })
       return function(seconds) return peer:call("sleep", { seconds }) end
@@ -165,6 +169,67 @@ it("a pool keeps the order of a burst after cancellations that are long past", f
     end)
     return table.concat(order, " ")
   end, WITH_WORKERS))
+end)
+
+describe("a pool of workers behind HTTP, whose clients leave after a second,", function()
+  -- Sends 40 requests, of which the pool serves five a second. Returns the numbers of its calls that ran and that
+  -- were refused.
+  local function serve(interval, is_shielded)
+    local counts = { ran = 0, refused = 0 }
+    world:node("n1", function()
+      local pool = require("lunode.workers").start("job", { count = 1 })
+      local function work()
+        local result, err = pool:call("sleep", { 0.2 })
+        local outcome = result and "ran" or "refused"
+        counts[outcome] = counts[outcome] + 1
+        return result, err
+      end
+      require("lunode.http").listen("0.0.0.0:80", { ["GET /"] = function()
+        if is_shielded then
+          return require("lunode.task").shield(30, work)
+        end
+        return work()
+      end })
+    end, {}, WITH_WORKERS)
+    run(world, 20, function(require)
+      local task = require "lunode.task"
+      for _ = 1, 40 do
+        task.sleep(interval)
+        task.spawn(require("lunode.http").get, "http://n1/", { timeout = 1 })
+      end
+    end)
+    return counts
+  end
+
+  it("refuses their calls while others wait, and lets each handler continue", function()
+    local counts = serve(0.08)
+    assert.is_true(counts.refused > 0)
+    assert.equal(40, counts.ran + counts.refused)
+  end)
+
+  it("refuses no call in a shield", function()
+    assert.same({ ran = 40, refused = 0 }, serve(0.08, true))
+  end)
+
+  it("refuses no call if all clients have left", function()
+    assert.same({ ran = 40, refused = 0 }, serve(0.002))
+  end)
+end)
+
+it("an HTTP handler that returns the refusal of a pool responds with 503", function()
+  world:node("n1", function()
+    local pool = require("lunode.workers").start("job", { count = 1, queue = 1 })
+    require("lunode.http").listen("0.0.0.0:80", { ["GET /"] = function() return pool:call("sleep", { 1 }) end })
+  end, {}, WITH_WORKERS)
+  assert.same({ 503, 200, 200 }, run(world, 10, function(require, burst)
+    local statuses = {}
+    burst({ 1, 2, 3 }, function()
+      local response = assert(require("lunode.http").get "http://n1/")
+      table.insert(statuses, response.status)
+      return true
+    end)
+    return statuses
+  end))
 end)
 
 it("a link takes a burst after the timeout of a slow handler", function()

@@ -32,6 +32,20 @@ local function in_workers(case, prefix)
   }
 end
 
+-- Serves HTTP on n1. `open(require)` runs there, and returns the function that performs a handler's call.
+local function behind_http(world, case, open, options)
+  world:node("n1", function()
+    local call = open(require)
+    assert(require("lunode.http").listen("0.0.0.0:80", { ["GET /:name"] = function(request)
+      if call(request.params.name) then
+        return "done"
+      end
+      return "overloaded", 503
+    end }))
+  end, {}, options)
+  table.insert(case.links, { "client", "n1", { latency = case.trip / 2 } })
+end
+
 local function rpc_client(case)
   return function()
     local peer = require("lunode.rpc").peer("n1:7000", { timeout = case.timeout })
@@ -172,6 +186,49 @@ M.KINDS = {
       assert(require("lunode.http").listen("0.0.0.0:80", in_workers(case, "GET /")))
     end, {}, with_workers(case))
     set_links(case, { "client", "n1" })
+    return http_client(case, 1000)
+  end },
+  { name = "two worker calls behind HTTP", trips = 2, overhead = 2 * PIPES, open = function(world, case)
+    local halves = {
+      costly = case.costly / 2, cheap = case.cheap / 2, overhead = case.overhead / 2, slots = case.slots,
+    }
+    behind_http(world, case, function(require)
+      local pool = require("lunode.workers").start("job", { count = case.slots })
+      return function(name) return pool:call(name) and assert(pool:call(name)) end
+    end, with_workers(halves))
+    return http_client(case, 1000)
+  end },
+  { name = "HTTP client behind HTTP", trips = 2, open = function(world, case)
+    world:node("n2", function()
+      local handlers = sleepers(case)
+      local routes = { ["GET /costly"] = handlers.costly, ["GET /cheap"] = handlers.cheap }
+      assert(require("lunode.http").listen("0.0.0.0:80", routes))
+    end)
+    table.insert(case.links, { "n1", "n2", { latency = 0 } })
+    behind_http(world, case, function(require)
+      local client = require("lunode.http").client("http://n2", { max_connections = case.slots })
+      return function(name) return client:get("/" .. name) end
+    end)
+    return http_client(case, 1000)
+  end },
+  { name = "a library's pool behind HTTP", trips = 2, open = function(world, case)
+    world:node("n2", function()
+      local handlers = sleepers(case)
+      assert(require("lunode.task").listen("0.0.0.0", 6379, {}, function(stream)
+        for name in function() return stream:read_line() end do
+          stream:write { handlers[name](), "\n" }
+        end
+      end))
+    end)
+    table.insert(case.links, { "n1", "n2", { latency = 0 } })
+    behind_http(world, case, function(require)
+      local ngx = require("lunode.openresty.environment").new().ngx
+      return function(name)
+        local socket = ngx.socket.tcp()
+        return socket:connect("n2", 6379, { pool_size = case.slots, backlog = 1000 })
+          and socket:send(name .. "\n") and socket:receive() and socket:setkeepalive()
+      end
+    end)
     return http_client(case, 1000)
   end },
   { name = "peers", trips = 1, open = function(world, case)

@@ -5,6 +5,7 @@
 local collections = require "lunode.collections"
 local list = require "lunode.task.list"
 local scheduler = require "lunode.task.scheduler"
+local shedding = require "lunode.task.shedding"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 
@@ -29,6 +30,7 @@ local MAX_IDLE = 1000 -- connections of all pools together
 ---@field leases integer  including those that wait for a permit
 ---@field backlog integer?  how many may wait
 ---@field permits lunode.task.semaphore?  only with a backlog
+---@field shedding lunode.task.shedding?  for those that wait for a permit
 
 ---@class lunode.openresty.pools
 ---@field by_name table<string, lunode.openresty.pool>  only those with a lease or an idle connection
@@ -107,6 +109,7 @@ function pools_methods:lease(name, size, backlog)
   if backlog and not pool.permits then
     pool.size = pool.size or DEFAULT_SIZE
     pool.backlog, pool.permits = backlog, task.semaphore(pool.size)
+    pool.shedding = shedding.new()
   end
   pool.leases = pool.leases + 1
   local lease = setmetatable({
@@ -127,11 +130,11 @@ function lease_methods:acquire(seconds)
     if pool.leases > pool.size + pool.backlog then
       return nil, "too many waiting connect operations"
     end
-    local permit = pool.permits:acquire(seconds)
+    local permit = pool.shedding:acquire(pool.permits, seconds)
     if not permit then
       return nil, "timeout"
     elseif self.is_closed then -- by another task
-      permit:release()
+      pool.shedding:release(permit)
       return nil, "closed"
     end
     self.permit = permit
@@ -152,10 +155,10 @@ function lease_methods:leave_pool()
     return
   end
   self.has_place = false
-  if self.permit then
-    self.permit:release()
-  end
   local pool = self.pool
+  if self.permit then
+    pool.shedding:release(self.permit)
+  end
   pool.leases = pool.leases - 1
   forget_if_unused(pool.pools, pool)
 end
