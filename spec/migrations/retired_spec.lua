@@ -375,3 +375,11 @@ describe("a store that is opened without options", function()
     end, KEPT)
   end
 end)
+
+describe("the error for a retired option of a pool", function()
+  it("names the caller's line", function()
+    local script = assert(load('require("lunode.workers").start("jobs", { let_finish = true })', "=main.lua"))
+    local _, err = pcall(script)
+    assert.matches("^main.lua:1: workers.start: let_finish was removed", err)
+  end)
+end)
