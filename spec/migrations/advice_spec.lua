@@ -91,6 +91,18 @@ describe("lunode check", function()
       cluster.script = cluster.script:gsub('name = "map",', "%0 figures = function() return {} end,")
     end)
 
+  scenario("service", "names the changes of behavior that raise no error", function(cluster, member)
+    cluster:stop(member)
+    assert.matches("^if a handler [^\n]*`task.while_connected`[^\n]*\nif an operation [^\n]*\n[^\n]* 2 steps;",
+      advice(member.dir))
+  end, function(cluster)
+    cluster.script = [[
+      local task = require "lunode.task"
+      local function poll(jobs) repeat task.sleep(1) until jobs[1] end
+      local function decline() return false, "not now" end
+    ]] .. cluster.script
+  end)
+
   scenario("kv", "loads a deployed script", function(cluster, member)
     tmp.write(cluster.dir .. "/next.lua", KV .. [[
       require("lunode.socket").install { collect = true }

@@ -51,6 +51,18 @@ local function has_text(release, pattern)
   return false
 end
 
+-- These changes apply to stored code too, and raise no error. The text can only show that a script may be affected.
+local function check_behavior(steps, kind, release)
+  if has_text(release, "task%.sleep") then
+    add(steps, "if a handler of %s polls with `task.sleep`, it would take a job for a client that has left; wrap the "
+      .. "poll in `task.while_connected`, as the changelog shows", release.file)
+  end
+  if kind == "service" and has_text(release, "return%s+false%s*,") then
+    add(steps, "if an operation or an effect of %s succeeds with `return false, \"message\"`, that would become a "
+      .. "refusal; return `false` alone before the upgrade", release.file)
+  end
+end
+
 local function check_code(steps, kind, release)
   local used = {}
   function retired.on_use(name)
@@ -74,6 +86,7 @@ local function check_code(steps, kind, release)
       add(steps, "%s was removed; in your next edit of %s, %s", name, release.file, retirement.step)
     end
   end
+  check_behavior(steps, kind, release)
 end
 
 -- ---------------------------------------------------------------- the directory
@@ -122,8 +135,8 @@ local function check_directory(steps, subject, store)
     if subject.is_saved or files.exists(dir .. "/db.new") then -- only this version keeps the reserve there
       return false
     end
-    add(steps, "if the script calls `begin`, `rollback` or `advance`, or its batches span several iterations, give "
-      .. "`store.open` the option `group_commit = false`")
+    add(steps, "if the script calls `begin`, `rollback` or `advance`, waits in the middle of a batch, or discards "
+      .. "writes by not committing them, give `store.open` the option `group_commit = false`")
   elseif not (own_store or metadata.has_copy(dir) or files.exists(dir .. replica.LOGGED)) then
     return false
   end
