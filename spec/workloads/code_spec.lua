@@ -21,4 +21,12 @@ describe("a machine keeps its acknowledged writes, and its members agree,", func
       histories.run(rigs.new(world), world:stream "history", apps.KINDS[seed % #apps.KINDS + 1], { event })
     end)
   end
+
+  for _, kind in ipairs { "snapshot", "store" } do
+    it("although a member joins after a change of a setting: " .. kind, function()
+      local world = sim.new { seed = 1 }
+      histories.run(rigs.new(world), world:stream "history", kind,
+        { "another setting and a power cut", "a join with other files", log_keep = 1 << 20 })
+    end)
+  end
 end)

@@ -15,7 +15,7 @@ return require("lunode.node").define { name = "till", settings = { tip = 0 }, st
   local function pay(id)
     local net = (number == rate and number == fee and number or -1) * 100 + tip
     put(id, net)
-    assert(not (fails and id == "bad"), "no such account")
+    assert(not (fails and id:find "^bad"), "no such account")
     return net
   end
   %s

@@ -257,7 +257,8 @@ events["an error in apply"] = function(run)
   switch(run, faulty, true)
   check(run)
   await(run, "the bad entry is not proposed", function()
-    call(run, run.members[1], "pay", "bad")
+    run.payments = run.payments + 1 -- a payment that reused an id would overwrite its row
+    call(run, run.members[1], "pay", "bad" .. run.payments)
     return not call(run, run.members[1], "rows")
   end)
   await(run, "the members do not halt", function() return run.rig:count_halted(run.members) == #run.members end)
@@ -322,11 +323,12 @@ M.EVENTS = sorted.keys(events)
 ---@param rig table  of simulated.lua or real.lua
 ---@param random lunode.sim.random
 ---@param kind string  of the machine
----@param plan? string[]  the events (default: drawn)
+---@param plan? { [integer]: string, log_keep: integer? }  the events, and the first code's option (default: drawn)
 function M.run(rig, random, kind, plan)
+  local log_keep = plan and plan.log_keep or random:pick { 1, 1 << 20 }
   local history, run = {}, {
     rig = rig, random = random, kind = kind, plan = plan, members = {}, ids = 3, last = 0, tip = 0, payments = 0,
-    payers = 0, acknowledged = {}, seen = {}, app = { number = 0, log_keep = random:pick { 1, 1 << 20 } },
+    payers = 0, acknowledged = {}, seen = {}, app = { number = 0, log_keep = log_keep },
   }
   local ok, err = pcall(play, run, history)
   run.has_ended = true
