@@ -202,16 +202,18 @@ end
 
 events["a crash during a deploy"] = function(run)
   local app, victims = new_app(run), run.random:pick { { run.random:pick(run.members) }, run.members }
-  local has_crashed = false
+  local downtime, have_returned = run.random:between(0, 6), false
   run.rig:later(run.random:between(0, run.rig.deploy_seconds), function()
     for _, member in ipairs(victims) do
       run.rig:crash(member)
     end
-    has_crashed = true
+    run.rig:later(downtime, function() -- the command may still be waiting for them
+      start(run, victims)
+      have_returned = true
+    end)
   end)
   deploy(run, app)
-  run.rig:wait_until(function() return has_crashed end)
-  start(run, victims)
+  run.rig:wait_until(function() return have_returned end)
   for _, member in ipairs(run.members) do
     read_rows(run, member)
   end
