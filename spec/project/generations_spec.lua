@@ -73,7 +73,7 @@ local KINDS = {
 
 describe("the young generation", function()
   local _, version = process.run { lunode.bin, "--version" }
-  if not version:find "tuned interpreter" then
+  if not version:find "%f[%a]tuned interpreter" then
     return pending "this build has none"
   end
 
