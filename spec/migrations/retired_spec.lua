@@ -383,3 +383,14 @@ describe("the error for a retired option of a pool", function()
     assert.matches("^main.lua:1: workers.start: let_finish was removed", err)
   end)
 end)
+
+describe("a retired option of a command", function()
+  it("is refused with its upgrade step", function()
+    local lunode = require "spec.support.lunode"
+    for command, option in pairs { kv = "--drain-streams", deploy = "--no-hold" } do
+      local code, _, err = lunode.run { command, option, cwd = tmp.dir() }
+      assert.equal(2, code)
+      assert.matches(option .. " is gone; remove it", err, 1, true)
+    end
+  end)
+end)
