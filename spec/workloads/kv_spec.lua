@@ -4,5 +4,7 @@
 
 local common = require "spec.workloads.common"
 
-sim_it("lunode kv keeps its guarantees with all features in use", common.options(3, 200, "were empty"),
-  require "spec.workloads.kv")
+-- A member with damaged data refuses to start. The workload fails if a member has exited for another reason.
+local OPTIONS = common.options(3, 200, "were empty", "node a%d had exited")
+
+sim_it("lunode kv keeps its guarantees with all features in use", OPTIONS, (require "spec.workloads.kv"))

@@ -40,7 +40,7 @@ local function add_member(self, group, id, init)
   function disk.damage_file(_, is_lost)
     if damaged_life ~= member.lives then
       damaged_life = member.lives
-      damage_file(disk, is_lost)
+      return damage_file(disk, is_lost)
     end
   end
 end
@@ -148,13 +148,17 @@ function methods.leader(_, group)
   return found
 end
 
----The ids of a group's current members, according to its leader. A member with a corrupt log refuses to start, and
----does not count.
+---Whether a member refuses to start because a fault has damaged its data.
+function methods:is_damaged(id)
+  return self.members[id].is_corrupt and self:has_lost_data()
+end
+
+---The ids of a group's current members, according to its leader. A damaged member does not count.
 function methods:ids(group)
   local leader, ids = self:leader(group), {}
   local all = leader and (leader.cluster and leader.cluster.core.config.ids or { group.members[1].id })
   for _, id in ipairs(all or {}) do
-    ids[#ids + 1] = not (self.members[id].is_corrupt and self:has_lost_data()) and id or nil
+    ids[#ids + 1] = not self:is_damaged(id) and id or nil
   end
   return ids
 end
@@ -236,6 +240,10 @@ function methods:check()
       assert(server.digest(node.db.store) == server.digest(leader.db.store), id .. " has other rows than its leader")
       self:check_store(id, node.db.store)
     end
+  end
+  for _, id in ipairs(self.names) do
+    local host = self.world:get(id)
+    assert(host.exit_code ~= 1 or host.disk.failed or self:is_damaged(id), id .. " has exited without a damaged disk")
   end
   for _, failure in ipairs(self.world.failures) do
     assert(server.is_disk_error(failure.text), failure.text)
