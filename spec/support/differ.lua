@@ -117,6 +117,9 @@ local function run_batch(self, clients, batch, steps_of)
     if self.translate and a[i] ~= b[i] then
       a[i] = self.translate(compared, a[i], b[i])
     end
+    if command.inner and name:find "^GEO" then -- a script returns a coordinate as a double, which is written as a score
+      a[i], b[i] = compare.with_17_digits(a[i]), compare.with_17_digits(b[i])
+    end
     if steps_of then
       self.total = self.total + 1
     end

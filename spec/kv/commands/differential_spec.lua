@@ -111,6 +111,20 @@ describe("the generator and the comparison", function()
     assert.is_nil(difference.step)
   end)
 
+  it("compare a coordinate by value only if a script has returned it", function()
+    local function differs(command, text)
+      local d = differ.new(redis_server(), redis_server(), function(_, reply)
+        return (reply:gsub("%$%d+\r\n38%.896%d+\r\n", resp.encode(text)))
+      end)
+      return d:run { { { "GEOADD", "b", "14.971179", "38.896145", "place" } }, { command } } ~= nil
+    end
+    local direct = { "GEOPOS", "b", "place" }
+    local scripted = { "EVAL", "return redis.call('GEOPOS', KEYS[1], 'place')", "1", "b", inner = direct }
+    assert.is_false(differs(scripted, "38.896144054284"))
+    assert.is_true(differs(scripted, "38.896144054285"))
+    assert.is_true(differs(direct, "38.896144054284"))
+  end)
+
   it("excuse a consumer group's lag only if it is lower than Redis 7.0's", function()
     local function agree(old, new)
       return compare.agree({ "XINFO", "GROUPS", "s" }, resp.encode { { "name", "g", "lag", old } },
