@@ -418,7 +418,8 @@ end
 ---@return table<string, any>
 function M.view(get)
   local function values()
-    return get() or error("settings have no values while the script is loading; read them inside a function", 3)
+    return get() or error("settings have no values while the script is loading; read them inside a function "
+      .. "(in a custom node, from self.settings)", 3)
   end
   return setmetatable({}, {
     __name = "lunode.settings", __inspect = get,
