@@ -120,6 +120,20 @@ for _, kind in ipairs { "snapshot", "store" } do
       assert.equal("296 296 296", summary())
     end)
 
+    it("heals a member that has failed at the first entry after the leader's last snapshot", function()
+      local odd = cluster:get "n1".state.raft:status().leader == "n2" and "n3" or "n2"
+      write(kind, ("self.id == %q and error 'a failing entry' or 1"):format(odd))
+      assert(cluster:reload())
+      inside(odd, function(raft) raft:rebuild() end)
+      deposit()
+      restart(odd)
+      assert.matches("a failing entry", cluster:get(odd).state.raft:status().problem)
+      write(kind, 2)
+      cluster:reload()
+      world:run(4)
+      assert.equal("198 198 198", summary())
+    end)
+
     it("must be on a member before that takes its snapshot", function()
       cluster:stop "n3"
       write(kind, "entry.version + 1", "version = 2")

@@ -525,11 +525,12 @@ function methods:source()
   return self.copies:source()
 end
 
----Makes sure that the next source includes an applied entry.
+---Makes sure that the next source includes an applied entry, and the one after it if that is applied too. A member that
+---cannot apply its next entry would otherwise get the same view again and again.
 ---@param index integer
 ---@return boolean is_ready
 function methods:prepare_source(index)
-  self.copies:require_index(index)
+  self.copies:require_index(math.min(index + 1, self.applier.applied))
   return true
 end
 
