@@ -22,6 +22,11 @@ describe("a machine keeps its acknowledged writes, and its members agree,", func
     end)
   end
 
+  it("through two errors in apply", function()
+    local world = sim.new { seed = 1 }
+    histories.run(rigs.new(world), world:stream "history", "table", { "an error in apply", "an error in apply" })
+  end)
+
   for _, kind in ipairs { "snapshot", "store" } do
     it("although a member joins after a change of a setting: " .. kind, function()
       local world = sim.new { seed = 1 }

@@ -9,6 +9,7 @@ local sorted = require "lunode.sorted"
 local M = {}
 
 local EVENTS = 5
+local PAUSES = 50 -- different ones between two payments of a client
 local DEADLINE = 60 -- seconds
 
 -- ---------------------------------------------------------------- clients
@@ -26,10 +27,11 @@ local function pay(run, member)
   return net
 end
 
-local function keep_paying(run, index)
+-- The pauses are drawn beforehand. On real processes, later draws would make the events depend on timing.
+local function keep_paying(run, index, pauses)
   while not run.has_ended do
     pay(run, run.members[index])
-    run.rig:require("lunode.task").sleep(run.random:between(0.01, 0.2))
+    run.rig:require("lunode.task").sleep(pauses[run.payments % #pauses + 1])
   end
   run.payers = run.payers - 1
 end
@@ -306,9 +308,13 @@ local function play(run, history)
   install(run, run.app)
   start(run)
   check(run)
+  local pauses = {}
+  for i = 1, PAUSES do
+    pauses[i] = run.random:between(0.01, 0.2)
+  end
   for index in ipairs(run.members) do
     run.payers = run.payers + 1
-    run.rig:spawn(function() keep_paying(run, index) end)
+    run.rig:spawn(function() keep_paying(run, index, pauses) end)
   end
   for i = 1, run.plan and #run.plan or EVENTS do
     run.rig:wait(run.random:between(0.2, 1))
