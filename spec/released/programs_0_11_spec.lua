@@ -71,6 +71,8 @@ programs.describe { commit = RELEASE, files = FILES, exceptions = {
   ["spec/support/simulated_cli.lua"] = { "env%.package%.searchers = [^\n]*", [[
     env.package.loaded["lunode.posix"].replace = nothing
     table.insert(env.package.searchers, 3, env.package.searchers[2])]] },
+  -- Another seed finds the bug first.
+  ["docs/guide/tutorial-node.md"] = { "%-%-seed 4 %-%-keep …", "--seed … --keep …" },
   -- The same files get another name as a release.
   ["spec/docs/cluster_guide_spec.lua"] = { ':gsub%("cluster %%x%+"', ':gsub("release %%x+", "release")%0' },
   ["spec/service/tables/tables_spec.lua"] = { '{ "", "AA", "____" }', "{}" }, -- text that is no cursor is refused
