@@ -59,7 +59,7 @@ end
 ---An ext4 file system on a disk that is `failing` and `small`. `cut()` loses what is not synced, as a power cut does.
 ---@return string? why_not
 function M.ext4(member)
-  local behind, why = data.small_disk "320m"
+  local behind, why = data.small_disk "640m"
   local dir, image = tmp.dir(), behind and behind .. "/image"
   if not (image and pcall(data.sh, "mkfs.ext4 -q -m 0 %s 300M && mount -o loop %s %s", image, image, dir)) then
     return why or "no image can be mounted here"
@@ -77,8 +77,12 @@ function M.ext4(member)
   function disk.free()
     assert(os.remove(ballast))
   end
-  function disk.cut() -- the shutdown, which ext4 shares with XFS, writes neither cached data nor the journal
-    data.sh("xfs_io -x -c shutdown %s && umount %s && mount -o loop %s %s", dir, dir, image, dir)
+  -- The shutdown, which ext4 shares with XFS, writes neither cached data nor the journal. Another process, or another
+  -- spec's mount namespace, may keep the dead file system alive. A mount of the same file would get that one again.
+  function disk.cut()
+    data.sh("xfs_io -x -c shutdown %s && umount -l %s", dir, dir)
+    data.sh("cp --sparse=always %s %s && mv %s %s", image, image .. ".new", image .. ".new", image)
+    data.sh("mount -o loop %s %s", image, dir)
   end
 end
 

@@ -83,7 +83,7 @@ end
 
 ---@param name string
 function methods:unmount(name)
-  local ok, out = sh("umount \"$1/cut-$2\" && rmdir \"$1/cut-$2\" && rm \"$1/xfs/$2.img\"", self.base, name)
+  local ok, out = sh("umount -l \"$1/cut-$2\" && rmdir \"$1/cut-$2\" && rm \"$1/xfs/$2.img\"", self.base, name)
   assert(ok, out)
 end
 
