@@ -229,3 +229,20 @@ describe("a protocol of a member", function()
     assert.matches("sum {n=3}", world:trace(), 1, true)
   end)
 end)
+
+it("a transcript shows a request that is one long string", function()
+  local world, query = sim.new(), "INSERT INTO accounts VALUES ('ann', 'the value at the end')"
+  local protocol = {
+    frame = function(bytes) return #bytes end,
+    decode = function(frame) return { type = "query", sql = frame } end,
+    encode = function(message) return message.sql end,
+  }
+  world:node("server", function()
+    assert(require("lunode.tcp_server").listen("0.0.0.0", 7000, { decoder = protocol, on_message = function() end }))
+  end)
+  world:call(function()
+    assert(task.connect "server:7000"):write(query)
+    task.sleep(0.1)
+  end)
+  assert.matches(('query {sql="%s"}'):format(query), world:trace(), 1, true)
+end)

@@ -10,13 +10,14 @@ local M = {}
 local MOST_BYTES = 64 << 10 -- of a message that is looked at
 local MOST_MESSAGES = 4     -- of one piece of bytes
 local MOST_SHOWN = 24       -- bytes of a string
+local MAX_OWN_SHOWN = 80    -- the same in a script's protocol, where one string may be the whole request
 local MOST_VALUES = 4       -- of a list
 local MAX_FIELDS = 12       -- of a map
 local MAX_DEPTH = 2
 
-local function value_text(value, depth)
+local function value_text(value, depth, max_bytes)
   if type(value) == "string" then
-    return difference.show(value, MOST_SHOWN)
+    return difference.show(value, max_bytes or MOST_SHOWN)
   elseif type(value) ~= "table" then
     return (value == msgpack.null or value == resp.null) and "null" or tostring(value)
   elseif type(value.err or value.ok) == "string" and next(value, (next(value))) == nil then -- Redis's error or status
@@ -26,13 +27,13 @@ local function value_text(value, depth)
   end
   local parts, fields, count = {}, {}, #value
   for i = 1, math.min(count, MOST_VALUES) do
-    parts[i] = value_text(value[i], depth + 1)
+    parts[i] = value_text(value[i], depth + 1, max_bytes)
   end
   parts[#parts + 1] = count > MOST_VALUES and "…" or nil
   for key, field in pairs(value) do
     if math.type(key) ~= "integer" or key < 1 or key > count then
       local name = type(key) == "string" and key:match "^[%a_][%w_]*$" or "[" .. value_text(key, MAX_DEPTH + 1) .. "]"
-      fields[#fields + 1] = name .. "=" .. value_text(field, depth + 1)
+      fields[#fields + 1] = name .. "=" .. value_text(field, depth + 1, max_bytes)
     end
   end
   table.sort(fields)
@@ -126,7 +127,7 @@ end
 ---@param value any
 ---@return string
 function M.value(value)
-  return value_text(value, -1) -- its own table does not count as nesting
+  return value_text(value, -1, MAX_OWN_SHOWN) -- its own table does not count as nesting
 end
 
 ---Removes the pings, notifications and handshakes of lunode's own connections, which share segments with the script's.
