@@ -92,6 +92,22 @@ describe("world:spawn", function()
     assert.error_matches(function() client:join() end, "has gone down")
   end)
 
+  it("refuses a limit of `join` that is negative or infinite", function()
+    local client = sim.new():spawn(function() return "done" end)
+    for _, seconds in ipairs { -1, math.huge, "1" } do
+      assert.error_matches(function() client:join(seconds) end, "expected a finite, non%-negative number")
+    end
+    assert.equal("done", client:join(1))
+  end)
+
+  it("starts the limit of `join` when the faults have ended", function()
+    local world = sim.new()
+    world:node("server", shout)
+    world:swarm { duration = 10, kinds = { "crash" }, intensity = 5 }
+    world:spawn(task.sleep, 5):join(1)
+    assert.is_true(world.now < 6)
+  end)
+
   it("is no target of a swarm", function()
     local world = sim.new()
     world:node("server", shout)
