@@ -233,7 +233,7 @@ end)
 it("a transcript shows a request that is one long string", function()
   local world, query = sim.new(), "INSERT INTO accounts VALUES ('ann', 'the value at the end')"
   local protocol = {
-    frame = function(bytes) return #bytes end,
+    frame = function(bytes, position) return bytes:sub(position), #bytes + 1 end,
     decode = function(frame) return { type = "query", sql = frame } end,
     encode = function(message) return message.sql end,
   }
