@@ -52,7 +52,12 @@ local function by_rpc(method, ...)
     if password then
       peer:call("service.auth", { password })
     end
-    return select(2, peer:call(method, args)) == nil
+    local _, err
+    wait.till(function() -- some requests do not wait until the member has read its log
+      _, err = peer:call(method, args)
+      return not err or err.code ~= "LOADING"
+    end, 60, "the log to be read")
+    return err == nil
   end
 end
 
