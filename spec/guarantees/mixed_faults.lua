@@ -62,7 +62,12 @@ function faults.failed_sync(cluster)
     member.disk.fail()
   end
   cluster:till("a member to stop after its failed sync", function()
-    return not cluster:is_running(victims[1])
+    for _, member in ipairs(victims) do -- once a majority has stopped, the others may never sync again
+      if not cluster:is_running(member) then
+        return true
+      end
+    end
+    return false
   end)
   kill(cluster, victims, cluster:random(2) == 1)
   for _, member in ipairs(victims) do
