@@ -411,7 +411,7 @@ local function try(self, offer, tokens)
   return code ~= "ERESTART" and err and err:match "[^\n]*" or nil, true
 end
 
--- Returns the refusal, if the old code stays for good.
+-- Returns the refusal, if the old code stays permanently.
 local function switch_cluster(self, offer, tokens)
   local driver, succession = self.driver, self.succession
   local term, earlier, is_stuck = driver:term(), driver:config().release, driver:get_health().is_stuck
