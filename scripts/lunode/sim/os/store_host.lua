@@ -104,7 +104,10 @@ function methods:save(sync, version)
     if version and not code then
       note_change(self, "commit", previous, version)
     end
-    return code or sync and disk:sync(journal) or nil
+    if sync and not code then
+      code = disk:sync(journal)
+    end
+    return code or nil
   end
   local code = disk:failure "write"
   if not code and version then

@@ -184,8 +184,12 @@ function methods:run_recoveries(seed, is_thorough)
     end
   end
   local has_cuts = is_thorough and plan.allowed.crash
-  ---@type integer[]?
-  local tour = names[1] and (has_cuts and recovery.tour_with_restart(names) or recovery.tour(names))
+  local tour ---@type integer[]?
+  if names[1] and has_cuts then
+    tour = recovery.tour_with_restart(names)
+  elseif names[1] then
+    tour = recovery.tour(names)
+  end
   local has_errors = is_thorough and recovery.allows_failing_steps(plan) and self.disks > 0
   local rotations, cuts_tour = is_thorough and self:has_rotations() and rotation.RUNS or 0, nil
   -- A cluster's runs are expensive, and it works on during most faults of a tour. So one run serves two purposes.
