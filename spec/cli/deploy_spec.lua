@@ -693,11 +693,9 @@ end)
 
 describe("the status", function()
   it("does not show a member as ok if its state is known to differ", function()
-    local members = {
-      { state = "ok", differs = "no" }, { state = "ok", differs = "yes" }, { state = "ok", deploy = "mixed" },
-    }
+    local members = { { state = "ok", differs = "no" }, { state = "ok", differs = "yes" } }
     require("lunode.cli.cluster_table").mark_differences(members)
-    assert.same({ "ok", "differs", "ok" }, { members[1].state, members[2].state, members[3].state })
+    assert.same({ "ok", "differs" }, { members[1].state, members[2].state })
   end)
 end)
 

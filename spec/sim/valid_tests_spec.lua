@@ -249,7 +249,7 @@ describe("a fault", function()
     end)
   end)
 
-  sim_it("may be allowed in the words of 0.8.0", { allow = { "a side is empty" } }, function(world)
+  sim_it("may be allowed by a part of its text", { allow = { "a side is empty" } }, function(world)
     world:node("a", idle)
     world:partition { { "a" }, {} }
     world:run(1)
