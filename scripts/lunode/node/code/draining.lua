@@ -108,7 +108,10 @@ end
 -- Whether a `task.handler` waits for a client that newer code has taken over. It may do so for as long as that runs.
 local function has_waiting_client(set)
   local successor = set.versions.running
-  for one, conn in next, successor and not successor.is_retired and set.handlers or {} do -- the order does not show
+  if not successor or successor.is_retired then
+    return false
+  end
+  for one, conn in next, set.handlers do -- the order does not show
     if conn ~= true and is_running(one) and conn:is_open() and not set.stopped_clients[conn] then
       return true
     end
