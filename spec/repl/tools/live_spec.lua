@@ -135,6 +135,21 @@ for name, kind in pairs(KINDS) do
   end)
 end
 
+describe("heap()", function()
+  -- The walk postpones deep objects. If it met its list of them at that depth, it would extend the list without end.
+  it("completes at whatever depth the script refers to the task that walks", function()
+    local node = start(KINDS.script)
+    assert.equal("true\n", node.eval [[
+      tools.heap(20)
+      for depth = 0, 30 do
+        kept[1] = task.current()
+        for _ = 1, depth do kept[1] = { kept[1] } end
+        assert(tools.heap(20)[1].growth, "the walk is incomplete")
+      end
+      return true]])
+  end)
+end)
+
 describe("the stall log", function()
   local function hang(node, how)
     node.eval(('local fn = hang package.loaded["lunode.loop"].timer(0.1, function() fn "%s" end)'):format(how))

@@ -160,6 +160,8 @@ end
 local function run(walk, roots)
   debug.sethook() -- the prompt's time limit would halve the speed, and the slices make it unnecessary
   local pending, registry = walk.pending, debug.getregistry()
+  -- Its task refers to the walk's own state, which would grow without end while it is walked.
+  mark(walk, walk)
   pending[1] = mark(walk, registry) and { registry, walk.library }
   for _, name in ipairs(sorted.keys(roots)) do
     local value = roots[name]
