@@ -55,6 +55,16 @@ describe("on real processes,", function()
     passes { ["redis_spec.lua"] = FULL and spec or replace(spec, "duration = 5", "duration = 1") }
   end)
 
+  -- Meanwhile `workload:check` looks at a history in which no write has succeeded yet.
+  it("a server passes although it refuses writes for the first seconds of the check", function()
+    passes { ["late_spec.lua"] = [[
+      real_it("is linearizable", function(world)
+        local recover = "(sleep 4; redis-cli config set min-replicas-to-write 0) & "
+        world:node("late", { "sh", "-c", recover .. "exec redis-server --protected-mode no --min-replicas-to-write 1" })
+        world:workload({ "late:6379" }, "register", { protocol = "redis" }):check()
+      end)]] }
+  end)
+
   it("the guide's Redis fails with its replica", function()
     local spec = replace(REDIS, '{ "primary:6379" }', '{ "primary:6379", "replica:6379" }')
     finds_violation {
