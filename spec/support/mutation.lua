@@ -83,8 +83,8 @@ function M.summary(err)
   return (tostring(err):match("^[^\n]*"):gsub("%S+:%d+: ", ""):gsub("^node %S+, virtual time %S+ s: ", ""))
 end
 
--- Each run has the time of one test, as in sim_it. The runner kills a process that gives no sign of life.
-local function extend()
+---Gives the next run the time of one test, as sim_it does. The runner kills a process that gives no sign of life.
+function M.extend()
   body.extend()
   channel.emit { kind = "note" }
 end
@@ -99,11 +99,11 @@ function M.assert_detected(bug, scenario)
   local remove, first, others = M.inject(bug), bug.seed or 1, {}
   local last = first + (bug.seeds or DEFAULT_SEEDS) - 1
   for seed = first, last do
-    extend()
+    M.extend()
     local ok, err = pcall(scenario, seed)
     if not ok and M.summary(err):find(bug.violation) then
       remove()
-      extend()
+      M.extend()
       ok, err = pcall(scenario, seed)
       if not ok then
         error(("seed %d also fails without the bug: %s"):format(seed, tostring(err)), 0)
@@ -151,10 +151,11 @@ end
 ---@param name string
 ---@param bug spec.mutation
 ---@param test fun()
-function M.it(name, bug, test)
+---@param it? fun(name: string, test: fun())  declares it (default: busted's)
+function M.it(name, bug, test, it)
   local busted = require "busted"
   if INJECTS then
-    busted.it(name, test)
+    (it or busted.it)(name, test)
   else
     busted.it(name .. " (the patch applies)", function()
       M.source(bug)

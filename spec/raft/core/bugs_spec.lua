@@ -80,6 +80,11 @@ describe("raft's own assertions", function()
   end)
 end)
 
+-- A world ends at its first violation, before its histories are checked. In some, no operation succeeds.
+local function search_it(name, test)
+  sim_it(name, { seeds = { 1 }, allow = { "never checked", "histories were empty" } }, test)
+end
+
 describe("the swarm", function()
   for _, bug in ipairs(bank) do
     if FEW[bug.name] then
@@ -89,7 +94,7 @@ describe("the swarm", function()
           local violation = load_with(nil) "spec.raft.model".run(seed, { seconds = 20 }).violation
           assert(not violation, violation)
         end)
-      end)
+      end, search_it)
     end
   end
 
@@ -97,12 +102,13 @@ describe("the swarm", function()
     return
   end
 
-  it(("finds at least %d bugs of the bank with %d seeds each"):format(AT_LEAST, SEEDS), function()
+  search_it(("finds at least %d bugs of the bank with %d seeds each"):format(AT_LEAST, SEEDS), function()
     local models, found = {}, {}
     for i, bug in ipairs(bank) do
       models[i] = bug.swarm ~= false and load_with(bug) "spec.raft.model"
     end
     for seed = 1, SEEDS do -- all bugs in turn, so that those which no seed finds do not take most of the time
+      mutation.extend()
       for i, bug in ipairs(bank) do
         if models[i] and violates_invariant(models[i], seed) then
           models[i], found[#found + 1] = false, bug.name

@@ -55,6 +55,10 @@ describe("a swarm of random worlds", function()
     to = "value_at(self, o, n.store.applied - 1)))",
   }
 
+  local function search_it(name, test)
+    sim_it(name, { seeds = { 1 }, allow = { "histories were empty", "had a violation" } }, test)
+  end
+
   mutation.it("finds answers that are an entry old", OLD_ANSWERS, function()
     local old = load_with(OLD_ANSWERS) "spec.raft.model"
     local violation
@@ -64,7 +68,7 @@ describe("a swarm of random worlds", function()
       violation = old.run(seed).violation
     until violation or seed == 10
     assert.matches("^linearizability of a ", violation)
-  end)
+  end, search_it)
 
   it("is the same for the same seed", function()
     local first, second = model.run(7, { trace = true }), model.run(7, { trace = true })
