@@ -36,8 +36,15 @@ return function(plan, number)
     return model.empty == 0 and tonumber(reply) or reply, code == "ETIMEDOUT" and "timed out: " .. err or err
   end
 
-  -- Returns the error, if there is one. `lane` is the call's position in a pipeline.
+  local is_busy = {} -- by lane
+
+  -- Returns the error, if there is one. `lane` is the call's position in a pipeline. A history allows one call at a
+  -- time in each lane, so the call takes the next free one if a slow call still has that.
   local function attempt(lane, connection, address, name, key, value, sweep)
+    while is_busy[lane] do
+      lane = lane + 1
+    end
+    is_busy[lane] = true
     local caller, is_write = lane > 1 and process .. "/" .. lane or process, name ~= "read"
     local function record(method, own_key, argument)
       local op
@@ -56,6 +63,7 @@ return function(plan, number)
     else
       err = record(name, key, value)
     end
+    is_busy[lane] = nil
     plan.errors[name], plan.has_served[address] = err or false, plan.has_served[address] or not err
     return err
   end
@@ -139,16 +147,13 @@ return function(plan, number)
 
   -- A client that waits for a held message sees nothing of what the others do meanwhile. So these bursts overlap.
   -- Each has its own random numbers, so that a fault does not change later bursts.
-  local is_busy, avoided_until = {}, {} -- by lane; by member
+  local avoided_until = {} -- by member
   local function call_member(member, key, value, sweep)
-    local address, lane = plan.addresses[member], 2
-    while is_busy[lane] do
-      lane = lane + 1
-    end
+    local address = plan.addresses[member]
     local connection = connection_to(address, TIMEOUT)
-    is_busy[lane], avoided_until[member] = true, plan.now() + AVOID
-    local err = attempt(lane, connection, address, value and model.write or "read", key, value, sweep)
-    is_busy[lane], avoided_until[member] = nil, nil
+    avoided_until[member] = plan.now() + AVOID
+    local err = attempt(2, connection, address, value and model.write or "read", key, value, sweep)
+    avoided_until[member] = nil
     return err
   end
 
