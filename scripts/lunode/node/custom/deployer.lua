@@ -42,6 +42,7 @@ local function switch(member, release, _, is_return)
       outcome.code = nil
     elseif outcome.code == "ERESTART" then
       outcome.pools = assert(code).pools
+      outcome.moves_state = assert(code).moves_state
     end
     return ("%s: %s"):format(member.id, err), outcome
   end

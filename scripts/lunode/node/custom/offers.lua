@@ -40,6 +40,7 @@ local is_named, label = stores.is_named, messages.label
 ---@field tried_by string?  the member that is in its `start`
 ---@field loading lunode.task?  loads its workers on this member, and returns their error
 ---@field has_started boolean?  on some member
+---@field moves_state boolean?  a member that has restarted for it cannot return, so it is never taken back
 ---@field refusal string?
 
 ---A leader's attempt to switch. The members learn of it before `start` runs, so that a `start` that hangs or ends the
@@ -485,7 +486,8 @@ local function switch_cluster(self, offer, tokens)
   local changes, ids = succession.node.replicated.changes, connected(self)
   local generation = log_release(self, term, offer.name, offer.is_rollback)
   local failure = generation and await_members(self, term, generation, ids, must_restart)
-  if failure and is_named(earlier) and not is_stuck and changes == succession.node.replicated.changes then
+  local is_reversible = not offer.moves_state and changes == succession.node.replicated.changes
+  if failure and is_named(earlier) and not is_stuck and is_reversible then
     generation = log_release(self, term, earlier.name, true)
     if generation then
       local on_return = await_members(self, term, generation, connected(self))

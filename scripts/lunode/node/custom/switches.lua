@@ -183,6 +183,7 @@ function methods:start(name, is_earlier, check_workers)
   local offer = self.succession.offers:find(name) or {}
   local has_run = is_earlier or offer.is_rollback
   local err, outcome = member:try(stores.find(member.store, name), is_earlier, has_run, check_workers)
+  offer.moves_state = outcome.moves_state
   if not err and offer.is_strict then
     err = messages.strict_refusal(outcome.report.warnings, self.node.code.unshipped)
   end
