@@ -138,6 +138,15 @@ describe("a deploy of a machine", function()
     run:check()
   end)
 
+  it("is not taken back if the leader renews its connection to a follower that has had a power cut", function()
+    local follower = find_leader() == members[1] and members[2] or members[1]
+    world:crash(follower.node)
+    world:run(2)
+    world:restart(follower.node)
+    world:run(0.05)
+    assert.same({ 0, "" }, { lunode(apps.files(run.kind, run:new_app()), apps.SCRIPT) })
+  end)
+
   it("is refused if a task of its `start` fails at once, on a follower or on all members", function()
     local files = apps.files(run.kind, run:new_app())
     files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("self:serve",

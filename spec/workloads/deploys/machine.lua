@@ -7,6 +7,9 @@ local tmp = require "lunode.test.tmp"
 
 local DEPLOYS = 5
 
+-- Errors name the script's path, so a replay has the same transcript only in the same directory.
+local DIR = tmp.dir()
+
 -- Each entry adds its version. The count makes it visible if one is applied twice, or not at all.
 local SOURCE = [[
 local release, version, has_store, flaw = %d, %d, %s, %q
@@ -32,8 +35,8 @@ return require("lunode.node").define { name = "sum", start = function(self)
   assert(flaw ~= "start", "a typo")
 end }]]
 
-local function install(run, app)
-  return tmp.write(run.dir .. "/sum.lua", SOURCE:format(app.release, app.version, app.has_store, app.flaw or ""))
+local function install(app)
+  return tmp.write(DIR .. "/sum.lua", SOURCE:format(app.release, app.version, app.has_store, app.flaw or ""))
 end
 
 -- What the script of a member reports. `saved` is the last entry before its latest reload or clean stop.
@@ -83,7 +86,7 @@ local function reload(run, app, refusal)
   for id, seen in pairs(run.seen) do -- in any order
     seen.saved = ok and applied[id] or seen.saved
   end
-  install(run, ok and app or run.app)
+  install(ok and app or run.app)
   if run.random:chance(0.3) then
     restart(run, run.random:pick(run.cluster.ids))
   end
@@ -122,7 +125,7 @@ local function deploy(run, release, is_move)
     app = run.before
     refusal = app.version < run.version and "cannot be lowered"
   end
-  install(run, app)
+  install(app)
   if refusal or not is_move and run.random:chance(0.7) then
     reload(run, app, refusal)
   else
@@ -137,8 +140,8 @@ end
 
 return function(world)
   local run = {
-    world = world, random = world:stream "deploys", dir = tmp.dir(), seen = {}, states = {}, refused = {}, last = 0,
-    version = 1, app = { release = 0, version = 1, has_store = false },
+    world = world, random = world:stream "deploys", seen = {}, states = {}, refused = {}, last = 0, version = 1,
+    app = { release = 0, version = 1, has_store = false },
   }
   world:on_load(function(host, name, module)
     if name == "lunode.loop" then
@@ -146,7 +149,7 @@ return function(world)
     end
   end)
   world:always("the machine is consistent", function() return not run.violation, run.violation end)
-  run.cluster = world:cluster(install(run, run.app), run.random:pick { 1, 3, 3, 3 })
+  run.cluster = world:cluster(install(run.app), run.random:pick { 1, 3, 3, 3 })
   for _, id in ipairs(run.cluster.ids) do
     run.seen[id] = observer(run)
   end

@@ -272,14 +272,10 @@ end
 
 -- ---------------------------------------------------------------- the other members' offers
 
-local function is_connected(self, id)
-  return id == self.driver.id or self.driver:is_connected(id)
-end
-
 local function connected(self)
   local ids = {}
   for _, id in ipairs(self.driver:config().ids) do
-    if is_connected(self, id) then
+    if id == self.driver.id or self.driver:is_connected(id) then
       ids[#ids + 1] = id
     end
   end
@@ -412,7 +408,7 @@ local function await_members(self, term, generation, ids, must_restart)
     self.succession:tell()
     local have_all = true
     for _, id in ipairs(ids) do
-      local fact, is_lost = self.succession:fact_of(id), not is_connected(self, id)
+      local fact, is_lost = self.succession:fact_of(id), self.driver:is_lost(id)
       if fact.failure and fact.failure.generation == generation then
         failure = fact.failure.text
       elseif is_lost and fact.name ~= name then
