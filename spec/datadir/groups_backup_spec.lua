@@ -16,7 +16,7 @@ local wait = require "lunode.test.wait"
 
 local ACCOUNTS = 20
 
-local full_it = tier.is_full and it or function() end
+local full_it = tier.full_only(it)
 
 -- The nodes may be in this process, so it must not block.
 local function run(...)

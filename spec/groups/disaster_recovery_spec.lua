@@ -10,7 +10,7 @@ local resp = require "lunode.resp"
 local tier = require "spec.support.tier"
 local transitions = require "lunode.groups.transitions"
 
-local full_it = tier.is_full and sim_it or function() end
+local full_it = tier.full_only(sim_it)
 
 local SEEDS = { seeds = 1, full = 3 }
 local OK = { ok = "OK" }

@@ -106,7 +106,7 @@ rows.real(it, "without a second copy, a damaged file is harmless or reported", {
     cluster:stop(member, pick { "TERM", "KILL" })
     files.copy(member.dir, intact)
     for _, path in ipairs(files.list(member.dir, "/[^L/][^/]*$")) do -- LOCK and LOG hold no data
-      for _, how in ipairs((cluster.kind.size == 1 or tier.is_full) and WAYS or { pick(WAYS) }) do
+      for _, how in ipairs(tier.is_full and WAYS or { pick(WAYS) }) do
         files.copy(intact, member.dir)
         cluster.fault = damage(member, path, how)
         cluster:start(member)

@@ -87,7 +87,7 @@ rows.real(it, "`verify` names a difference; a rebuild spares the majority and ke
   standalone = rows.NO_MEMBERS,
   ["bare driver"] = NO_CONSOLE,
   clustered = verify_and_rebuild,
-}, true)
+})
 
 local BUILT_IN = "Its members always compare their writes and repair themselves (`raft/repair/divergence_spec.lua`)."
 local NO_DIGEST = "It has no rows to digest; `lunode cluster verify` compares its snapshots."

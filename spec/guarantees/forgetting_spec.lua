@@ -4,6 +4,9 @@
 local directories = require "lunode.sim.os.directory"
 local rows = require "spec.guarantees.rows"
 local sorted = require "lunode.sorted"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local function assert_no_leader(cluster, ...)
   for _ = 1, 20 do

@@ -1,6 +1,9 @@
 -- SIGTERM, with reads and writes in flight on every member. Simulated, because only there a delay proves something.
 
 local rows = require "spec.guarantees.rows"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local BRIEF = 0.5 -- seconds: half an election timeout
 

@@ -24,11 +24,15 @@ table.insert(M.kinds, 6, kinds.table_machine)
 
 M.NO_MEMBERS = "A standalone node has no other members."
 
+local function cell_of(given, kind)
+  return given[kind.name] or given[kind.size == 1 and "standalone" or "clustered"] or given.all or false
+end
+
 local function define(name, given, test)
   local cells, known = {}, { all = true, standalone = true, clustered = true }
   for i, kind in ipairs(M.kinds) do
     known[kind.name] = true
-    cells[i] = given[kind.name] or given[kind.size == 1 and "standalone" or "clustered"] or given.all or false
+    cells[i] = cell_of(given, kind)
     if type(cells[i]) ~= "string" then
       test(("%s: %s"):format(name, kind.name), kind, cells[i] or function()
         error "the cell is empty: give it a scenario, or the reason why it cannot apply"
@@ -41,13 +45,27 @@ local function define(name, given, test)
   M.defined[#M.defined + 1] = { name = name, cells = cells }
 end
 
----@param always_with_table? boolean  the table machine's cell runs without --full too
-function M.real(it, name, cells, always_with_table)
-  define(name, cells, function(title, kind, scenario)
-    if kind == kinds.table_machine and not (tier.is_full or always_with_table) then
-      return
+-- The custom clusters differ only in where they keep their state. So those that share a row's scenario take turns, row
+-- by row, and only --full runs them all.
+local function left_to_full(cells)
+  local sharing, left = {}, {}
+  for _, kind in ipairs(M.kinds) do
+    local is_custom_cluster = kind.size > 1 and (kind.family == "custom" or kind.family == "driver")
+    if is_custom_cluster and not cells[kind.name] and type(cell_of(cells, kind)) == "function" then
+      table.insert(sharing, kind)
     end
-    it(title, function()
+  end
+  for i, kind in ipairs(sharing) do
+    left[kind] = i ~= #M.defined % #sharing + 1
+  end
+  return left
+end
+
+function M.real(it, name, cells)
+  local left = left_to_full(cells)
+  define(name, cells, function(title, kind, scenario)
+    local declare = left[kind] and tier.full_only(it) or it
+    declare(title, function()
       real.new(kind):run(scenario)
     end)
   end)

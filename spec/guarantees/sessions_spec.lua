@@ -5,6 +5,9 @@ local lines = require "spec.support.lines"
 local listeners = require "spec.guarantees.listeners"
 local rows = require "spec.guarantees.rows"
 local task = require "lunode.task"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local NONE, PORT = "Only a service has a `protocol`.", 9000
 

@@ -11,8 +11,11 @@ local page = require "spec.support.page"
 local process = require "lunode.test.process"
 local shell_page = require "spec.support.shell_page"
 local task = require "lunode.task"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
+
+local full_it = tier.full_only(it)
 
 local GUIDE = "docs/guide/load-balancer.md"
 local HAPROXY = "/usr/sbin/haproxy"
@@ -182,7 +185,7 @@ return service.define { name = "notes", settings = { port = 7080 },
     }, { proxy_protocol = true, compress = true, middleware = { authenticate } }))
   end }]]
 
-it("a service refuses no valid token and completes a download, through rotations, deploys and restarts", function()
+full_it("a service refuses no valid token and completes a download through rotations, deploys and restarts", function()
   local published, fetches, is_down, token = {}, 0, false, nil
   local function rotate()
     local public, private = crypto.keypair()

@@ -6,7 +6,10 @@ local kit = require "spec.raft.health_kit"
 local kv_kit = require "spec.kv.sim_kit"
 local service_kit = require "spec.service.kit"
 local sim_store = require "lunode.sim.os.store"
+local tier = require "spec.support.tier"
 local transitions = require "lunode.groups.transitions"
+
+local sim_it = tier.directed(sim_it)
 
 local ONCE = { seeds = 1, full = 10, world = { compare = false } }
 local MANUAL = { self_repair = false }

@@ -9,7 +9,7 @@ local tmp = require "lunode.test.tmp"
 
 local RELEASE = "828fdf7e"
 
-local FILES = [[
+local PROGRAMS = [[
   docs/guide docs/readme docs/testing_guide docs/cluster_guide docs/rpc_guide docs/service_guide docs/repl_tutorial
   docs/guide_clients
   examples/beanstalkd examples/broker examples/cluster examples/contacts examples/dynamo examples/elastic_cache
@@ -18,6 +18,10 @@ local FILES = [[
   examples/replicated_counter examples/replicated_log examples/services examples/simulated examples/webchat
   examples/glomers/broadcast examples/glomers/counter examples/glomers/log examples/glomers/transactions
   examples/glomers/unique_ids
+]]
+
+-- The specs of the public modules. This checkout has their successors, so only --full runs them.
+local SPECS = [[
   workloads/pipelines http/client http/server bindings/protocol/json bindings/protocol/msgpack redis/redis rpc/rpc
   task/task node/custom/custom node/custom/store node/custom/forwarding raft/driver/table_machine
   service/tables/tables test/both test/helpers
@@ -45,7 +49,7 @@ local function update_seeds(page)
   return (page:gsub("k2", "k1"))
 end
 
-programs.describe { commit = RELEASE, files = FILES, exceptions = {
+programs.describe { commit = RELEASE, files = tier.is_full and PROGRAMS .. SPECS or PROGRAMS, exceptions = {
   ["tutorial-server.md quotes the template and the example"] = "the template no longer needs `group_commit`",
   ["queries a server, and finds its bug"] = "it quotes the report of the template, whose spec now uses `world:call`",
   ["has the report, the picture and the commands of one run"] = "it quotes the times and the values of a seed",

@@ -4,7 +4,10 @@
 local history = require "lunode.sim.history"
 local kit = require "spec.service.kit"
 local slot = require "lunode.slot"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
+
+local sim_it = tier.directed(sim_it)
 
 local KEYS = { "a", "b" }
 local SECONDS = 4 -- of load

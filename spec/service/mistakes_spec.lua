@@ -3,8 +3,11 @@ local kit = require "spec.service.kit"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local service = require "lunode.service"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
+
+local sim_it = tier.directed(sim_it)
 
 local ACCOUNTS = [[sharded = true, tags = TAGS, keys = { add = 1, get = 1, pay = 1, typo = 1, give = 1 },
   watch = { "" },

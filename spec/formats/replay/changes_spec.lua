@@ -9,6 +9,7 @@ local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local sim = require "lunode.sim"
 local sorted = require "lunode.sorted"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 
 -- The first case of cases.lua whose recorded outcome in the previous format is lost if that format gets the change.
@@ -149,7 +150,8 @@ end
 
 describe("the previous keys format differs by the change", function()
   for _, name in ipairs(sorted.keys(formats.CHANGES)) do
-    it(name, function()
+    local declare = RECORDED[name] and tier.full_only(it) or it -- a replay plants a bug, to check replay_spec.lua
+    declare(name, function()
       if RECORDED[name] then
         return replay_with_early(name)
       end

@@ -5,7 +5,10 @@ local bugs = require "spec.kv.groups.moves_bugs"
 local kit = require "spec.kv.groups.moves_kit"
 local kv_kit = require "spec.kv.sim_kit"
 local mutation = require "spec.support.mutation"
+local tier = require "spec.support.tier"
 local worlds = require "spec.kv.groups.moves_worlds"
+
+local sim_it = tier.directed(sim_it)
 
 local function large(name, key)
   local words = { name, key }

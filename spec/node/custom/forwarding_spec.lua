@@ -1,6 +1,9 @@
 -- Proposals through any member of self:replicate, and the handover at SIGTERM, in the simulator.
 local sim = require "lunode.sim"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
+
+local sim_it = tier.directed(sim_it)
 
 local SCRIPT = [[
 local loop, task = require "lunode.loop", require "lunode.task"

@@ -2,6 +2,9 @@
 
 local directories = require "lunode.sim.os.directory"
 local kit = require "spec.raft.health_kit"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local SEEDS = { seeds = 1, full = 10, world = { compare = false } }
 

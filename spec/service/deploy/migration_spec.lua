@@ -2,6 +2,9 @@
 
 local kit = require "spec.service.kit"
 local service = require "lunode.service"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 -- Version 1 stores euros, and later ones cents: a row that is converted twice, or never, has the wrong amount.
 local SCRIPT = [[

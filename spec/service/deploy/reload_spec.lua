@@ -4,8 +4,11 @@ local kit = require "spec.service.kit"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local rejections = require "lunode.service.state.rejections"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
+
+local sim_it = tier.directed(sim_it)
 
 local BASE = [[settings = { vat = 1 }, keys = { on = 1, put = 1, get = 1 },
   read = { get = function(ctx, _, key) return ctx.store:get(key) end, vat = function() return service.settings.vat end,

@@ -1,6 +1,9 @@
 -- Calls that are delayed or run again: by a slow operation, a change of leader, a pause, a slot move or a start.
 
 local kit = require "spec.service.kit"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local FIELDS = [[
   watch = { "" },

@@ -1,6 +1,9 @@
 -- The rows that an operation writes count against its memory limit, and those of other operations do not.
 
 local kit = require "spec.service.kit"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local LIMIT = 1 << 20
 
@@ -67,7 +70,7 @@ describe("the memory limit of an operation", function()
   sim_it("counts short and long rows, however they are written", { seeds = 1 }, function(world)
     local cluster, name = start(world)
     for _, way in ipairs { "values", "keys", "deletions", "expiring", "records", "entries" } do
-      for _, size in ipairs { 100, 1000 } do
+      for _, size in ipairs(tier.is_full and { 100, 1000 } or { 1000 }) do
         local fitting = LIMIT // 8 // (size + 100)
         assert.is_true(cluster:call(name, "fill", way, fitting, size), way)
         local ok, err = cluster:call(name, "fill", way, 2 * LIMIT // size, size)

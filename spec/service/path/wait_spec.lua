@@ -8,8 +8,11 @@ local rpc = require "lunode.rpc"
 local service = require "lunode.service"
 local slot = require "lunode.slot"
 local task = require "lunode.task"
+local tier = require "spec.support.tier"
 local wait = require "lunode.test.wait"
 local waiters = require "lunode.service.watch.waiters"
+
+local sim_it = tier.directed(sim_it)
 
 describe("ctx:wait on one member", function()
   local member, redis, web, client, peer

@@ -1,6 +1,9 @@
 -- Only the output of a `protocol`'s connection waits for its pushes.
 
+local tier = require "spec.support.tier"
 local wired = require "spec.service.wired"
+
+local sim_it = tier.directed(sim_it)
 
 local ONCE, ALONE = { seeds = 1, full = 20 }, { members = 1 }
 local PUSHES = 12

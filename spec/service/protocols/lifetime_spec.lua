@@ -1,6 +1,9 @@
 -- How a connection of a service's `protocol` ends, and what its functions know of it.
 
+local tier = require "spec.support.tier"
 local wired = require "spec.service.wired"
+
+local sim_it = tier.directed(sim_it)
 
 local ONCE, ALONE = { seeds = 1, full = 20 }, { members = 1 }
 local start, deploy = wired.start, wired.deploy

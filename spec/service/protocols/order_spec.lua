@@ -2,7 +2,10 @@
 
 local kit = require "spec.service.kit"
 local lines = require "spec.support.lines"
+local tier = require "spec.support.tier"
 local wired = require "spec.service.wired"
+
+local sim_it = tier.directed(sim_it)
 
 local ORDERED, ONCE = "spec/service/ordered.lua", { seeds = 1, full = 20, leaks = false }
 local start, deploy = wired.start, wired.deploy

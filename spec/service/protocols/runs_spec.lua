@@ -3,6 +3,9 @@
 local kit = require "spec.service.kit"
 local decoders = require "lunode.decoder"
 local msgpack = require "lunode.msgpack"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local array, encode, null = msgpack.array, msgpack.encode, msgpack.null
 

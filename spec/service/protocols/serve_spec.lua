@@ -6,8 +6,11 @@ local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
 local service = require "lunode.service"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
+
+local sim_it = tier.directed(sim_it)
 
 local SCRIPT = "spec/service/listening.lua" -- it leaks tasks on purpose, to show that their end stops them
 

@@ -5,9 +5,12 @@ local lines = require "spec.support.lines"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local service = require "lunode.service"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 local wired = require "spec.service.wired"
+
+local sim_it = tier.directed(sim_it)
 
 local ONCE = { seeds = 1, full = 20 }
 local start, deploy = wired.start, wired.deploy

@@ -3,6 +3,9 @@
 local cluster_kit = require "spec.kv.cluster.kit"
 local kit = require "spec.service.kit"
 local kv_kit = require "spec.kv.sim_kit"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local DAYS = 2 * 86400
 local FIELDS = [[

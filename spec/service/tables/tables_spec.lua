@@ -7,6 +7,9 @@ local indexes = require "lunode.service.state.indexes"
 local kit = require "spec.service.kit"
 local null = require("lunode.msgpack").null
 local service = require "lunode.service"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local BEFORE = 'require("lunode.service.deploy.migrator").limits = { idle = 7, busy = 3 }'
 local FIELDS = [[

@@ -5,7 +5,10 @@ local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
 local service = require "lunode.service"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
+
+local sim_it = tier.directed(sim_it)
 
 local FIELDS = [[
   watch = { "" }, keys = { enter = 1, fill = 1, plan = 1 },

@@ -3,6 +3,7 @@ local kit = require "spec.sim.checks.machines_kit"
 local sim = require "lunode.sim"
 local sim_kit = require "spec.sim.kit"
 local sorted = require "lunode.sorted"
+local tier = require "spec.support.tier"
 
 local function explore(world, path)
   local workload = world:cluster(path, 3):workload "register"
@@ -26,7 +27,7 @@ for _, name in ipairs(sorted.keys(kit.WRONG)) do
 end
 
 for _, name in ipairs(sorted.keys(kit.RIGHT)) do
-  sim_it("accepts " .. name, { seeds = 4, strict = true }, function(world)
+  sim_it("accepts " .. name, { seeds = tier.is_full and 4 or 1, strict = true }, function(world)
     explore(world, kit.script(kit.RIGHT[name]))
   end)
 end

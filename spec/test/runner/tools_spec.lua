@@ -29,7 +29,9 @@ describe("the busted command", function()
   end
 
   it("runs a new service's spec, the guide's first one, and describe_both", function()
-    tmp.write(dir .. "/shop_spec.lua", (tmp.read(dir .. "/shop_spec.lua"):gsub("seeds = 10", "seeds = 1")))
+    local spec, count = tmp.read(dir .. "/shop_spec.lua"):gsub('sim_it%(%b"",', "%0 { seeds = 1 },")
+    assert.equal(1, count)
+    tmp.write(dir .. "/shop_spec.lua", spec)
     tmp.write(dir .. "/echo_spec.lua", ECHO)
     tmp.write(dir .. "/hello.lua", 'print "hello"')
     tmp.write(dir .. "/worlds_spec.lua", [[
