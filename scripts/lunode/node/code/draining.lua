@@ -185,7 +185,11 @@ function M.run(set, watched)
   local period_ends = loop.now() + grace.DEFAULT
   local reads_end = period_ends -- until then, a handler that was at work may wait for the rest of its request
   while is_draining(set, has_handlers) do
-    task.sleep((set.borrowers > 0 or loop.now() < set.deadline) and POLL or SLOW_POLL)
+    if set.borrowers > 0 or loop.now() < set.deadline then
+      task.sleep(POLL)
+    else
+      task.sleep(SLOW_POLL)
+    end
     if loop.now() >= reads_end then
       stop_idle_streams(set)
     end
