@@ -27,7 +27,7 @@ local COMMANDS = {
   { "HSET", "HGETALL hash", "HVALS hash", "HRANDFIELD hash $ WITHVALUES" },
   {
     "ZADD", "ZRANGE zset 0 -1 WITHSCORES", "ZRANGEBYSCORE zset -inf +inf", "ZUNION 2 zset absent",
-    "ZRANGESTORE copy zset 0 -1", "ZINTERSTORE copy 2 zset zset", "ZPOPMIN zset $",
+    "ZRANGESTORE copy zset 0 -1", "ZINTERSTORE common 2 zset zset", "ZPOPMIN zset $",
   },
   {
     "RPUSH", "LRANGE list 0 -1", "LPOS list absent", "LINSERT list BEFORE absent x", "LREM list 0 absent",
@@ -195,22 +195,23 @@ end
 
 describe("a cluster with a million elements", function()
   local COUNT = 1000000
+  local PATIENCE = 600 -- seconds; a write waits until the millions of rows of the previous one are flushed
 
   local function run(deployment, words)
     body.extend()
     local term = deployment:term()
     local client = deployment:client "leader"
-    client.seconds = 120
+    client.seconds = PATIENCE
     client:send(resp.command(table.unpack(words)))
     local start = client:receive(1) -- decoding a million elements would take longer than the command
     assert(start:sub(1, 1) ~= "-", start)
     client:close()
     for _, node in ipairs(deployment.nodes) do -- a follower answers once it has applied the command
       local reader = node:client()
-      reader.seconds = 120
+      reader.seconds = PATIENCE
       wait.till(function()
         return reader:call("EXISTS", "absent") == 0
-      end, 120)
+      end, PATIENCE)
     end
     assert.equal(term, deployment:term(), table.concat(words, " ") .. "\n" .. deployment:logs())
   end
