@@ -7,6 +7,9 @@ local sim_it = tier.directed(sim_it)
 
 local LIMIT = 1 << 20
 
+-- Under the sanitizers, one of these operations takes seconds on a slow machine.
+local ONCE = { seeds = 1, world = { budget = 60 } }
+
 local BEFORE = [[
   local ways = {}
   function ways.values(ctx, i, text) ctx.store:put("k" .. i, text .. i) end
@@ -67,7 +70,7 @@ local function start(world)
 end
 
 describe("the memory limit of an operation", function()
-  sim_it("counts short and long rows, however they are written", { seeds = 1 }, function(world)
+  sim_it("counts short and long rows, however they are written", ONCE, function(world)
     local cluster, name = start(world)
     for _, way in ipairs { "values", "keys", "deletions", "expiring", "records", "entries" } do
       for _, size in ipairs(tier.is_full and { 100, 1000 } or { 1000 }) do
@@ -81,13 +84,13 @@ describe("the memory limit of an operation", function()
     end
   end)
 
-  sim_it("counts rows that have almost no bytes", { seeds = 1 }, function(world)
+  sim_it("counts rows that have almost no bytes", ONCE, function(world)
     local cluster, name = start(world)
     local _, err = cluster:call(name, "fill", "deletions", LIMIT // 24, 0)
     assert.matches("--operation-memory", err.message, 1, true)
   end)
 
-  sim_it("counts only the last value of a row that is overwritten", { seeds = 1 }, function(world)
+  sim_it("counts only the last value of a row that is overwritten", ONCE, function(world)
     local cluster, name = start(world)
     for _, size in ipairs { 100, 10000 } do
       assert.is_true((cluster:call(name, "fill", "overwrites", 2 * LIMIT // size, size)))
@@ -95,17 +98,17 @@ describe("the memory limit of an operation", function()
     assert.is_true((cluster:call(name, "fill", "temporary", 200, 10000)))
   end)
 
-  sim_it("counts no further copy of a long row that is read back", { seeds = 1 }, function(world)
+  sim_it("counts no further copy of a long row that is read back", ONCE, function(world)
     local cluster, name = start(world)
     assert.is_true((cluster:call(name, "read_back", LIMIT * 2 // 7)))
   end)
 
-  sim_it("counts no further copy of long keys when they are scanned", { seeds = 1 }, function(world)
+  sim_it("counts no further copy of long keys when they are scanned", ONCE, function(world)
     local cluster, name = start(world)
     assert.is_true((cluster:call(name, "fill_and_scan", LIMIT // 300)))
   end)
 
-  sim_it("leaves the earlier rows intact if the operation catches the error", { seeds = 1 }, function(world)
+  sim_it("leaves the earlier rows intact if the operation catches the error", ONCE, function(world)
     local cluster, name = start(world)
     local count = assert(cluster:call(name, "catch"))
     assert.is_true(count > LIMIT // 400)
