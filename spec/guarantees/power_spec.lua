@@ -1,6 +1,9 @@
 -- The power of all members fails at once.
 
 local rows = require "spec.guarantees.rows"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 rows.simulated(sim_it, "a power failure loses no acknowledged write", {
   all = function(cluster)

@@ -2,6 +2,9 @@
 
 local history = require "lunode.sim.history"
 local service = require "lunode.service"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local SCRIPT = "spec/service/counter.lua"
 

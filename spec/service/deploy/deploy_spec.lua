@@ -3,8 +3,11 @@ local kit = require "spec.service.kit"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
+
+local sim_it = tier.directed(sim_it)
 
 local MODULES = 'local http, task = require "lunode.http", require "lunode.task"'
 

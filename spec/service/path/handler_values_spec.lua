@@ -1,6 +1,9 @@
 -- Values at the edges of what a handler gets and returns.
 
 local kit = require "spec.service.kit"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 describe("a service", function()
   sim_it("gives a handler nil for a missing row, and not no value", { seeds = 1 }, function(world)

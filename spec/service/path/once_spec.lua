@@ -3,6 +3,9 @@
 local base64 = require "lunode.base64"
 local kit = require "spec.service.kit"
 local mutation = require "spec.support.mutation"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local FIELDS = [[
   keys = { add = 1, get = 1, nan = 1 },

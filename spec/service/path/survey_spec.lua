@@ -3,6 +3,9 @@
 
 local kit = require "spec.service.kit"
 local requests = require "lunode.service.state.requests"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 -- `try` crashes until `repair` has run, so a retry that misses its record succeeds.
 local FIELDS = [[

@@ -1,6 +1,9 @@
 -- What a client may send before and after it has authenticated, and how errors and effects end.
 
 local kit = require "spec.service.kit"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local LARGE = ("x"):rep(200000)
 

@@ -2,6 +2,9 @@
 
 local compress = require "lunode.compress"
 local kit = require "spec.service.kit"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 describe("--http-listen", function()
   sim_it("takes gzip, but decompresses nothing for a client without the password", { seeds = 1 }, function(world)

@@ -2,6 +2,9 @@
 
 local kit = require "spec.service.kit"
 local msgpack = require "lunode.msgpack"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local FIELDS = [[
   write = {

@@ -1,6 +1,9 @@
 -- Requests and results that a protocol of a service could take for something else.
 
 local kit = require "spec.service.kit"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local FIELDS = [[
   watch = { "doc/" },

@@ -3,7 +3,10 @@
 local kit = require "spec.service.kit"
 local misuse = require "spec.support.misuse"
 local service = require "lunode.service"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
+
+local sim_it = tier.directed(sim_it)
 
 local FIELDS = [[
   write = { put = function(ctx, key, value) ctx.store:put(key, value) end },

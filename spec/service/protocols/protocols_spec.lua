@@ -4,7 +4,10 @@ local kit = require "spec.service.kit"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local service = require "lunode.service"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
+
+local sim_it = tier.directed(sim_it)
 
 local FIELDS = [[
   keys = { put = 1, get = 1 },

@@ -1,6 +1,9 @@
 -- Clients of a service that speak the Redis protocol: pipelines and transactions.
 
 local kit = require "spec.service.kit"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local FIELDS = [[
   write = {

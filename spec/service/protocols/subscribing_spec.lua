@@ -2,6 +2,9 @@
 
 local kit = require "spec.service.kit"
 local lines = require "spec.support.lines"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local ONCE = { seeds = 1, world = { latency = 0.005 } }
 
