@@ -122,13 +122,14 @@ describe("the leak run", function()
     local out = kit.passes(spec {
       hour = on_connect "loop.timer(3600, function() conn:close() end)",
       ring = on_connect "count = count % 100 + 1 held[count] = { conn = conn }",
+      steps = on_connect "count = count + 1 if count <= 14 then loop.timer(600, type, 600) end", -- for two rounds
       weak = on_connect 'setmetatable(held, { __mode = "k" })[conn] = {}',
       log = server(""):gsub("return line", "table.insert(held, line) %0"),
       follows = follower "loop.timer(0.1, follow)",
       lazy = follower "",
       fails_over = follower("count = count + 1 loop.timer(1, follow)", "keepalive = 10,")
         :gsub('"peer", 7001', 'count < 2 and "peer" or "n1", count < 2 and 7001 or 7000'),
-    }, "7 passed")
+    }, "8 passed")
     assert.not_matches("not checked", out)
   end)
 

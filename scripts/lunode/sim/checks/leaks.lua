@@ -21,6 +21,7 @@ local MAX_EVENTS, MAX_BUSY_EVENTS = 30000, 300000 -- of a wait, and of a round o
 local LEAPS, SETTLE = 10, 3 -- of a long wait for busy nodes, and the seconds for which they run after each
 local HANDSHAKE = 0.001 -- seconds
 local CROWD = 2000 -- connections that fill a bounded holder
+local ROUNDS = 4 -- in which a leak must grow; a member grows twice as it becomes the leader and then the controller
 local ENDINGS = { "close", "reset", "cut" }
 
 -- In the order of a report: the first ones often hold the others. Requests may add table entries on purpose.
@@ -142,7 +143,7 @@ local function without_bounded(self, suspects, counts, round)
       return suspects
     end
   end
-  local before, copies = counts[3], 1
+  local before, copies = counts[#counts], 1
   while suspects[1] and copies < round.crowd / 2 do
     copies = copies * 2
     round.play(copies)
@@ -181,7 +182,7 @@ local function find_growth(self, round, before)
     return nil, after
   end
   local counts = { census(self, EXPIRY) }
-  for i = 2, 3 do
+  for i = 2, ROUNDS + 1 do
     round.play()
     counts[i] = census(self, EXPIRY)
     suspects = growing(suspects, counts[i - 1], counts[i], round.least)
@@ -203,7 +204,7 @@ local function find_growth(self, round, before)
     end
   end
   table.insert(lines, "A holder with a timeout of over two hours, or with a high limit, may be bounded.")
-  return table.concat(lines, "\n"), counts[3]
+  return table.concat(lines, "\n"), counts[#counts]
 end
 
 local function find_leak_of_clients(self)
