@@ -221,13 +221,19 @@ local function deploy_until_step(run, app, point, cut)
   local step, which = point:match "(%S+) (%S+)"
   local member = which == "first" and run.cluster.members[1] or last_member(run)
   local is_reached = false
-  run:deploy(app, { point = step .. " " .. member.id, act = function(command, states)
+  local code = run:deploy(app, { point = step .. " " .. member.id, act = function(command, states)
     is_reached = true
     run:write()
     find(CUTS, cut)(run, command, states)
     run.world:run(0.2)
   end })
   assert(is_reached or app and app.flaw, "the command does not reach " .. point)
+  -- The others may switch without a silent member. Its objection then comes too late, and it waits for the operator.
+  if code == 3 and app and app.flaw == "objection" and cut == "the last member falls silent" then
+    run.model:commit(run.model:after(app), false)
+    last_member(run).env.OBJECTS_TO = nil
+    crash(run, last_member(run))
+  end
 end
 
 -- ---------------------------------------------------------------- sequels
