@@ -34,7 +34,7 @@ describe("ctx:wait on one member", function()
   local function until_parked(count)
     wait.till(function()
       return member:metrics().waiters == count
-    end)
+    end, 100) -- thousands of calls take long on a busy machine
   end
 
   local function start(name, ...)
