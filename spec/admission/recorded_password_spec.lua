@@ -4,6 +4,7 @@ local lunode = require "spec.support.lunode"
 local nodes = require "spec.admission.nodes"
 local ports = require "lunode.test.ports"
 local redis = require "lunode.redis"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -41,7 +42,7 @@ local function restart(kind, node, given)
   return assert(nodes.start(kind, given))
 end
 
-for _, kind in ipairs { table.unpack(nodes.kinds, 1, 4) } do
+for _, kind in ipairs(tier.sample({ table.unpack(nodes.kinds, 1, 4) }, 1, 4)) do
   describe(kind.name, function()
     it("keeps the last password until it is removed explicitly", function()
       local node = settled(assert(nodes.start(kind, { password = "pw" })), "pw")

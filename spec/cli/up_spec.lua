@@ -5,6 +5,7 @@ local loop = require "lunode.loop"
 local lunode = require "spec.support.lunode"
 local process = require "lunode.test.process"
 local tcp_server = require "lunode.tcp_server"
+local tier = require "spec.support.tier"
 local till_seldom = require "spec.support.till_seldom"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
@@ -198,7 +199,7 @@ describe("lunode up", function()
       { name = "a custom node", script = OWN, expected = { '"n1"', '"n2"' } },
       { name = "a custom node with Raft and its own rows", script = BOTH, expected = { '"n1 2"', '"n2 2"' } },
     }
-    for _, kind in ipairs(KINDS) do
+    for _, kind in ipairs(tier.sample(KINDS, 2, 5)) do
       it(kind.name, function()
         local here = workspace()
         local run = runner(here)

@@ -1,6 +1,9 @@
 -- What clients see while a disk is full or hangs. health_spec.lua has what the operator sees.
 
 local rows = require "spec.guarantees.rows"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local REFUSAL, SUCCESS = 0.5, 1.5 -- seconds; a service waits a second for its own copy of a committed write
 

@@ -6,7 +6,10 @@ local mutation = require "spec.support.mutation"
 local rows = require "spec.guarantees.rows"
 local sim = require "lunode.sim"
 local simulated = require "spec.guarantees.simulated"
+local tier = require "spec.support.tier"
 local writers = require "spec.guarantees.writers"
+
+local sim_it = tier.directed(sim_it)
 
 local function disk_of(cluster, member)
   local failure, fullness
@@ -36,7 +39,7 @@ local function scenario(cluster)
 end
 
 rows.simulated(sim_it, "kills, power cuts, failed syncs and a full disk lose no write, by any protocol",
-  mixed_faults.cells(scenario), 2)
+  mixed_faults.cells(scenario), tier.is_full and 2 or 1)
 
 it("the run finds a kv node that replies before its sync", function()
   local bug = { module = "lunode.replica", from = "self.hold(index)", to = "", violation = "lacks the acknowledged" }

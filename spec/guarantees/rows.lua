@@ -45,18 +45,19 @@ local function define(name, given, test)
   M.defined[#M.defined + 1] = { name = name, cells = cells }
 end
 
--- The custom clusters differ only in where they keep their state. So those that share a row's scenario take turns, row
--- by row, and only --full runs them all.
+-- Real clusters are costly. So those that share a row's scenario take turns, row by row, and only --full runs them all.
+-- Each row has one custom cluster, and one of kv or of a service.
 local function left_to_full(cells)
-  local sharing, left = {}, {}
+  local custom, built_in, left = {}, {}, {}
   for _, kind in ipairs(M.kinds) do
-    local is_custom_cluster = kind.size > 1 and (kind.family == "custom" or kind.family == "driver")
-    if is_custom_cluster and not cells[kind.name] and type(cell_of(cells, kind)) == "function" then
-      table.insert(sharing, kind)
+    if kind.size > 1 and not cells[kind.name] and type(cell_of(cells, kind)) == "function" then
+      table.insert((kind.family == "custom" or kind.family == "driver") and custom or built_in, kind)
     end
   end
-  for i, kind in ipairs(sharing) do
-    left[kind] = i ~= #M.defined % #sharing + 1
+  for _, sharing in ipairs { custom, built_in } do
+    for i, kind in ipairs(sharing) do
+      left[kind] = i ~= #M.defined % #sharing + 1
+    end
   end
   return left
 end

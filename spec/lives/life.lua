@@ -18,6 +18,7 @@ local deployment = require "spec.lives.deployment"
 local operator = require "spec.guarantees.operator"
 local project = require "spec.lives.project"
 local releases = require "spec.support.releases"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 
 local M = {}
@@ -151,7 +152,7 @@ local function change_members(cluster)
 end
 
 local function restore(cluster)
-  for _, way in ipairs(cluster.kind.backups) do
+  for _, way in ipairs(tier.sample(cluster.kind.backups, 1)) do
     local dir, rewind = tmp.dir(), nil
     step(cluster, ("the %s backup"):format(way), function(load)
       rewind = backups[way](cluster, dir, load)
@@ -198,7 +199,7 @@ end
 ---@field words? string[]  further options of its members
 ---@field commands? table<string, string[]>  if it speaks the Redis protocol: the operations that have other names there
 ---@field rules? string  if it has users: the ACL rules of its clients, which must deny DEL
----@field backups string[]  its ways in backups.lua
+---@field backups string[]  its ways in backups.lua; only --full takes more than the first
 
 ---@param kind spec.lives.kind
 function M.describe(kind)

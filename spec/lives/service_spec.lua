@@ -2,5 +2,5 @@ require("spec.lives.life").describe {
   name = "a service that speaks the Redis protocol", family = "service", size = 3,
   commands = { put = { "SET" } },
   rules = "~* +@read +@write -map.del",
-  backups = { "online", "continuous", "stopped" },
+  backups = { "continuous", "online", "stopped" },
 }

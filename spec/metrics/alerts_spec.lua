@@ -7,6 +7,7 @@ local json = require "lunode.json"
 local kinds = require "spec.guarantees.kinds"
 local nodes = require "spec.metrics.nodes"
 local process = require "lunode.test.process"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 
 local RULES = tmp.read "share/alerts.yml"
@@ -112,7 +113,7 @@ local function standalone(cluster)
   line:check()
 end
 
-for _, kind in ipairs(kinds) do
+for _, kind in ipairs(tier.sample(kinds, 2, 3, 7)) do
   if kind.family ~= "driver" then -- it has no /metrics
     it("faults fire alerts, and normal operation does not: " .. kind.name, function()
       local cluster = nodes.new(kind.name)

@@ -5,6 +5,7 @@ local http = require "lunode.http"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local services = require "spec.support.services"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -69,7 +70,7 @@ local function start_cluster(kind)
   return pages[1], function(i) return cluster.nodes[i] end, cluster.start
 end
 
-for _, kind in ipairs { "kv", "service", "custom node" } do
+for _, kind in ipairs(tier.sample({ "kv", "service", "custom node" }, 3)) do
   it(("the page of a %s counts the reachable voters, and outlasts a restart without a quorum"):format(kind), function()
     local address, process_of, start = start_cluster(kind)
     local function kill(i)

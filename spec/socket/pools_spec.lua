@@ -5,7 +5,10 @@
 -- tcp_spec.lua drops LuaSocket's objects.
 
 local service = require "lunode.service"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
+
+local sim_it = tier.directed(sim_it)
 
 local SIZE, CALLERS = 3, 120
 

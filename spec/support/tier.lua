@@ -13,6 +13,19 @@ function M.full_only(declare)
   return M.is_full and declare or function() end
 end
 
+---Returns the whole list with --full, and otherwise only its entries at these positions.
+---@generic T
+---@param list T[]
+---@param ... integer
+---@return T[]
+function M.sample(list, ...)
+  local sample = {}
+  for i, position in ipairs { ... } do
+    sample[i] = assert(list[position], "the list has no such position")
+  end
+  return M.is_full and list or sample
+end
+
 ---Returns a `sim_it` that leaves the stream runs and the leak run to --full, because they repeat a test's body up to
 ---six times. It is for directed scenarios; the workloads and the examples always have those runs.
 ---@param sim_it function

@@ -8,6 +8,7 @@
 local mutation = require "spec.support.mutation"
 local sim = require "lunode.sim"
 local sorted = require "lunode.sorted"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 
 local M = {}
@@ -25,13 +26,13 @@ end
 
 ---The options of a workload's sim_it. A few seeds cannot reach every situation, or draw every fault
 ---at a time when it has an effect.
----@param seeds integer
----@param full integer
+---@param seeds integer  with --full; other runs have one seed
+---@param full integer  with LUNODE_FULL
 ---@param ... string  patterns of the warnings that the workload causes on purpose
 ---@return lunode.test.sim_options
 function M.options(seeds, full, ...)
   local allow = { "^no seed reached", "the requested fault", " hit nothing: ", ... }
-  return { seeds = seeds, full = full, allow = allow }
+  return { seeds = tier.is_full and seeds or 1, full = full, allow = allow }
 end
 
 ---`world:explore` with mostly stormy seeds. Calm seeds reorder a protocol's messages, but a whole node also needs the

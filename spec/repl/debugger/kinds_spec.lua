@@ -6,6 +6,7 @@
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local process = require "lunode.test.process"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -320,7 +321,7 @@ describe("the simulator's prompt", function()
     assert.matches('sums.lua:5: [^\n]* HERE\n.*before: nil\nafter:  "1"$', a[3])
   end)
 
-  for _, kind in ipairs(KINDS) do
+  for _, kind in ipairs(tier.sample(KINDS, 1, 2, 5, 10)) do
     it("looks as `lunode attach` does, moves and branches on " .. kind.name, function()
       local line = select(2, kind.script:match "^(.*)%-%- HERE":gsub("\n", "")) + 1
       local place, dir, views = ("sums.lua:%d"):format(line), write_program(kind), views_of(kind)

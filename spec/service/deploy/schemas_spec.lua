@@ -6,7 +6,10 @@ local crypto = require "lunode.crypto"
 local kit = require "spec.service.kit"
 local msgpack = require "lunode.msgpack"
 local service = require "lunode.service"
+local tier = require "spec.support.tier"
 local transaction = require "lunode.service.state.transaction"
+
+local sim_it = tier.directed(sim_it)
 
 local SCRIPT = [[
   tables = { t = { fields = { a = "%s", b = "string?" }, index = { %s } } },

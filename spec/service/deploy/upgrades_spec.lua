@@ -2,7 +2,10 @@
 
 local kit = require "spec.service.kit"
 local service = require "lunode.service"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
+
+local sim_it = tier.directed(sim_it)
 
 local OLD = [[
 local service = require "lunode.service"

@@ -3,6 +3,9 @@
 local kit = require "spec.service.kit"
 local service = require "lunode.service"
 local slot = require "lunode.slot"
+local tier = require "spec.support.tier"
+
+local sim_it = tier.directed(sim_it)
 
 local SCRIPT = "spec/service/deferring.lua"
 local DONE = { done = "finished" }

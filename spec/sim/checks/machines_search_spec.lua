@@ -11,7 +11,7 @@ local function explore(world, path)
   workload:check()
 end
 
-for _, name in ipairs(sorted.keys(kit.WRONG)) do
+for _, name in ipairs(tier.sample(sorted.keys(kit.WRONG), 1, 9, 17)) do
   it("finds " .. name, function()
     local path, reports = kit.script(kit.WRONG[name]), {}
     for seed = 1, 20 do

@@ -3,6 +3,7 @@
 local kit = require "spec.test.kit"
 local recovery = require "lunode.sim.explore.recovery"
 local sim = require "lunode.sim"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 
 kit.prepare()
@@ -71,7 +72,7 @@ describe("the recovery runs", function()
     end
   end)
 
-  for _, case in ipairs {
+  local BUGS = {
     { "a log that is emptied before its snapshot is written", "power cuts",
       COMPACTION, 'check(file.write("log", "")) check(file.write("snapshot", json.encode(rows)))' },
     { "a repair that is not atomic", "power cuts",
@@ -80,7 +81,9 @@ describe("the recovery runs", function()
       COMPACTION, 'file.write("snapshot", json.encode(rows)) check(file.write("log", ""))' },
     { "a read error that counts as a missing file", "failing steps", 'check(text or code == "ENOENT")', "" },
     { "a shutdown that deletes the log", "a tour", "function() os.exit(0)", 'function() os.remove "log" os.exit(0)' },
-  } do
+  }
+
+  for _, case in ipairs(tier.sample(BUGS, 1, 3, 5)) do
     it(("find %s with %s"):format(case[1], case[2]), function()
       assert.is_false(is_linearizable(write_server(case[3], case[4]), RUNS[case[2]]))
     end)
