@@ -3,6 +3,7 @@ local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local redis = require "lunode.redis"
 local rpc = require "lunode.rpc"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -32,7 +33,7 @@ local function survive(example, check)
   end
 end
 
-it("replicated_counter.lua keeps 600,000 counters", function()
+tier.full_only(it)("replicated_counter.lua keeps 600,000 counters", function()
   local example, peer = tmp.read "examples/replicated_counter.lua", rpc.peer(address, { timeout = 60 })
   local function call(...)
     local name, args = ..., { select(2, ...) }

@@ -169,6 +169,9 @@ local function restore(cluster)
 end
 
 local function grow(cluster)
+  if not tier.is_full then
+    return
+  end
   step(cluster, "ten times the data and the clients", function()
     cluster:fill(100, 1600)
     local loads = {}

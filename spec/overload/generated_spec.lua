@@ -10,6 +10,7 @@
 
 local queues = require "spec.overload.queues"
 local sim = require "lunode.sim"
+local tier = require "spec.support.tier"
 
 local FIRST, SEEDS = tonumber(os.getenv "OVERLOAD_FIRST") or 1, tonumber(os.getenv "OVERLOAD_SEEDS") or 1
 local WARM_UP = 8 -- seconds, for elections
@@ -111,7 +112,7 @@ local function run(kind, seed)
 end
 
 describe("under drawn loads, networks and costs,", function()
-  for _, kind in ipairs(queues.KINDS) do
+  for _, kind in ipairs(tier.sample(queues.KINDS, 2, 7, 13, 14, 17)) do
     it(kind.name .. ": most cases pass", function()
       local failures = {}
       for seed = FIRST, FIRST + SEEDS - 1 do

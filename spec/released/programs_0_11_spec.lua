@@ -14,19 +14,21 @@ local PROGRAMS = [[
   docs/guide_clients
   examples/beanstalkd examples/broker examples/cluster examples/contacts examples/dynamo examples/elastic_cache
   examples/events examples/examples examples/flags examples/gossip examples/jobs examples/line_store
-  examples/line_store_real examples/machines examples/nats examples/orders examples/primary_backup examples/relay
+  examples/machines examples/nats examples/orders examples/primary_backup examples/relay
   examples/replicated_counter examples/replicated_log examples/services examples/simulated examples/webchat
   examples/glomers/broadcast examples/glomers/counter examples/glomers/log examples/glomers/transactions
   examples/glomers/unique_ids
 ]]
 
--- The specs of the public modules. This checkout has their successors, so only --full runs them.
+-- The specs of the public modules, and a second spec of line_store.lua. This checkout has their successors, so only
+-- --full runs them.
 local SPECS = [[
   workloads/pipelines http/client http/server bindings/protocol/json bindings/protocol/msgpack redis/redis rpc/rpc
   task/task node/custom/custom node/custom/store node/custom/forwarding raft/driver/table_machine
   service/tables/tables test/both test/helpers
   bindings/codec/compress date http/client_identity http/middleware http/proxy node/readiness sim/valid_tests
   jwt/jwt jwt/key_set http/cors http/websocket socket/http socket/tcp task/stream workers/workers
+  examples/line_store_real
 ]]
 
 local IGNORED = "input that would be ignored raises an error"
@@ -112,7 +114,7 @@ programs.describe { commit = RELEASE, files = tier.is_full and PROGRAMS .. SPECS
 
 describe("a project that `lunode new` of 0.11.0 has created passes its spec:", function()
   local bin = releases.build(RELEASE)
-  for _, kind in ipairs { "server", "node", "service" } do
+  for _, kind in ipairs(tier.sample({ "server", "node", "service" }, 2)) do
     it(kind, function()
       if not bin then
         return pending "this checkout has no such history"

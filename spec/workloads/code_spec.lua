@@ -5,6 +5,7 @@ local common = require "spec.workloads.common"
 local histories = require "spec.workloads.code.init"
 local rigs = require "spec.workloads.code.simulated"
 local sim = require "lunode.sim"
+local tier = require "spec.support.tier"
 
 local OPTIONS = common.options(2, 30, "had exited")
 
@@ -16,7 +17,7 @@ describe("a machine keeps its acknowledged writes, and its members agree,", func
   end
 
   for seed, event in ipairs(histories.EVENTS) do
-    it("through " .. event, function()
+    tier.full_only(it)("through " .. event, function()
       local world = sim.new { seed = seed }
       histories.run(rigs.new(world), world:stream "history", apps.KINDS[seed % #apps.KINDS + 1], { event })
     end)

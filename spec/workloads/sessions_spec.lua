@@ -2,6 +2,7 @@
 
 local common = require "spec.workloads.common"
 local service = require "lunode.service"
+local tier = require "spec.support.tier"
 
 local SCRIPT, MEMBERS, PORT = "spec/service/wire.lua", { "n1", "n2", "n3" }, 9000
 
@@ -141,7 +142,8 @@ local function pauses(world)
 end
 
 describe("a service's protocol", function()
-  sim_it("keeps the clients of a member that is paused for longer than their timeout", common.options(1, 100), pauses)
+  tier.directed(sim_it)("keeps the clients of a member that is paused for longer than their timeout",
+    common.options(1, 100), pauses)
 
   sim_it("keeps the order of requests and pushes, and ends each session once", common.options(2, 200), workload)
 

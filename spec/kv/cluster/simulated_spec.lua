@@ -5,6 +5,7 @@ local body = require "lunode.test.body"
 local bugs = require "spec.kv.cluster.bugs"
 local mutation = require "spec.support.mutation"
 local sim = require "lunode.sim"
+local tier = require "spec.support.tier"
 local worlds = require "spec.kv.cluster.worlds"
 
 local LEAST = { ok = 1000, unknown = 5, refused = 10, lives = 50, compared = 3000, replaced = 1 }
@@ -55,8 +56,9 @@ describe("a cluster of key-value nodes", function()
     assert.equal(0, told.ann.unknown + told.bob.unknown + told.cleo.unknown + told.ann.refused)
   end)
 
+  local full_sim_it = tier.full_only(sim_it) -- The next test has all of these faults.
   for what, kinds in pairs { processes = worlds.PROCESSES, disks = worlds.DISKS, networks = worlds.NETWORK } do
-    sim_it(("is linearizable where %s fail"):format(what), { seeds = 1, full = 100 }, function(world)
+    full_sim_it(("is linearizable where %s fail"):format(what), { seeds = 1, full = 100 }, function(world)
       add(worlds.linearizable(world, 3, kinds))
     end)
   end

@@ -5,6 +5,7 @@ local collections = require "lunode.collections"
 local histories = require "spec.workloads.releases.histories"
 local operators = require "spec.workloads.releases.operator"
 local sim = require "lunode.sim"
+local tier = require "spec.support.tier"
 
 local QUIET = { is_quiet = true }
 local KINDS = { "table machine", "snapshot machine", "store machine" }
@@ -179,7 +180,7 @@ describe("an error in the `apply` of a release", function()
     end
   end)
 
-  for _, kind in ipairs(KINDS) do
+  for _, kind in ipairs(tier.sample(KINDS, 3)) do
     it("ends when the attempt after a restart succeeds, and no later release gets that entry: " .. kind, function()
       fail_all(kind)
       await_states(FAILED)

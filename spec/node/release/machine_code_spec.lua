@@ -1,6 +1,7 @@
 -- Changing the code of a replicated state machine, in the simulator.
 local damage = require "spec.raft.damage"
 local sim = require "lunode.sim"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 
 local SCRIPT = [[
@@ -72,7 +73,7 @@ local function summary()
   return table.concat(list, " ")
 end
 
-for _, kind in ipairs { "snapshot", "store" } do
+for _, kind in ipairs(tier.sample({ "snapshot", "store" }, 2)) do
   describe("new code of a " .. kind .. " machine", function()
     before_each(function() start(kind) end)
 

@@ -5,6 +5,8 @@ local sim_kit = require "spec.sim.kit"
 local sorted = require "lunode.sorted"
 local tier = require "spec.support.tier"
 
+local sim_it = tier.directed(sim_it)
+
 local function explore(world, path)
   local workload = world:cluster(path, 3):workload "register"
   world:explore { duration = 5 }
@@ -26,7 +28,7 @@ for _, name in ipairs(tier.sample(sorted.keys(kit.WRONG), 1, 9, 17)) do
   end)
 end
 
-for _, name in ipairs(sorted.keys(kit.RIGHT)) do
+for _, name in ipairs(tier.sample(sorted.keys(kit.RIGHT), 1, 6)) do
   sim_it("accepts " .. name, { seeds = tier.is_full and 4 or 1, strict = true }, function(world)
     explore(world, kit.script(kit.RIGHT[name]))
   end)

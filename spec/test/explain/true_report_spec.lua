@@ -2,11 +2,12 @@
 -- checked: the one that is printed, and the whole one in the file that it names.
 
 local kit = require "spec.test.kit"
+local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"
 
 kit.prepare()
 
-local SEEDS = os.getenv "LUNODE_FULL" == "1" and 20 or 4
+local SEEDS = os.getenv "LUNODE_FULL" == "1" and 20 or tier.is_full and 4 or 2
 
 -- A write is acknowledged before it is copied, and the rows are only in memory.
 local NODE = [[return require("lunode.node").define { name = "m", start = function(self)
