@@ -42,7 +42,7 @@ local function restart(kind, node, given)
   return assert(nodes.start(kind, given))
 end
 
-for _, kind in ipairs(tier.sample({ table.unpack(nodes.kinds, 1, 4) }, 1, 4)) do
+for _, kind in ipairs(tier.sample({ table.unpack(nodes.kinds, 1, 4) }, "lunode kv", "service.start")) do
   describe(kind.name, function()
     it("keeps the last password until it is removed explicitly", function()
       local node = settled(assert(nodes.start(kind, { password = "pw" })), "pw")

@@ -199,7 +199,7 @@ describe("lunode up", function()
       { name = "a custom node", script = OWN, expected = { '"n1"', '"n2"' } },
       { name = "a custom node with Raft and its own rows", script = BOTH, expected = { '"n1 2"', '"n2 2"' } },
     }
-    for _, kind in ipairs(tier.sample(KINDS, 2, 5)) do
+    for _, kind in ipairs(tier.sample(KINDS, "sharded kv", "a custom node with Raft and its own rows")) do
       it(kind.name, function()
         local here = workspace()
         local run = runner(here)

@@ -152,7 +152,7 @@ local function change_members(cluster)
 end
 
 local function restore(cluster)
-  for _, way in ipairs(tier.sample(cluster.kind.backups, 1)) do
+  for _, way in ipairs(tier.sample(cluster.kind.backups, cluster.kind.backups[1])) do
     local dir, rewind = tmp.dir(), nil
     step(cluster, ("the %s backup"):format(way), function(load)
       rewind = backups[way](cluster, dir, load)

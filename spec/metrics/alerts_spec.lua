@@ -113,7 +113,7 @@ local function standalone(cluster)
   line:check()
 end
 
-for _, kind in ipairs(tier.sample(kinds, 2, 3, 7)) do
+for _, kind in ipairs(tier.sample(kinds, "kv cluster", "service", "store machine")) do
   if kind.family ~= "driver" then -- it has no /metrics
     it("faults fire alerts, and normal operation does not: " .. kind.name, function()
       local cluster = nodes.new(kind.name)

@@ -101,7 +101,7 @@ describe("a removed name", function()
     assert.matches("^1 .*allow_http = true", code .. " " .. out)
   end)
 
-  for _, name in ipairs(tier.sample({ "kv", "service", "own store" }, 2)) do
+  for _, name in ipairs(tier.sample({ "kv", "service", "own store" }, "service")) do
     scenario(name, "works in the files of an upgraded member, until they are edited", function(cluster, write)
       for _ = 1, 2 do
         restart_all(cluster)
@@ -125,7 +125,7 @@ describe("a removed name", function()
     end)
   end
 
-  for _, name in ipairs(tier.sample({ "kv cluster", "service cluster", "store machine" }, 1)) do
+  for _, name in ipairs(tier.sample({ "kv cluster", "service cluster", "store machine" }, "kv cluster")) do
     scenario(name, "works in a stored release, also on a new member and after a rollback", function(cluster, write)
       local words = deploys.words_of(cluster, "map.lua")
       assert.equal(0, (require("lunode.test.process").run { cwd = cluster.dir, cluster[1].bin, table.unpack(words) }))
@@ -277,7 +277,7 @@ end
     cluster:till("the warning", function() return cluster:log(cluster[1]):find "`apply` reads a setting" end)
   end)
 
-  for _, name in ipairs(tier.sample({ "snapshot machine", "store machine" }, 1)) do
+  for _, name in ipairs(tier.sample({ "snapshot machine", "store machine" }, "snapshot machine")) do
     scenario(name, "has one outcome on upgraded, new and edited members, and is strict in a release", function(cluster)
       write(cluster, "")
       restart_all(cluster)
@@ -347,7 +347,7 @@ describe("a store that is opened without options", function()
     end
   ]]
 
-  for _, name in ipairs(tier.sample({ "service cluster", "store machine" }, 2)) do
+  for _, name in ipairs(tier.sample({ "service cluster", "store machine" }, "store machine")) do
     scenario(name, "has begin and rollback only in a stored release", function(cluster, write)
       local words = deploys.words_of(cluster, "map.lua")
       assert.equal(0, (require("lunode.test.process").run { cwd = cluster.dir, cluster[1].bin, table.unpack(words) }))

@@ -112,7 +112,9 @@ local function run(kind, seed)
 end
 
 describe("under drawn loads, networks and costs,", function()
-  for _, kind in ipairs(tier.sample(queues.KINDS, 2, 7, 13, 14, 17)) do
+  local kinds = tier.sample(queues.KINDS,
+    "RPC server", "workers behind HTTP", "propose", "service writes", "service client")
+  for _, kind in ipairs(kinds) do
     it(kind.name .. ": most cases pass", function()
       local failures = {}
       for seed = FIRST, FIRST + SEEDS - 1 do

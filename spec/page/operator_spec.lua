@@ -70,7 +70,7 @@ local function start_cluster(kind)
   return pages[1], function(i) return cluster.nodes[i] end, cluster.start
 end
 
-for _, kind in ipairs(tier.sample({ "kv", "service", "custom node" }, 3)) do
+for _, kind in ipairs(tier.sample({ "kv", "service", "custom node" }, "custom node")) do
   it(("the page of a %s counts the reachable voters, and outlasts a restart without a quorum"):format(kind), function()
     local address, process_of, start = start_cluster(kind)
     local function kill(i)

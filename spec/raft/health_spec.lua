@@ -90,7 +90,7 @@ local function assert_healed(cluster, name)
   assert.is_true((readiness(cluster, name)))
 end
 
-for _, kind in ipairs(tier.sample({ "kv", "service" }, 1)) do
+for _, kind in ipairs(tier.sample({ "kv", "service" }, "kv")) do
   describe(("a member of %s"):format(kind), function()
     for _, cause in ipairs(CAUSES) do
       if (cause.only or kind) == kind then
@@ -306,7 +306,7 @@ describe("self-repair", function()
 end)
 
 describe("a member that has started without its store, and so without its users,", function()
-  for _, kind in ipairs(tier.sample({ "kv", "service" }, 2)) do
+  for _, kind in ipairs(tier.sample({ "kv", "service" }, "service")) do
     sim_it(("admits no client of %s, with or without a leader"):format(kind), ONCE, function(world)
       local cluster = kit.start(world, kind, MANUAL)
       local leader, odd, third = cluster:roles()

@@ -114,7 +114,7 @@ programs.describe { commit = RELEASE, files = tier.is_full and PROGRAMS .. SPECS
 
 describe("a project that `lunode new` of 0.11.0 has created passes its spec:", function()
   local bin = releases.build(RELEASE)
-  for _, kind in ipairs(tier.sample({ "server", "node", "service" }, 2)) do
+  for _, kind in ipairs(tier.sample({ "server", "node", "service" }, "node")) do
     it(kind, function()
       if not bin then
         return pending "this checkout has no such history"

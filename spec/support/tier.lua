@@ -13,15 +13,18 @@ function M.full_only(declare)
   return M.is_full and declare or function() end
 end
 
----Returns the whole list with --full, and otherwise only its entries at these positions.
+---Returns the whole list with --full, and otherwise only the entries with these names.
 ---@generic T
----@param list T[]
----@param ... integer
+---@param list T[]  names, or tables with a field `name`
+---@param ... string
 ---@return T[]
 function M.sample(list, ...)
-  local sample = {}
-  for i, position in ipairs { ... } do
-    sample[i] = assert(list[position], "the list has no such position")
+  local by_name, sample = {}, {}
+  for _, entry in ipairs(list) do
+    by_name[type(entry) == "table" and entry.name or entry] = entry
+  end
+  for i, name in ipairs { ... } do
+    sample[i] = assert(by_name[name], ("the list has no entry named %q"):format(name))
   end
   return M.is_full and list or sample
 end

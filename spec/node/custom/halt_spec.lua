@@ -180,7 +180,7 @@ describe("an error in the `apply` of a release", function()
     end
   end)
 
-  for _, kind in ipairs(tier.sample(KINDS, 3)) do
+  for _, kind in ipairs(tier.sample(KINDS, "store machine")) do
     it("ends when the attempt after a restart succeeds, and no later release gets that entry: " .. kind, function()
       fail_all(kind)
       await_states(FAILED)

@@ -73,7 +73,7 @@ local function summary()
   return table.concat(list, " ")
 end
 
-for _, kind in ipairs(tier.sample({ "snapshot", "store" }, 2)) do
+for _, kind in ipairs(tier.sample({ "snapshot", "store" }, "store")) do
   describe("new code of a " .. kind .. " machine", function()
     before_each(function() start(kind) end)
 

@@ -321,7 +321,7 @@ describe("the simulator's prompt", function()
     assert.matches('sums.lua:5: [^\n]* HERE\n.*before: nil\nafter:  "1"$', a[3])
   end)
 
-  for _, kind in ipairs(tier.sample(KINDS, 2, 5, 10)) do
+  for _, kind in ipairs(tier.sample(KINDS, "a machine with a table", "a service's operation", "a custom kv command")) do
     it("looks as `lunode attach` does, moves and branches on " .. kind.name, function()
       local line = select(2, kind.script:match "^(.*)%-%- HERE":gsub("\n", "")) + 1
       local place, dir, views = ("sums.lua:%d"):format(line), write_program(kind), views_of(kind)

@@ -13,7 +13,9 @@ local function explore(world, path)
   workload:check()
 end
 
-for _, name in ipairs(tier.sample(sorted.keys(kit.WRONG), 1, 9, 17)) do
+local wrong = tier.sample(sorted.keys(kit.WRONG),
+  "a cache that attach does not clear", "a function in the state", "a subtable that a snapshot has replaced")
+for _, name in ipairs(wrong) do
   it("finds " .. name, function()
     local path, reports = kit.script(kit.WRONG[name]), {}
     for seed = 1, 20 do
@@ -28,7 +30,9 @@ for _, name in ipairs(tier.sample(sorted.keys(kit.WRONG), 1, 9, 17)) do
   end)
 end
 
-for _, name in ipairs(tier.sample(sorted.keys(kit.RIGHT), 1, 6)) do
+local right = tier.sample(sorted.keys(kit.RIGHT),
+  "a line with the member and its clock", "results that depend on the member")
+for _, name in ipairs(right) do
   sim_it("accepts " .. name, { seeds = tier.is_full and 4 or 1, strict = true }, function(world)
     explore(world, kit.script(kit.RIGHT[name]))
   end)

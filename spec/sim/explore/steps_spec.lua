@@ -73,19 +73,23 @@ describe("the recovery runs", function()
   end)
 
   local BUGS = {
-    { "a log that is emptied before its snapshot is written", "power cuts",
+    { name = "a log that is emptied before its snapshot is written", run = "power cuts",
       COMPACTION, 'check(file.write("log", "")) check(file.write("snapshot", json.encode(rows)))' },
-    { "a repair that is not atomic", "power cuts",
+    { name = "a repair that is not atomic", run = "power cuts",
       'check(file.write("log", log:match', 'check(file.write("log", "")) check(file.append("log", log:match' },
-    { "an ignored error of a snapshot", "failing steps",
+    { name = "an ignored error of a snapshot", run = "failing steps",
       COMPACTION, 'file.write("snapshot", json.encode(rows)) check(file.write("log", ""))' },
-    { "a read error that counts as a missing file", "failing steps", 'check(text or code == "ENOENT")', "" },
-    { "a shutdown that deletes the log", "a tour", "function() os.exit(0)", 'function() os.remove "log" os.exit(0)' },
+    { name = "a read error that counts as a missing file", run = "failing steps",
+      'check(text or code == "ENOENT")', "" },
+    { name = "a shutdown that deletes the log", run = "a tour",
+      "function() os.exit(0)", 'function() os.remove "log" os.exit(0)' },
   }
 
-  for _, case in ipairs(tier.sample(BUGS, 1, 3, 5)) do
-    it(("find %s with %s"):format(case[1], case[2]), function()
-      assert.is_false(is_linearizable(write_server(case[3], case[4]), RUNS[case[2]]))
+  local bugs = tier.sample(BUGS, "a log that is emptied before its snapshot is written",
+    "an ignored error of a snapshot", "a shutdown that deletes the log")
+  for _, bug in ipairs(bugs) do
+    it(("find %s with %s"):format(bug.name, bug.run), function()
+      assert.is_false(is_linearizable(write_server(bug[1], bug[2]), RUNS[bug.run]))
     end)
   end
 end)
