@@ -1,5 +1,5 @@
 /* System calls and allocations that fail on demand, for the tests that are linked with fault.c and
- * its --wrap options (FAULT_CALLS in CMakeLists.txt). What a library calls inside is not reached:
+ * its --wrap options (FAULT_CALLS in core.cmake). What a library calls inside is not reached:
  * only what is linked here.
  *
  * One call fails, once: the Nth of its kind. It fails as the system would have it: a connect that

@@ -243,7 +243,7 @@ local function item_of(block, code)
     item.kind, item.name = "alias", block.alias
   elseif owner then
     item.kind, item.owner, item.name, item.method = "function", owner, name, separator == ":"
-    item.arguments = words((arguments:gsub("%f[%w_]excess2?%f[^%w_]", ""))) -- see lunode.ignored
+    item.arguments = words((arguments:gsub("%f[%w_]excess2?%f[^%w_]", ""))) -- see lunode.errors.ignored
   elseif block.count > 0 then
     item.owner, item.name = code:match("^([%w_]+)%.([%w_]+) = ")
     if not item.owner then

@@ -1,12 +1,12 @@
--- Prints docs/errors.md from the catalogue in lunode.codes: `lunode run docs/errors.lua`, as ./dev docs does.
-local codes = require "lunode.codes"
+-- Prints docs/errors.md from the catalogue in lunode.errors.codes: `lunode run docs/errors.lua`, as ./dev docs does.
+local codes = require "lunode.errors.codes"
 
 local RETRIES = { member = "retried by the member", never = "not retried" }
 
 print [[
 # Error codes
 
-<!-- Generated from scripts/lunode/codes.lua by docs/errors.lua. -->
+<!-- Generated from scripts/lunode/errors/codes.lua by docs/errors.lua. -->
 
 Branch on an error's code, never on its message, which may change in any version.
 

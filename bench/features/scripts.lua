@@ -1,6 +1,6 @@
 -- Operations that need no client. Each contender runs a script, which prints the CPU seconds of one operation.
 
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local process = require "lunode.test.process"
 local servers = require "bench.turns.server"
 local tmp = require "lunode.test.tmp"

@@ -1,5 +1,5 @@
 -- workers.lua [CALLS [REPS]]: what bench/run workers does. CPU time is the sum of the caller and the callee.
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local loop = require "lunode.loop"
 local median = require "bench.common.median"
 local ports = require "lunode.test.ports"

@@ -1,6 +1,6 @@
 -- The workloads of bench/turns whose server is a script on callbacks: an echo server, a proxy and the server template.
 
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local servers = require "bench.turns.server"
 
 local M = {}

@@ -1,6 +1,6 @@
 -- The workloads of bench/turns that run a library for OpenResty.
 
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local servers = require "bench.turns.server"
 local tmp = require "lunode.test.tmp"
 

@@ -3,7 +3,7 @@
 
 local cleanup = require "lunode.test.cleanup"
 local figures = require "bench.turns.figures"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
 local process = require "lunode.test.process"

@@ -2,7 +2,7 @@
 
 local callbacks = require "bench.turns.callbacks"
 local clusters = require "bench.turns.clusters"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local libraries = require "bench.turns.libraries"
 local process = require "lunode.test.process"
 local servers = require "bench.turns.server"

@@ -19,7 +19,7 @@ enum {
 static const size_t crowded_memory = (size_t)48 * MIB, crowded_volume = (size_t)512 * MIB,
                     most_memory = (size_t)256 * MIB, most_volume = (size_t)2048 * MIB;
 
-/* What Lua 5.1 and cjson know as stderr and stdout (CMakeLists.txt): for a panic, which there is
+/* What Lua 5.1 and cjson know as stderr and stdout (bindings.cmake): for a panic, which there is
  * none of. */
 FILE *ln_script_stderr, *ln_script_stdout, *ln_script_stdin;
 

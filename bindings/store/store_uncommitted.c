@@ -42,7 +42,7 @@ void ln_uncommitted_name_script(lua_State *L, struct ln_uncommitted *u) {
         return;
     int top = lua_gettop(L);
     lua_getglobal(L, "require");
-    lua_pushliteral(L, "lunode.own_files");
+    lua_pushliteral(L, "lunode.util.own_files");
     if (lua_pcall(L, 1, 1, 0) == LUA_OK) {
         lua_getfield(L, -1, "script_position");
         lua_pushinteger(L, 1);

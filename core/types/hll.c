@@ -288,7 +288,7 @@ int ln_hll_raise(struct ln_hll *hll, const uint8_t registers[LN_HLL_REGISTERS], 
 
 /* ---- the estimate: Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches",
  * arXiv:1702.01284, algorithm 6. Its operations are those that IEEE 754 rounds correctly, and none
- * are fused (CMakeLists.txt), so that all members of a cluster come to the same number. */
+ * are fused (core.cmake), so that all members of a cluster come to the same number. */
 
 static double sigma(double x) {
     if (x == 1)

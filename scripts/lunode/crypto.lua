@@ -2,8 +2,8 @@
 -- signatures. It does not encrypt. Guide: docs/guide/crypto.md.
 
 local base64 = require "lunode.base64"
-local determinism = require "lunode.determinism"
-local ignored = require "lunode.ignored"
+local determinism = require "lunode.util.determinism"
+local ignored = require "lunode.errors.ignored"
 local loop = require "lunode.loop"
 local mac = require "lunode.mac"
 local openssl = require "lunode.openssl"

@@ -1,7 +1,7 @@
 -- Dates and times as RFC 3339 writes them. A time is a number of seconds since the Unix epoch, as `loop.time()` returns
 -- it. No result depends on the time zone or the locale. For HTTP's dates, see `http.date` and `http.parse_date`.
 
-local calendar = require "lunode.calendar"
+local calendar = require "lunode.util.calendar"
 
 local M = {}
 

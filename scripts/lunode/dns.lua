@@ -4,7 +4,7 @@
 -- timeout:1` into /etc/resolv.conf.
 
 local dns_io = require "lunode.dns_io"
-local rpc_options = require "lunode.rpc.options"
+local rpc_options = require "lunode.net.options"
 local scheduler = require "lunode.task.scheduler"
 local task = require "lunode.task"
 

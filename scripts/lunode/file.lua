@@ -2,7 +2,7 @@
 -- lunode.store for data that changes. Guide: docs/guide/outside.md.
 
 local file_io = require "lunode.file_io"
-local options = require "lunode.rpc.options"
+local options = require "lunode.net.options"
 local owners = require "lunode.task.owner"
 local readers = require "lunode.file.reader"
 local task = require "lunode.task"

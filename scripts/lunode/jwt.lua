@@ -1,9 +1,9 @@
 -- Signs and verifies JSON Web Tokens (RFC 7519). The key decides the algorithm: a secret means HS256, an RSA key RS256,
 -- a P-256 key ES256, and an Ed25519 key EdDSA. It does not decrypt tokens. Guide: docs/guide/crypto.md.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local crypto = require "lunode.crypto"
-local determinism = require "lunode.determinism"
+local determinism = require "lunode.util.determinism"
 local json = require "lunode.json"
 local key_text = require "lunode.crypto.key_text"
 local keys = require "lunode.crypto.keys"
@@ -11,7 +11,7 @@ local loop = require "lunode.loop"
 local openssl = require "lunode.openssl"
 local retired = require "lunode.migrations.retired"
 local scheduler = require "lunode.task.scheduler"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 
 local M = {}
 
@@ -164,7 +164,7 @@ local KEY_SET_OPTIONS = {
 ---@return lunode.jwt.key_set
 function M.key_set(url, options)
   local parsed = require("lunode.http.client").parse_url(url, "jwt.key_set")
-  local checked = require("lunode.rpc.options").check(options, KEY_SET_OPTIONS, "jwt.key_set")
+  local checked = require("lunode.net.options").check(options, KEY_SET_OPTIONS, "jwt.key_set")
   if not (url:find "^[hH][tT][tT][pP][sS]:" or is_local(parsed.address) or checked.allow_http) then
     retired.check("jwt.key_set over plain HTTP", 2)
   end

@@ -7,7 +7,7 @@
 -- line of the log or reprogram the terminal that shows it.
 
 local loop = require "lunode.loop"
-local secrets = require "lunode.secrets"
+local secrets = require "lunode.util.secrets"
 
 local M = {}
 

@@ -1,8 +1,8 @@
 -- Custom nodes: a script provides the protocol, and lunode provides identity, peers, storage, options, the console,
 -- metrics and shutdown. Guide: docs/guide/node.md.
 
-local settings = require "lunode.node.settings"
-local suggest = require "lunode.options.suggest"
+local settings = require "lunode.code.settings"
+local suggest = require "lunode.errors.suggest"
 
 local M = {}
 

@@ -3,15 +3,15 @@
 --
 -- What a node has beside its metrics (members, tables, keys), its view tells. Reads only.
 
-local admission = require "lunode.admission"
+local admission = require "lunode.net.admission"
 local authorization = require "lunode.http.authorization"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local file = require "lunode.file"
 local histories = require "lunode.page.history"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local secrets = require "lunode.secrets"
+local secrets = require "lunode.util.secrets"
 local task = require "lunode.task"
 local version = require "lunode.version"
 

@@ -1,13 +1,13 @@
 -- Runs subprocesses without blocking the event loop. A program and its descendants are killed when its timeout expires.
 -- Guide: docs/guide/outside.md.
 
-local options = require "lunode.rpc.options"
+local options = require "lunode.net.options"
 local owners = require "lunode.task.owner"
 local program = require "lunode.program"
-local secrets = require "lunode.secrets"
-local suggest = require "lunode.options.suggest"
+local secrets = require "lunode.util.secrets"
+local suggest = require "lunode.errors.suggest"
 local task = require "lunode.task"
-local timeouts = require "lunode.timeouts"
+local timeouts = require "lunode.task.timeouts"
 
 local M = {}
 

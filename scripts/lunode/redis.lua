@@ -6,7 +6,7 @@
 -- * The client reconnects automatically. Commands that were in flight fail with an unknown outcome. The new connection
 --   has the user, database, settings and subscriptions of the old one; an open transaction aborts.
 
-local addresses = require "lunode.rpc.options"
+local addresses = require "lunode.net.options"
 local clients = require "lunode.redis.client"
 local owners = require "lunode.task.owner"
 local urls = require "lunode.redis.url"

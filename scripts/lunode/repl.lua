@@ -1,7 +1,7 @@
 -- The REPL for scripts: a prompt in the script's own process, and a console for `lunode attach`. Both are loaded on
 -- first use, so they cost nothing until then.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 
 local M = {}
 

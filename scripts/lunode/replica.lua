@@ -27,7 +27,7 @@ local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local store = require "lunode.store"
 local store_repair = require "lunode.raft.store_repair" --[[@as lunode.raft.store_repair]]
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local unflushed = require "lunode.raft.unflushed"
 
 local pack, unpack = string.pack, string.unpack
@@ -139,7 +139,7 @@ local function is_members(rows)
   return ok and type(identity) == "table" and identity.disk ~= nil and identity.cluster ~= nil
 end
 
--- A custom node and its backups have a store too (node/custom/store_format.lua).
+-- A custom node and its backups have a store too (node/store_format.lua).
 local function is_custom_nodes(rows)
   local identity = msgpack.decode(rows:get "identity" or "")
   return type(identity) == "table" and #identity == 3 and math.type(identity[1]) ~= nil

@@ -4,15 +4,15 @@
 local calendar = require "lunode.service.jobs.calendar"
 local client = require "lunode.service.client"
 local codes = require "lunode.service.code"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local globals = require "lunode.service.code.globals"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local keyed = require "lunode.service.state.keyed"
 local member = require "lunode.service.member"
 local retired = require "lunode.migrations.retired"
-local settings = require "lunode.node.settings"
+local settings = require "lunode.code.settings"
 local steps = require "lunode.service.state.steps"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 
 local M = {}
 

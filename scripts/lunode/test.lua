@@ -82,7 +82,7 @@ end
 ---@return table globals
 function M.prompt(script, options)
   local names = { "event", "keep", "members", "seed", "test" }
-  require("lunode.options.suggest").check("test.prompt", options or {}, names, 2)
+  require("lunode.errors.suggest").check("test.prompt", options or {}, names, 2)
   if script == nil and options == nil then
     return require("lunode.test.saved.prompt").globals()
   end

@@ -1,9 +1,9 @@
--- Updates the bytecode of lunode's modules in the build tree of the binary that runs it: see lunode.precompiled.
+-- Updates the bytecode of lunode's modules in the build tree of the binary that runs it: see lunode.util.precompiled.
 --   lunode run share/dev/precompile.lua
 
-local fs = require "lunode.fs"
-local precompiled = require "lunode.precompiled"
-local text_file = require "lunode.text_file"
+local fs = require "lunode.util.fs"
+local precompiled = require "lunode.util.precompiled"
+local text_file = require "lunode.util.text_file"
 
 local cli = assert(package.searchpath("lunode.cli", package.path))
 local sources = assert(cli:match "^(.*)/")

@@ -7,7 +7,7 @@ local packs = require "lunode.cli.deploy.pack"
 local ports = require "lunode.test.ports"
 local shell_page = require "spec.support.shell_page"
 local sorted = require "lunode.sorted"
-local stores = require "lunode.node.release.store"
+local stores = require "lunode.release.store"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -118,7 +118,7 @@ describe("the release of a directory", function()
   end)
 
   it("is read from a sample of format 2", function()
-    local release = assert(require("lunode.node.release").decode(tmp.read "spec/formats/release-2"))
+    local release = assert(require("lunode.release").decode(tmp.read "spec/formats/release-2"))
     assert.same({ true, "s.lua", { rock = "return 2" }, { ["lib/m.lua"] = "return 3" }, { "prod.lua" } },
       { release.is_directory, release.file, release.modules, release.files, release.excluded })
   end)

@@ -1,5 +1,5 @@
 -- Each subcommand on each kind of program: it works, or it is refused with a true reason. run_spec.lua and
--- spec/node/process/ test signals and logs.
+-- spec/runtime/process/ test signals and logs.
 
 local cli = require "lunode.cli"
 local data = require "spec.support.data"

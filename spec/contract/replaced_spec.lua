@@ -2,7 +2,7 @@
 -- and errors under `lunode run` and in a simulated node. An error may name the type that it got in other words.
 -- The manual's table of the accepted differences comes from here: `./dev docs`, or `lunode test --rewrite`.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local diff = require "lunode.test.diff"
 local lunode = require "spec.support.lunode"
 local sim = require "lunode.sim"

@@ -2,7 +2,7 @@
 -- and members with scores.
 
 local cleanup = require "lunode.test.cleanup"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local geo = require "lunode.geo"
 local kit = require "spec.contract.kit"
 local prng = require "spec.support.prng"

@@ -94,7 +94,7 @@ local function contract(world, has_virtual_time)
   end)
 
   with_pool("logs through its parent, without secrets", {}, function(pool)
-    world.require("lunode.secrets").add "a worker's secret"
+    world.require("lunode.util.secrets").add "a worker's secret"
     pool:call("log", { "it is a worker's secret" })
     assert.equal("worker " .. MODULE .. ": it is (redacted)", world.require("lunode.logger").recent()[1].text)
     assert.equal("(redacted)", select(2, pool:call("raise", { "a worker's secret" })).message)

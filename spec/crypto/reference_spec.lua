@@ -1,6 +1,6 @@
 -- Digests, signatures and UUIDs beside the openssl command and Python's library, on generated and damaged input.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local crypto = require "lunode.crypto"
 local json = require "lunode.json"
 local keys = require "spec.crypto.keys"

@@ -1,7 +1,7 @@
 -- lunode backup, lunode restore, BGSAVE: copies that are whole, or are not there.
 local cleanup = require "lunode.test.cleanup"
 local data = require "spec.support.data"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local redis = require "spec.support.redis"
@@ -419,7 +419,7 @@ describe("BGSAVE", function()
       end,
     }
     local done, dir = task.event(), tmp.dir() .. "/copy"
-    local runtime = require("lunode.node.runtime").new()
+    local runtime = require("lunode.runtime").new()
     runtime.replica = { store = faulty }
     saves.new({ started = 0, runtime = runtime }).copies:start(dir, function(err)
       done:resolve(err or "ended well")

@@ -1,8 +1,8 @@
 -- The copy that backups are made with.
 
-local backup = require "lunode.node.backup"
+local backup = require "lunode.runtime.backup"
 local machine_backup = require "lunode.raft.admin.machine_backup"
-local marks = require "lunode.node.marks"
+local marks = require "lunode.runtime.marks"
 local store = require "lunode.store"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"

@@ -1,6 +1,6 @@
 -- The code of docs/guide/libraries.md. Debian has neither pgmoon nor lua-resty-mysql, so those recipes only compile.
 
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local http = require "lunode.http"
 local lunode = require "spec.support.lunode"
 local page = require "spec.support.page"

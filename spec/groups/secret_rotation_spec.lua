@@ -3,7 +3,7 @@
 local groups = require "spec.support.groups"
 local kit = require "spec.service.kit"
 local mailbox = require "spec.support.mailbox"
-local reconfigure = require "lunode.node.process.reconfigure"
+local reconfigure = require "lunode.runtime.process.reconfigure"
 local redis = require "lunode.redis"
 local sim = require "lunode.sim"
 

@@ -1,7 +1,7 @@
 -- What the clients of a scenario have written and been told, and whether a value agrees with that. A key is put once,
 -- then gets appends with unique texts, and may be deleted at last. Calls on one key do not overlap.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 
 local M = {}
 

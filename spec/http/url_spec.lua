@@ -2,7 +2,7 @@
 
 local http = require "lunode.http"
 local prng = require "spec.support.prng"
-local urls = require "lunode.http.url"
+local urls = require "lunode.net.url"
 
 describe("a URL", function()
   it("carries any bytes in a segment or a query", function()

@@ -58,7 +58,7 @@ it("an unknown key is refused, also in a nested table", function()
         local source = call(fn, param, ("{ %s %s }"):format(REQUIRED[fn.id] or "", fields))
         cases[#cases + 1] = { fn.owner, ("local result, err = %s return result, err"):format(source), "zzz" }
       end
-      if OPTIONS[param.name] and param.name ~= "machine" then -- spec/node/custom/forwarding_spec.lua has that
+      if OPTIONS[param.name] and param.name ~= "machine" then -- spec/node/forwarding_spec.lua has that
         add "zzz = nothing"
         for _, field in ipairs(reference.fields_of(param.type)) do
           if nested(fn, field) then

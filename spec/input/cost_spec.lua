@@ -5,8 +5,8 @@ local http = require "lunode.http"
 local lunode = require "spec.support.lunode"
 local redis = require "lunode.redis"
 local rpc = require "lunode.rpc"
-local suggest = require "lunode.options.suggest"
-local tracebacks = require "lunode.traceback"
+local suggest = require "lunode.errors.suggest"
+local tracebacks = require "lunode.errors.traceback"
 
 describe("a refusal", function()
   it("by an HTTP or RPC handler takes no traceback", function()

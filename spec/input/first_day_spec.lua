@@ -224,7 +224,7 @@ sim_it("names the handler in a simulated node too", { seeds = 1 }, function(worl
 end)
 
 it("searches only once for the hint to an error that repeats", function()
-  local suggest, tracebacks = require "lunode.options.suggest", require "lunode.traceback"
+  local suggest, tracebacks = require "lunode.errors.suggest", require "lunode.errors.traceback"
   local json, meant = require "lunode.json", spy.on(suggest, "meant")
   finally(function() meant:revert() end)
   for _ = 1, 3 do
@@ -248,7 +248,7 @@ it("leaves a correct script alone", function()
     tcp_client.connect(host, port, { on_read = function() end }):abort()
     assert(conn.transmit == nil)
     assert(select(2, pcall(function() conn:transmit() end)):find "%(method 'transmit'%)$")
-    assert(not package.loaded["lunode.advice"])
+    assert(not package.loaded["lunode.errors.advice"])
   ]] .. connect "{ on_read = function() end, on_close = function() end }")
   assert.equal(0, process:wait(60))
   assert.equal("", output(process))

@@ -1,6 +1,6 @@
 -- lunode.jwt beside python3-jwt, on generated and damaged tokens; and its choice of keys.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local crypto = require "lunode.crypto"
 local json = require "lunode.json"
 local jwt = require "lunode.jwt"

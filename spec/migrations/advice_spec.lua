@@ -1,7 +1,7 @@
 -- The upgrade steps that `lunode check` finds, in directories that the last release has written.
 
 local data = require "spec.support.data"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local json = require "lunode.json"
 local kinds = require "spec.guarantees.kinds"
 local lunode = require "spec.support.lunode"

@@ -52,7 +52,7 @@ local function scenario(name, title, fn, first_head)
           cluster.words = kind.family == "kv" and { "--load", "map.lua" } or {}
           cluster.words[#cluster.words + 1] = cluster.init and "--cluster-secret=" .. ("s"):rep(32)
           for _, member in ipairs(cluster) do
-            member.bin = require("lunode.fs").absolute(OLD)
+            member.bin = require("lunode.util.fs").absolute(OLD)
           end
           cluster:launch()
           fn(cluster, function(head)

@@ -4,8 +4,7 @@ local copy = require "lunode.datadir.copy"
 local data = require "spec.support.data"
 local directory = require "lunode.datadir.directory"
 local machines = require "lunode.service.state.machine"
-local migrations = require "lunode.migrations"
-local stores = require "lunode.node.release.store"
+local stores = require "lunode.release.store"
 local tmp = require "lunode.test.tmp"
 
 -- Returns the outermost data directory of an archive, with the further sample as its file `releases`.
@@ -54,29 +53,33 @@ local OPEN = {
   end,
 }
 
-describe("the migrations", function()
-  it("are in the order of their versions", function()
-    local last = 0
-    for _, step in ipairs(migrations.STEPS) do
-      local major, minor = step.before:match "^(%d+)%.(%d+)%.%d+$"
-      assert.is_true(1000 * major + minor >= last, step.name)
-      last = 1000 * major + minor
+for _, package in ipairs { "service", "release", "datadir" } do
+  local steps = require("lunode.migrations." .. package .. ".steps")
+
+  describe("the migrations of " .. package, function()
+    it("are in the order of their versions", function()
+      local last = 0
+      for _, step in ipairs(steps) do
+        local major, minor = step.before:match "^(%d+)%.(%d+)%.%d+$"
+        assert.is_true(1000 * major + minor >= last, step.name)
+        last = 1000 * major + minor
+      end
+    end)
+
+    for _, step in ipairs(steps) do
+      it("open " .. step.name, function()
+        local run, has_applied, paths = step.run, false, {}
+        function step.run(...)
+          has_applied = run(...) or has_applied
+        end
+        finally(function() step.run = run end)
+        for i, sample in ipairs(step.samples) do
+          paths[i] = "spec/formats/" .. sample
+          assert.is_true(data.exists(paths[i]), paths[i])
+        end
+        OPEN[step.at](assert(paths[1], "the step has no sample"), paths[2])
+        assert(has_applied, "the step does not apply to its sample")
+      end)
     end
   end)
-
-  for _, step in ipairs(migrations.STEPS) do
-    it("open " .. step.name, function()
-      local run, has_applied, paths = step.run, false, {}
-      function step.run(...)
-        has_applied = run(...) or has_applied
-      end
-      finally(function() step.run = run end)
-      for i, sample in ipairs(step.samples) do
-        paths[i] = "spec/formats/" .. sample
-        assert.is_true(data.exists(paths[i]), paths[i])
-      end
-      OPEN[step.at](assert(paths[1], "the step has no sample"), paths[2])
-      assert(has_applied, "the step does not apply to its sample")
-    end)
-  end
-end)
+end

@@ -43,7 +43,7 @@ end)
 
 -- The option table with which a kind of node would start.
 local function options_of(kind)
-  local process, file = require "lunode.node.process", tmp.dir() .. "/node.lua"
+  local process, file = require "lunode.runtime.process", tmp.dir() .. "/node.lua"
   local main = process.main
   process.main = function(started) return started.options end
   finally(function() process.main = main end)

@@ -1,6 +1,6 @@
 -- Simulated clusters of each kind of node with the same two operations, and clients that time their calls.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local service = require "lunode.service"
 local sim = require "lunode.sim"
 local tmp = require "lunode.test.tmp"

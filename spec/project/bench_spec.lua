@@ -1,5 +1,5 @@
 -- `bench/run turns --publish` writes the documentation's figures from the rows that it has saved.
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local json = require "lunode.json"
 local process = require "lunode.test.process"
 local rows = require "bench.turns.rows"

@@ -1,6 +1,6 @@
 -- ./dev where something is missing: with programs of our own on its PATH, so that nothing gets installed.
 
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local lunode = require "spec.support.lunode"
 local process = require "lunode.test.process"
 local tmp = require "lunode.test.tmp"

@@ -2,76 +2,86 @@
 local process = require "lunode.test.process"
 local tmp = require "lunode.test.tmp"
 
--- From the top down. A module may require its own layer and those below. All other modules (the I/O modules and small
--- utilities) form the lowest layer.
-local LAYERS = {
-  "cli test",
-  "datadir",
-  "command",
-  "kv service",
-  "groups",
-  "node acl workers",
-  "raft replica",
-  "metrics page repl",
-  "rpc http redis etcd socket openresty dns file process worker_io crypto jwt sim",
-  "task wall_clock open_hook",
-}
-local SIBLINGS = { kv = "service", service = "kv" }
-
-local depth = setmetatable({}, { __index = function()
-  return #LAYERS + 1
-end })
-for i, layer in ipairs(LAYERS) do
-  for name in layer:gmatch "%S+" do
-    depth[name] = i
+-- The row of each package in the table of scripts/lunode/README.md, and the packages that "+" joins it with.
+local row_of, group_of_package = {}, {}
+for row, cell in tmp.read("scripts/lunode/README.md"):gmatch "\n| ()(`[^|]*)" do
+  for group in cell:gmatch "`([^`]+)`" do
+    for name in group:gmatch "[^+]+" do
+      row_of[name], group_of_package[name] = row, group
+    end
   end
 end
 
--- The modules that a file of the package `own` requires and must not, also inside functions. A folder of migrations/
--- belongs to the layer of its name.
+-- A folder of migrations/ belongs to the package of its name.
+local function package_of(module)
+  return module:match "^lunode%.migrations%.([%w_]+)%." or module:match "^lunode%.([%w_]+)"
+end
+
+-- The modules that a file of the package `own` requires and must not, also inside functions. C modules have no row.
 local function violations(own, source)
-  local found, code = {}, source:gsub("%f[^\n\0]%s*%-%-[^\n]*", ""):gsub("lunode%.migrations%.(%l+%.)", "lunode.%1")
-  for package, rest in code:gmatch "require[%s(,]*[\"']lunode%.([%w_]+)([%w_.]*)" do
-    if depth[package] < depth[own] or package == SIBLINGS[own] then
-      found[#found + 1] = package .. rest
+  local found, code = {}, source:gsub("%f[^\n\0]%s*%-%-[^\n]*", "")
+  for module in code:gmatch "require[%s(,]*[\"'](lunode%.[%w_][%w_.]*)" do
+    local used = not package.preload[module] and package_of(module)
+    if row_of[used] and row_of[used] <= row_of[own] and group_of_package[used] ~= group_of_package[own] then
+      found[#found + 1] = module
     end
   end
   return found
 end
 
-describe("the layers", function()
-  it("are violated by a require that goes up or between kv and service, however it is written", function()
-    assert.same({ "kv.keys" }, violations("node", 'local keys = require "lunode.kv.keys"'))
-    assert.same({ "service." }, violations("kv", 'return require("lunode.service." .. name).x'))
-    assert.same({ "service.rows" }, violations("kv", 'require "lunode.migrations.service.rows"'))
-    assert.same({ "task" }, violations("sorted", "pcall(require, 'lunode.task')"))
-    assert.same({}, violations("kv", 'require "lunode.node.backup"\n--   require "lunode.cli"'))
+local function lines_of(command)
+  local _, output = process.run(command)
+  return output:gmatch "[^\n]+"
+end
+
+describe("the packages", function()
+  it("are violated by a require that goes up or sideways, however it is written", function()
+    assert.same({ "lunode.kv.keys" }, violations("runtime", 'local keys = require "lunode.kv.keys"'))
+    assert.same({ "lunode.service." }, violations("kv", 'return require("lunode.service." .. name).x'))
+    assert.same({ "lunode.migrations.service.rows" }, violations("kv", 'require "lunode.migrations.service.rows"'))
+    assert.same({ "lunode.task" }, violations("util", "pcall(require, 'lunode.task')"))
+    assert.same({}, violations("kv", 'require "lunode.runtime.backup"\n--   require "lunode.cli"'))
   end)
 
-  it("are respected by every module", function()
-    local _, paths = process.run { "find", "scripts/lunode", "-name", "*.lua" }
-    local found, packages = {}, {}
-    for path in paths:gmatch "[^\n]+" do
-      local own = path:match "^scripts/lunode/migrations/([%w_]+)/" or path:match "^scripts/lunode/([%w_]+)"
-      packages[own] = true
-      if path == "scripts/lunode/migrations/init.lua" then -- each of its steps belongs to the layer that runs it
-        own = "datadir"
-      end
+  it("each have a row, and require only the rows below", function()
+    local found, seen = {}, {}
+    for path in lines_of { "find", "scripts/lunode", "-name", "*.lua" } do
+      local own = package_of((path:match("^scripts/(.*)%.lua$"):gsub("/", ".")))
+      seen[own] = assert(row_of[own], "scripts/lunode/README.md has no row for " .. path)
       for _, name in ipairs(violations(own, assert(tmp.read(path)))) do
-        found[#found + 1] = ("%s requires lunode.%s"):format(path, name)
+        found[#found + 1] = ("%s requires %s"):format(path, name)
       end
     end
     assert.equal("", table.concat(found, "\n"))
-    for name in pairs(depth) do
-      assert(packages[name], "there is no module lunode." .. name)
+    assert.same(row_of, seen)
+  end)
+
+  it("have only public modules as files at the top", function()
+    local public, found = tmp.read "docs/public.txt", {}
+    for name in lines_of { "find", "scripts/lunode", "-maxdepth", "1", "-name", "*.lua", "-printf", "%f\n" } do
+      found[#found + 1] = not public:find("\nlunode." .. name:gsub("%.lua$", ":"), 1, true) and name or nil
+    end
+    table.sort(found)
+    assert.same({ "cli.lua", "sorted.lua", "version.lua" }, found)
+  end)
+
+  it("give a plain script no part of Raft, of a kind of node, or of the loader of nodes", function()
+    local script, found = tmp.dir() .. "/loaded.lua", {}
+    tmp.write(script, "for name in pairs(package.loaded) do print(name) end")
+    for name in lines_of { require("spec.support.lunode").bin, "run", script } do
+      found[package_of(name) or name] = true
+    end
+    assert.is_true(found.cli)
+    for _, name in ipairs { "raft", "code", "kv", "service", "node" } do
+      assert.is_nil(found[name], name)
     end
   end)
 end)
 
-describe("node/process", function()
+describe("runtime/process", function()
   it("reads no field of a node that only some kinds have", function()
     local pattern = [[(^|[^.a-z_]|self\.)node[.:][a-z_]+]]
-    local _, text = process.run { "grep", "-rhoE", pattern, "scripts/lunode/node/process" }
+    local _, text = process.run { "grep", "-rhoE", pattern, "scripts/lunode/runtime/process" }
     local fields = {}
     for field in text:gmatch "node[.:]([%l_]+)" do
       fields[field] = true
@@ -111,7 +121,7 @@ describe("the folders of kv", function()
 
   it("form no cycle", function()
     local _, paths = process.run { "find", "scripts/lunode/kv", "-name", "*.lua" }
-    local found, seen = {}, {}
+    local found, seen = {}, { init = true } -- kv.lua
     for path, own, separator in paths:gmatch "(scripts/lunode/kv/([%w_]+)([./])[^\n]*)" do
       assert(kv_depth[own] or separator == ".", "the folder of " .. path .. " has no layer")
       seen[own] = true

@@ -5,7 +5,7 @@ local tmp = require "lunode.test.tmp"
 
 -- Patterns of paths. compatibility.lua may name only the oldest version that is accepted.
 local ALLOWED = { "^scripts/lunode/migrations/", "^scripts/lunode/version%.lua$", "^scripts/lunode/kv/formats%.lua$" }
-local CONSTANT = { path = "scripts/lunode/compatibility.lua", line = '^M%.OLDEST = "[%d.]+"$' }
+local CONSTANT = { path = "scripts/lunode/util/compatibility.lua", line = '^M%.OLDEST = "[%d.]+"$' }
 
 -- The versions of Redis, Lua and most libraries do not start with 0, and IP addresses have four parts.
 local PATTERNS = {

@@ -28,7 +28,7 @@ local CAUSES = {
 
 local function readiness(cluster, name)
   return cluster:inside(name, function(node, load)
-    return load("lunode.node.readiness").new(node.cluster, function() end)()
+    return load("lunode.runtime.readiness").new(node.cluster, function() end)()
   end)
 end
 

@@ -8,7 +8,7 @@ local process = require "lunode.test.process"
 local tmp = require "lunode.test.tmp"
 
 local LIBRARY = lunode.bin:gsub("bin/lunode$", "liblunode.so")
-local CMAKE = tmp.read "CMakeLists.txt"
+local CMAKE = tmp.read "core/library.cmake"
 
 local headers = {}
 for path in CMAKE:match "set%(CORE_HEADERS(.-)%)":gmatch "%S+" do

@@ -1,5 +1,5 @@
 -- The programs of 0.11.0 pass with this binary after the steps of CHANGELOG.md, except for tests of the old behavior.
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local lunode = require "spec.support.lunode"
 local process = require "lunode.test.process"
 local programs = require "spec.released.programs"

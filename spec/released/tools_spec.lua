@@ -1,6 +1,6 @@
 -- The tools of the oldest accepted version on nodes of this one, and the other way around.
 
-local compatibility = require "lunode.compatibility"
+local compatibility = require "lunode.util.compatibility"
 local data = require "spec.support.data"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"

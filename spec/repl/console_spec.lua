@@ -207,7 +207,7 @@ describe("attach", function()
 
   it("is refused by a node for which it is too old, as every other tool is, and the node logs that", function()
     local node = lunode.kv()
-    evaluate(node, 'require("lunode.compatibility").OLDEST = "99.0.0"')
+    evaluate(node, 'require("lunode.util.compatibility").OLDEST = "99.0.0"')
     local reason = "is too old for lunode [%d.]+, which needs 99.0.0 or later"
     for _, words in ipairs(tools(node.dir)) do
       local status, out, err = lunode.run(words)

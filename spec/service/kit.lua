@@ -45,7 +45,7 @@ adjust["lunode.service.member"] = function(self, node, module)
   end
 end
 
-adjust["lunode.node.member"] = function(self, node, module)
+adjust["lunode.runtime.member"] = function(self, node, module)
   local open = module.open
   function module.open(given, options)
     options.format = self.is_released[node.name] and 1 or options.format

@@ -1,6 +1,6 @@
 -- One test for each way to pass while testing nothing. Each fails. Its twin tests something, and passes.
 
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local kit = require "spec.test.kit"
 local real = require "spec.support.real"
 local tmp = require "lunode.test.tmp"

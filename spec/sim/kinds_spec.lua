@@ -1,7 +1,7 @@
 -- The reference for faults: each kind, in each world that has it, disturbs a probe that the control leaves alone, and
 -- counts as effective. The same fault of a node that has ended does not count.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local fault_check = require "lunode.sim.checks.faults"
 local kinds = require "lunode.sim.kinds"
 local real = require "spec.support.real"

@@ -16,7 +16,7 @@
 local body = require "lunode.test.body"
 local channel = require "lunode.test.channel"
 local cleanup = require "lunode.test.cleanup"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local sim = require "lunode.sim"
 local tier = require "spec.support.tier"
 local tmp = require "lunode.test.tmp"

@@ -71,7 +71,7 @@ function M.follow(name, dir)
   for _, block in ipairs(page.blocks(text)) do
     if block.kind == "lua" then
       local file = dir .. "/" .. block.code:match "^%-%- ([%w_/]+%.lua)\n"
-      assert(require("lunode.fs").make_directories(file:match "^(.*)/"))
+      assert(require("lunode.util.fs").make_directories(file:match "^(.*)/"))
       tmp.write(file, block.code)
     else
       script[#script + 1], commands[#commands + 1] = block.code .. "printf '\\001'", block

@@ -2,7 +2,7 @@
 --
 -- `./dev test --full` adds each scenario once. LUNODE_FULL=1 also has larger counts, which the specs choose themselves.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 
 local M = { is_full = os.getenv "LUNODE_SCENARIOS" == "1" or os.getenv "LUNODE_FULL" == "1" }
 

@@ -1,6 +1,6 @@
 -- Tests on real processes: what the faults do, what must fail, and what remains of a run.
 
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local kit = require "spec.test.kit"
 local lunode = require "spec.support.lunode"
 local posix = require "lunode.posix"

@@ -36,7 +36,7 @@ for _, kind in ipairs { "custom node", "service" } do
     local dir, address, member
 
     local function project(where, number, path)
-      assert(require("lunode.fs").make_directories(where .. "/lib"))
+      assert(require("lunode.util.fs").make_directories(where .. "/lib"))
       tmp.write(where .. "/app.lua", (SCRIPTS[kind]:gsub("ADDRESS", address)))
       tmp.write(where .. "/jobs.lua", MODULE)
       tmp.write(where .. (path or "/lib/number.lua"), "return " .. number)

@@ -41,11 +41,11 @@ common.mutations("the workload of deploys detects", {
   },
   {
     name = "a new setting that older code refuses", violation = "^a member does not serve",
-    module = "lunode.node.settings", from = "not taken[option.name] and option or nil, true", to = "nil, true",
+    module = "lunode.code.settings", from = "not taken[option.name] and option or nil, true", to = "nil, true",
   },
   {
     name = "a renamed setting that older code loses", violation = "^the settings differ",
-    module = "lunode.node.settings", from = "value = self.history:last(setting)", to = "value = nil",
+    module = "lunode.code.settings", from = "value = self.history:last(setting)", to = "value = nil",
   },
   {
     name = "a step of migrate that runs again", violation = "^the balance differs",
@@ -57,7 +57,7 @@ common.mutations("the workload of deploys detects", {
 common.mutations("the workload of a machine's deploys detects", {
   {
     name = "a reload that does not save the state", violation = "an entry was applied again",
-    module = "lunode.node.custom.replicated", from = "return self.driver:save_state(pieces)", to = "return true",
+    module = "lunode.node.replicated", from = "return self.driver:save_state(pieces)", to = "return true",
   },
 }, require "spec.workloads.deploys.machine", "spec/workloads/deploys/machine_pins.lua")
 

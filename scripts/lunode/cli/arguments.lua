@@ -3,7 +3,7 @@
 
 local files = require "lunode.command.files"
 local options = require "lunode.options.parser"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 
 local M = {}
 

@@ -3,7 +3,7 @@
 local arguments = require "lunode.cli.repl_options"
 local consoles = require "lunode.cli.consoles"
 local files = require "lunode.command.files"
-local log = require "lunode.node.process.log"
+local log = require "lunode.runtime.process.log"
 local loop = require "lunode.loop"
 local task = require "lunode.task"
 

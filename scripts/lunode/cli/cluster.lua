@@ -2,8 +2,8 @@
 -- says. What the cluster does about it is raft/admin.lua's; a member that lost the others is cluster_recover's.
 
 local arguments = require "lunode.cli.arguments"
-local codes = require "lunode.codes"
-local collections = require "lunode.collections"
+local codes = require "lunode.errors.codes"
+local collections = require "lunode.util.collections"
 local consoles = require "lunode.cli.consoles"
 local dial_options = require "lunode.cli.dial_options"
 local files = require "lunode.command.files"
@@ -11,7 +11,7 @@ local groups = require "lunode.cli.groups"
 local layouts = require "lunode.command.up_layout"
 local loop = require "lunode.loop"
 local options = require "lunode.options.parser"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local task = require "lunode.task"
 local view = require "lunode.cli.cluster_view"
 

@@ -1,7 +1,7 @@
 -- The status of a custom node without Raft. It has no leader that knows all members, so each console is asked.
 -- Discovered members whose consoles are elsewhere are asked through one that is here.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local sorted = require "lunode.sorted"
 
 local M = {}

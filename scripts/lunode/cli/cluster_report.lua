@@ -1,7 +1,7 @@
 -- The report of a verification (raft/repair/verification.lua) in readable form. Asks nobody.
 
 local canonical = require "lunode.kv.cluster.canonical"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local contents = require "lunode.raft.repair.contents"
 local files = require "lunode.command.files"
 local keys = require "lunode.kv.keys"

@@ -2,8 +2,8 @@
 
 local listing = require "lunode.repl.listing"
 local logger = require "lunode.logger"
-local messages = require "lunode.node.release.messages"
-local releases = require "lunode.node.release"
+local messages = require "lunode.release.messages"
+local releases = require "lunode.release"
 
 local M = {}
 

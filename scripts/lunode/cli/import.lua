@@ -1,11 +1,11 @@
 -- `lunode import`: copies the keys of a Redis server, cluster or dump file into a node, and verifies the copy. The work
 -- is done by the modules in cli/import.
 
-local addresses = require "lunode.rpc.options"
+local addresses = require "lunode.net.options"
 local arguments = require "lunode.cli.arguments"
 local dial_options = require "lunode.cli.dial_options"
 local files = require "lunode.command.files"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local interruptible = require "lunode.command.interruptible"
 local kinds = require "lunode.options.kinds"
 local live = require "lunode.cli.import.live"

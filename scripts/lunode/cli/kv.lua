@@ -1,9 +1,9 @@
 -- `lunode kv`: runs the key-value node (kv/kind).
 
 local kind = require "lunode.kv.kind"
-local node_options = require "lunode.node.process.options"
+local node_options = require "lunode.runtime.process.options"
 local options = require "lunode.options.parser"
-local process = require "lunode.node.process"
+local process = require "lunode.runtime.process"
 local redis_config = require "lunode.command.redis_config"
 
 local M = {}

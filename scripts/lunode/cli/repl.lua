@@ -2,10 +2,10 @@
 
 local arguments = require "lunode.cli.repl_options"
 local budget = require "lunode.budget"
-local log = require "lunode.node.process.log"
+local log = require "lunode.runtime.process.log"
 local loop = require "lunode.loop"
 local task = require "lunode.task"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 
 local complain = require("lunode.command.files").report
 

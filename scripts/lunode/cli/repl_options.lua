@@ -3,7 +3,7 @@
 local arguments = require "lunode.cli.arguments"
 local files = require "lunode.command.files"
 local options = require "lunode.options.parser"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 
 local M = {}
 

@@ -1,9 +1,9 @@
 -- `lunode run FILE` for a script that returns a service (service/kind).
 
 local kinds = require "lunode.service.kind"
-local node_options = require "lunode.node.process.options"
+local node_options = require "lunode.runtime.process.options"
 local options = require "lunode.options.parser"
-local process = require "lunode.node.process"
+local process = require "lunode.runtime.process"
 local redis_config = require "lunode.command.redis_config"
 
 local M = {}

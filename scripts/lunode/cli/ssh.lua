@@ -7,7 +7,7 @@ local layouts = require "lunode.command.up_layout"
 local posix = require "lunode.posix"
 local process = require "lunode.process"
 local task = require "lunode.task"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 
 local quote = files.quote
 

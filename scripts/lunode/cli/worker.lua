@@ -1,4 +1,4 @@
--- The main function of a worker process, which lunode.worker_io starts. It blocks on its pipe between calls, and runs
+-- The main function of a worker process, which lunode.workers.io starts. It blocks on its pipe between calls, and runs
 -- the event loop only during a call.
 
 local loop = require "lunode.loop"

@@ -1,6 +1,6 @@
 -- What the verbs about data directories share: messages, paths, sizes, a line of progress. Knows no data.
 
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local loop = require "lunode.loop"
 local posix = require "lunode.posix"
 

@@ -5,7 +5,7 @@
 -- It deletes that file once the cluster is ready.
 
 local files = require "lunode.command.files"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local layouts = require "lunode.command.up_layout"
 local posix = require "lunode.posix"
 local store = require "lunode.store"

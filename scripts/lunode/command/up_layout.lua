@@ -2,7 +2,7 @@
 -- layout in the data directory. Starts nothing.
 local files = require "lunode.command.files"
 local file = require "lunode.file"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local json = require "lunode.json"
 local posix = require "lunode.posix"
 

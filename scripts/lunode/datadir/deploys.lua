@@ -4,9 +4,9 @@
 local file = require "lunode.file"
 local file_io = require "lunode.file_io"
 local files = require "lunode.command.files"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local loop = require "lunode.loop"
-local stores = require "lunode.node.release.store"
+local stores = require "lunode.release.store"
 local must = files.must
 
 local M = {}

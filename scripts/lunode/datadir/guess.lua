@@ -1,11 +1,11 @@
 -- The kind of a data directory without the note of a member. A backup or a standalone node has a row that only its kind
 -- writes. Only for a member whose note is lost or missing is it a guess, as its script may write any row.
 
-local format = require "lunode.node.custom.store_format"
+local format = require "lunode.node.store_format"
 local kv_text = require "lunode.datadir.kinds.kv_text"
 local log = require "lunode.log"
 local machine_backup = require "lunode.raft.admin.machine_backup"
-local marks = require "lunode.node.marks"
+local marks = require "lunode.runtime.marks"
 local msgpack = require "lunode.msgpack"
 local parts = require "lunode.datadir.parts"
 local posix = require "lunode.posix"

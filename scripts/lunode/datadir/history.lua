@@ -7,10 +7,10 @@
 local directory = require "lunode.datadir.directory"
 local file_io = require "lunode.file_io"
 local files = require "lunode.command.files"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local log = require "lunode.log"
-local marks = require "lunode.node.marks"
-local release_stores = require "lunode.node.release.store"
+local marks = require "lunode.runtime.marks"
+local release_stores = require "lunode.release.store"
 local show = require "lunode.datadir.show"
 local must = files.must
 
@@ -40,7 +40,7 @@ function M.is_one(dir)
   return not files.exists(dir .. "/FORMAT") and #M.list(dir) > 0
 end
 
--- ---- the files beside a copy's log: WATERMARK, and HEAD for lunode.node.following
+-- ---- the files beside a copy's log: WATERMARK, and HEAD for lunode.runtime.following
 
 ---Overwrites a file in place, which keeps its owner and needs no free space. It is not synced: after a power cut an
 ---older watermark only makes the copy claim less.

@@ -1,7 +1,7 @@
 -- Parses the target of `lunode restore --to`: a time or the index of a log entry. Input with two possible meanings is
 -- refused, because a restore to the wrong one looks like a success.
 
-local calendar = require "lunode.calendar"
+local calendar = require "lunode.util.calendar"
 
 local M = {}
 

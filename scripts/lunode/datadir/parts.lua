@@ -1,7 +1,7 @@
 -- The parts of a custom node's data directory: store/ and raft/. Its backup is one store, like that of any node.
 
 local files = require "lunode.command.files"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local must = files.must
 
 local M = {}

@@ -2,7 +2,7 @@
 
 local core = require "lunode.raft.core"
 local inspect = require "lunode.repl.inspect"
-local marks = require "lunode.node.marks"
+local marks = require "lunode.runtime.marks"
 
 local M = {}
 

@@ -1,7 +1,7 @@
 -- A lease: granted as soon as etcd answers, and kept alive. Where it could not be renewed in its time it is lost,
 -- even if etcd keeps it a little longer: time is counted from when a request left, not from its answer.
 
-local codes = require "lunode.codes"
+local codes = require "lunode.errors.codes"
 local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
 local members = require "lunode.etcd.members"

@@ -2,7 +2,7 @@
 -- and integers of 64 bits are strings. Does not send anything.
 
 local base64 = require "lunode.base64"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local json = require "lunode.json"
 
 local M = {}

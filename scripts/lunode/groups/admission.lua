@@ -5,7 +5,7 @@
 -- nothing, deletes nothing, and announces itself until the map names it as the replacement (lunode.groups.replacement).
 --
 --   /lunode/NAME/candidates/GROUP/DISK   lunode.groups.announcement, with the leader's lease
-local addresses = require "lunode.rpc.options"
+local addresses = require "lunode.net.options"
 local json = require "lunode.json"
 local logger = require "lunode.logger"
 local maps = require "lunode.groups.map"

@@ -2,7 +2,7 @@
 -- slots. It is elected by a key in etcd that has its lease. Every change is a transaction that compares the map's
 -- revision and that key: so one that stood still, and was replaced meanwhile, changes nothing any more.
 local claims = require "lunode.groups.claims"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local json = require "lunode.json"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"

@@ -11,7 +11,7 @@
 -- The slots of a move are `from`'s in `slots` until it is finished. Without `from` it gives slots to their first owner.
 -- A group has "weight" (1) for its share, and "removing" while its slots go to the others. "waiting",
 -- "replacement", "retired", "restoring" and a move's "replaced" are optional: see lunode.groups.replacement.
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local json = require "lunode.json"
 local planning = require "lunode.groups.planning"
 local read = require "lunode.groups.read"

@@ -1,6 +1,6 @@
 -- The whole sharded deployment as one node knows it, for the status page and the metrics. It contacts no other node, so
 -- it lags: a dead group counts as led until its etcd lease expires. `lunode cluster groups` asks every node instead.
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local maps = require "lunode.groups.map"
 local placement = require "lunode.groups.placement"
 local sorted = require "lunode.sorted"

@@ -1,6 +1,6 @@
 -- Checks a map of groups that comes from a file or from etcd, and what people write of one. An error names cause and
 -- remedy.
-local addresses = require "lunode.rpc.options"
+local addresses = require "lunode.net.options"
 local sorted = require "lunode.sorted"
 
 local M = {}

@@ -1,7 +1,7 @@
 -- Cross-origin resource sharing (the Fetch standard's CORS protocol): which other origins' pages may use a server, and
 -- the headers that tell a browser so. Does no I/O.
 
-local options = require "lunode.rpc.options"
+local options = require "lunode.net.options"
 
 local M = {}
 

@@ -1,15 +1,15 @@
 -- The opening handshake of a WebSocket (RFC 6455, section 4), on both sides.
 
 local base64 = require "lunode.base64"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local http_parser = require "lunode.http_parser"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local loop = require "lunode.loop"
-local options = require "lunode.rpc.options"
+local options = require "lunode.net.options"
 local proxies = require "lunode.http.proxy"
 local script = require "lunode.script"
 local task = require "lunode.task"
-local urls = require "lunode.http.url"
+local urls = require "lunode.net.url"
 local websocket = require "lunode.http.websocket"
 local wire = require "lunode.http.wire"
 

@@ -2,7 +2,7 @@
 
 local exchanges = require "lunode.http.exchange"
 local handshake = require "lunode.http.handshake"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local wire = require "lunode.http.wire"
 
 local M = {}

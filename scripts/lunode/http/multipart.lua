@@ -1,6 +1,6 @@
 -- Parses multipart/form-data (RFC 7578), which browsers send for forms with files. Needs the whole body in memory.
 
-local urls = require "lunode.http.url"
+local urls = require "lunode.net.url"
 
 local M = {}
 

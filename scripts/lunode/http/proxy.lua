@@ -2,13 +2,13 @@
 -- proxy. No message quotes the proxy's URL, which may have a password.
 
 local base64 = require "lunode.base64"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local endpoint = require "lunode.task.endpoint"
 local networks = require "lunode.networks"
-local options = require "lunode.rpc.options"
-local secrets = require "lunode.secrets"
+local options = require "lunode.net.options"
+local secrets = require "lunode.util.secrets"
 local task = require "lunode.task"
-local urls = require "lunode.http.url"
+local urls = require "lunode.net.url"
 
 local M = {}
 

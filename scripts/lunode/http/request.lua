@@ -1,14 +1,14 @@
 -- A request as its handler sees it. lunode.http.exchange does its I/O.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local compress = require "lunode.compress"
 local exchanges = require "lunode.http.exchange"
 local forwarded = require "lunode.http.forwarded"
 local handshake = require "lunode.http.handshake"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local json = require "lunode.json"
 local multipart = require "lunode.http.multipart"
-local urls = require "lunode.http.url"
+local urls = require "lunode.net.url"
 local wire = require "lunode.http.wire"
 
 local rawget, rawset, refuse = rawget, rawset, exchanges.refuse

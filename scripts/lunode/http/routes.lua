@@ -1,9 +1,9 @@
 -- Which function answers a request: "GET /jobs/:id" → handler. Knows no connections.
 
 local http_parser = require "lunode.http_parser"
-local ignored = require "lunode.ignored"
-local suggest = require "lunode.options.suggest"
-local urls = require "lunode.http.url"
+local ignored = require "lunode.errors.ignored"
+local suggest = require "lunode.errors.suggest"
+local urls = require "lunode.net.url"
 
 local M = {}
 

@@ -6,12 +6,12 @@
 
 local bits = require "lunode.bits"
 local frames = require "lunode.http.frames"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
 local scheduler = require "lunode.task.scheduler"
 local streams = require "lunode.task.stream"
-local timeouts = require "lunode.timeouts"
+local timeouts = require "lunode.task.timeouts"
 
 local M = {}
 

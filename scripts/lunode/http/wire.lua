@@ -1,11 +1,11 @@
 -- HTTP/1.1 as both sides need it: messages that come in over a task's stream, and heads that go out. Does not know what
 -- is asked or answered.
 
-local calendar = require "lunode.calendar"
-local collections = require "lunode.collections"
-local ignored = require "lunode.ignored"
+local calendar = require "lunode.util.calendar"
+local collections = require "lunode.util.collections"
+local ignored = require "lunode.errors.ignored"
 local json = require "lunode.json"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 
 local M = {}
 
@@ -281,7 +281,7 @@ function M.encode_body(body, what)
   local kind = type(body)
   if kind == "table" or body == json.null then
     local ok, text = pcall(json.encode, body)
-    return ok and text or error(require("lunode.blame").path(text, body, json.encode), 0), M.CONTENT_TYPES.table
+    return ok and text or error(require("lunode.errors.blame").path(text, body, json.encode), 0), M.CONTENT_TYPES.table
   elseif kind == "string" then
     return body, M.CONTENT_TYPES.string
   elseif body ~= nil then

@@ -11,7 +11,7 @@ local loop = require "lunode.loop"
 local scheduler = require "lunode.task.scheduler"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
-local urls = require "lunode.http.url"
+local urls = require "lunode.net.url"
 
 local M = {}
 

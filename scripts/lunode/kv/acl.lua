@@ -2,7 +2,7 @@
 --
 -- A session whose user may do everything has no `user`: nothing is asked about its commands.
 local accounts = require "lunode.acl.check"
-local admission = require "lunode.admission"
+local admission = require "lunode.net.admission"
 local check = require "lunode.kv.acl_check"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"

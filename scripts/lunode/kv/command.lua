@@ -14,12 +14,12 @@
 --   })
 --
 -- A name such as "CLIENT|ID" adds a subcommand to CLIENT. With `variadic = true`, run gets one list: run(ctx, args).
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local syntax = require "lunode.kv.syntax"
 
 local M = {}

@@ -1,10 +1,10 @@
 -- The error replies that several commands share, made once. A handler refuses by raising one of them (or any
 -- resp.error): `error(errors.SYNTAX, 0)`. The dispatcher undoes what the command wrote and sends it.
-local codes = require "lunode.codes"
+local codes = require "lunode.errors.codes"
 local dispatching = require "lunode.dispatching"
 local logger = require "lunode.logger"
 local resp = require "lunode.resp"
-local tracebacks = require "lunode.traceback"
+local tracebacks = require "lunode.errors.traceback"
 
 local RAW = getmetatable(resp.OK)
 local INTERNAL_ERROR = resp.error("ERR internal error; the log has its traceback")

@@ -85,8 +85,8 @@
 -- the format is an older one, a node writes "11" with its first entry; members of a cluster, once all of them read it.
 --
 -- While a copy is being made (node.backup), its format is "unfinished".
-local collections = require "lunode.collections"
-local marks = require "lunode.node.marks"
+local collections = require "lunode.util.collections"
+local marks = require "lunode.runtime.marks"
 local slot = require "lunode.slot"
 
 local byte, char, sub, pack, unpack = string.byte, string.char, string.sub, string.pack, string.unpack

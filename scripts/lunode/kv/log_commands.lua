@@ -1,7 +1,7 @@
 -- The commands that the log may hold: those that clients send, by the names that they always had, and the node's own.
 -- Runs none.
 local batch = require "lunode.batch"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
 local resp = require "lunode.resp"

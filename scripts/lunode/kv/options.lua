@@ -1,7 +1,7 @@
 -- The options of kv.start: what they are, and what is wrong with those that were given. Starts nothing.
 
-local collections = require "lunode.collections"
-local suggest = require "lunode.options.suggest"
+local collections = require "lunode.util.collections"
+local suggest = require "lunode.errors.suggest"
 
 local M = {}
 

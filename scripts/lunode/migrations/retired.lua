@@ -3,7 +3,7 @@
 --
 -- Code is *earlier* unless a record says that this edition of the interface has accepted it:
 --
---   a release                  has the edition of the `lunode deploy` that packed it (node/release/init)
+--   a release                  has the edition of the `lunode deploy` that packed it (release/init)
 --   other code in a log        has the edition in a row of the service (service/state/machine)
 --   a member's own files       are earlier while they are those with which it was upgraded (migrations/upgraded)
 --
@@ -14,7 +14,7 @@
 -- All earlier code is spared errors. Only a release or code in a log that an earlier version has stored also keeps the
 -- *old defaults*, which are unsafe. A member's own files never do, because they may be new although they look earlier.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local sorted = require "lunode.sorted"
 
 local M = {}

@@ -1,7 +1,7 @@
 -- Stand-ins for the parts of OpenResty that lunode lacks. Libraries look these up while they load, even if they never
 -- use them, so the error comes only at their use.
 
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 
 local M = {}
 

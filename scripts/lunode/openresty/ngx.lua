@@ -1,7 +1,7 @@
 -- The table `ngx`, and its functions that need no socket.
 
 local base64 = require "lunode.base64"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local crypto = require "lunode.crypto"
 local json = require "lunode.json"
 local logger = require "lunode.logger"

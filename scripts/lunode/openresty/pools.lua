@@ -2,7 +2,7 @@
 -- task or the request that has taken it.
 ---@diagnostic disable: invisible  -- a pool watches the connection of a lunode.socket object
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local list = require "lunode.task.list"
 local scheduler = require "lunode.task.scheduler"
 local shedding = require "lunode.task.shedding"

@@ -9,7 +9,7 @@
 
 local literals = require "lunode.options.literals"
 local sorted = require "lunode.sorted"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 local yes_no = require("lunode.options.values").yes_no
 
 local M = {}

@@ -3,7 +3,7 @@
 --
 --   kinds.option("maxclients", kinds.number(1, 1000000), "maximum number of clients", { default = "10000" })
 
-local merge = require("lunode.collections").merge
+local merge = require("lunode.util.collections").merge
 local options = require "lunode.options.parser"
 
 local M = {}

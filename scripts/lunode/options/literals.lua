@@ -1,7 +1,7 @@
 -- What was typed after `key =` in a config file. Lua reads 10,000 as two values, 2024-06-20 as a subtraction and 007 as
 -- 7, so the parser compares the value with its source.
 
-local tokens = require "lunode.options.tokens"
+local tokens = require "lunode.util.tokens"
 
 local M = {}
 

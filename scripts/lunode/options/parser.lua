@@ -1,10 +1,10 @@
 -- Settings from four places: option, environment, config file, default, the first of them that has one.
 -- Does not know any setting: a verb declares its own in a list of these, in the order `help` shows them.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local config = require "lunode.options.config"
 local retired = require "lunode.migrations.retired"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local values = require "lunode.options.values"
 
 local M = {}
@@ -18,7 +18,7 @@ local M = {}
 ---@field accepts string  what a value has to be: "one of debug, info, warn, error"
 ---@field parse fun(text: string): any  nil when the text is not acceptable
 ---@field explains? boolean  `parse` returns the reason after nil
----@field type? string  the type of a script's setting (node/settings.lua); nil for lunode's own options
+---@field type? string  the type of a script's setting (code/settings.lua); nil for lunode's own options
 ---@field only_first? boolean  not in the config file: it says where that is
 ---@field instead_of? string[]  names that people try, as another program has them
 ---@field hidden? boolean  not in the list of `help`, which names it otherwise

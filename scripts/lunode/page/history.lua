@@ -5,7 +5,7 @@ local charts = require "lunode.page.charts"
 local json = require "lunode.json"
 local loop = require "lunode.loop"
 local metrics = require "lunode.metrics"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 
 local M = {}
 

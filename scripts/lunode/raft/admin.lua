@@ -8,7 +8,7 @@
 --   {"admin", number, "integrity", …}     the same, with a result in place of true: see repair.lua
 --   {"admin", number, "leave", …}         see departure.lua
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local configs = require "lunode.raft.core.config"
 local departure = require "lunode.raft.admin.departure"
 local logger = require "lunode.logger"

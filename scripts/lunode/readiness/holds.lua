@@ -1,6 +1,6 @@
 -- The open holds of lunode.readiness, for /readyz and the service manager.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 
 local M = {}
 
@@ -10,7 +10,7 @@ local on_ready = nil ---@type function?
 ---Keeps the process not ready.
 ---@class lunode.readiness.hold
 ---@field private reason string
----@field private owner { affects_readiness: fun(self): boolean }?  a version of a node's script (node/code/wrappers)
+---@field private owner { affects_readiness: fun(self): boolean }?  a version of a node's script (code/wrappers)
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.readiness.hold" }
 

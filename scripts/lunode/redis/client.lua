@@ -1,8 +1,8 @@
 -- The methods of a lunode.redis client, over one connection (redis.link) or those of a cluster (redis.cluster).
 
-local addresses = require "lunode.rpc.options"
+local addresses = require "lunode.net.options"
 local clusters = require "lunode.redis.cluster"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local links = require "lunode.redis.link"
 local loop = require "lunode.loop"
 local owners = require "lunode.task.owner"
@@ -11,7 +11,7 @@ local resp = require "lunode.resp"
 local scheduler = require "lunode.task.scheduler"
 local sessions = require "lunode.redis.session"
 local task = require "lunode.task"
-local tracebacks = require "lunode.traceback"
+local tracebacks = require "lunode.errors.traceback"
 
 local M = {}
 

@@ -2,7 +2,7 @@
 -- and stops using a node that fails. A command whose slot is not known goes to the home node, which redirects it; the
 -- home node also has the subscriptions. A transaction is buffered until EXEC, because only its keys tell its node.
 
-local addresses = require "lunode.rpc.options"
+local addresses = require "lunode.net.options"
 local links = require "lunode.redis.link"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"

@@ -1,6 +1,6 @@
 -- Follows a Redis server as its replica does: first comes a dump of its keys (lunode.redis.rdb), then each command that
 -- changes them. In a task. Does nothing with them itself.
-local addresses = require "lunode.rpc.options"
+local addresses = require "lunode.net.options"
 local loop = require "lunode.loop"
 local rdb = require "lunode.redis.rdb"
 local resp = require "lunode.resp"

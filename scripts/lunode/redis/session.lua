@@ -2,7 +2,7 @@
 -- Settings and subscriptions are restored on the new connection. WATCH and MULTI cannot be restored, so the
 -- transaction that they began is aborted. Performs no I/O.
 
-local codes = require "lunode.codes"
+local codes = require "lunode.errors.codes"
 local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"
 

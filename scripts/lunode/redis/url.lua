@@ -1,8 +1,8 @@
 -- Reads the URL of a Redis server, as `redis-cli -u` does. It does not connect, and no error quotes a password.
 
-local collections = require "lunode.collections"
-local suggest = require "lunode.options.suggest"
-local urls = require "lunode.http.url"
+local collections = require "lunode.util.collections"
+local suggest = require "lunode.errors.suggest"
+local urls = require "lunode.net.url"
 
 local M = {}
 

@@ -4,7 +4,7 @@
 local activity = require "lunode.repl.tools.activity"
 local breakpoints = require "lunode.repl.debugger.breakpoints"
 local causes = require "lunode.repl.debugger.causes"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local complete = require "lunode.repl.complete"
 local inspect = require "lunode.repl.inspect"
 local listing = require "lunode.repl.listing"

@@ -1,6 +1,6 @@
 -- The consoles of several nodes as one backend of a prompt: evaluates on all of them at once, and shows a row for each.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local diff = require "lunode.repl.tools.diff"
 local json = require "lunode.repl.json"
 local loop = require "lunode.loop"

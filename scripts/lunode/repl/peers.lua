@@ -1,15 +1,15 @@
 -- The clients of a prompt: opens them, lists them, and calls them all at once. Each kind is a module with
 -- `new(where, options, feed)`, which returns the object that the user gets, and its lunode.repl.link.
 
-local addresses = require "lunode.rpc.options"
-local collections = require "lunode.collections"
+local addresses = require "lunode.net.options"
+local collections = require "lunode.util.collections"
 local feeds = require "lunode.repl.clients.feed"
 local inspect = require "lunode.repl.inspect"
 local listing = require "lunode.repl.listing"
 local loop = require "lunode.loop"
 local proxy = require "lunode.repl.clients.proxy"
 local redis_urls = require "lunode.redis.url"
-local secrets = require "lunode.secrets"
+local secrets = require "lunode.util.secrets"
 local task = require "lunode.task"
 
 local M = {}

@@ -5,13 +5,13 @@
 
 local edit = require "lunode.edit"
 local histories = require "lunode.repl.history"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local inspect = require "lunode.repl.inspect"
 local loop = require "lunode.loop"
 local pointer = require "lunode.repl.pointer"
 local session = require "lunode.repl.session"
 local task = require "lunode.task"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 
 local M = {}
 

@@ -1,7 +1,7 @@
 -- The other end of a console: evaluates in the process whose socket it is given. What it is told is not trusted to be
 -- fit for a terminal.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local console = require "lunode.repl.console"
 local inspect = require "lunode.repl.inspect"
 local rpc = require "lunode.rpc"

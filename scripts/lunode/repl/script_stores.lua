@@ -1,6 +1,6 @@
 -- What the console of a plain script offers for the stores that the script has opened: `rows()` and `lunode backup`.
 
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local loop = require "lunode.loop"
 local open_stores = require "lunode.repl.open_stores" --[[@as { list: fun(): table<lunode.store_handle, string> }]]
 local posix = require "lunode.posix"

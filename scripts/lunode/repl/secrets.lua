@@ -1,7 +1,7 @@
 -- The prompt's rule for secrets: the values that the node knows, and whatever follows a keyword. The history, the log
 -- of evaluations and all tools use it.
 
-local settings = require "lunode.secrets"
+local settings = require "lunode.util.secrets"
 
 local M = {}
 

@@ -5,7 +5,7 @@
 -- happen.
 
 local msgpack = require "lunode.msgpack"
-local secrets = require "lunode.secrets"
+local secrets = require "lunode.util.secrets"
 
 local null = msgpack.null
 

@@ -6,13 +6,13 @@
 
 local calls = require "lunode.rpc.calls"
 local errors = require "lunode.rpc.errors"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local list = require "lunode.task.list"
 local scheduler = require "lunode.task.scheduler"
 local sorted = require "lunode.sorted"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local sync = require "lunode.task.sync"
-local timeouts = require "lunode.timeouts"
+local timeouts = require "lunode.task.timeouts"
 
 local M = {}
 

@@ -2,7 +2,7 @@
 -- results.
 
 local check = require "lunode.service.deploy.check"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local dry_runs = require "lunode.service.deploy.dry_run"
 local failures = require "lunode.service.path.failures"
 local inspect = require "lunode.repl.inspect"
@@ -11,10 +11,10 @@ local masks = require "lunode.repl.secrets"
 local logger = require "lunode.logger"
 local reloads = require "lunode.service.deploy.reload"
 local repair = require "lunode.service.deploy.repair"
-local secrets = require "lunode.secrets"
+local secrets = require "lunode.util.secrets"
 local sessions = require "lunode.service.state.sessions"
 local slices = require "lunode.repl.tools.slices"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 
 local M = {}
 

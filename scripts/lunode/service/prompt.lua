@@ -7,7 +7,7 @@ local contexts = require "lunode.service.path.context"
 local errors = require "lunode.rpc.errors"
 local figures = require "lunode.service.protocols.figures"
 local indexes = require "lunode.service.state.indexes"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local task = require "lunode.task"
 
 local M = {}

@@ -1,7 +1,7 @@
 -- Checks the names of options: an unknown one is nearly always a typing mistake, and would be ignored without a word.
 -- Of values, it checks only the shape of lists.
 
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 
 local M = {}
 

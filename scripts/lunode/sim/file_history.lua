@@ -2,7 +2,7 @@
 -- shows that, because a storage bug is mostly a wrong order of those operations. In the run that a report describes, it
 -- also keeps the latest changes of files and stores. Nothing here changes a run.
 
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 
 local M = {}
 

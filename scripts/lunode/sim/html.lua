@@ -12,7 +12,7 @@ local model = require "lunode.sim.html.model"
 local plots = require "lunode.sim.html.plots"
 local sorted = require "lunode.sorted"
 local style = require "lunode.sim.html.style"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local trail = require "lunode.sim.report.trail"
 
 local M = {}

@@ -3,7 +3,7 @@
 --
 -- A seed's schedule depends on the order of the records, and on their weights and positions.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local fields = require "lunode.sim.fields"
 local sorted = require "lunode.sorted"
 

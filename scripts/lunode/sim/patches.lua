@@ -2,7 +2,7 @@
 -- a test. Each function here wraps some of a module's functions as a node loads it, and reports the calls to an
 -- observer, which has the state and judges. When one of these modules changes, only this file has to follow.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local errors = require "lunode.sim.lua.errors"
 local output = require "lunode.sim.lua.output"
 local sorted = require "lunode.sorted"
@@ -55,7 +55,7 @@ end
 ---@param world lunode.sim.world
 ---@param on_error fun(node: lunode.sim.node, text: string)
 function M.watch_shutdown(world, on_error)
-  install(world, { ["lunode.node.code.resources"] = function(node, module)
+  install(world, { ["lunode.code.resources"] = function(node, module)
     local log = module.log_failure
     function module.log_failure(text)
       log(text)
@@ -99,12 +99,12 @@ function M.watch_node_stores(world, on_open)
       end
     end
   end
-  install(world, { ["lunode.node.custom.storage"] = function(node, module)
+  install(world, { ["lunode.node.storage"] = function(node, module)
     local open = module.open
     function module.open(...)
       local storage, err, code = open(...)
       if storage then
-        local format = node.env.package.loaded["lunode.node.custom.store_format"]
+        local format = node.env.package.loaded["lunode.node.store_format"]
         watch(storage, on_open(node, storage.handle, format.ROW))
       end
       return storage, err, code
@@ -242,7 +242,7 @@ SOCKETS["lunode.tcp_client"] = function(endpoints, node, module)
   end
 end
 
-SOCKETS["lunode.node.custom.ports"] = function(endpoints, _, module)
+SOCKETS["lunode.code.ports"] = function(endpoints, _, module)
   local open = module.open
   function module.open(what, given, ...)
     local _ <close> = endpoints:open_for(what == "listen" and given or nil)
@@ -250,7 +250,7 @@ SOCKETS["lunode.node.custom.ports"] = function(endpoints, _, module)
   end
 end
 
-SOCKETS["lunode.node.custom.links"] = function(endpoints, node, module)
+SOCKETS["lunode.node.links"] = function(endpoints, node, module)
   local new, run = module.new, node.world.net.stream_run
   function module.new(...)
     local links = new(...)
@@ -270,7 +270,7 @@ SOCKETS["lunode.node.custom.links"] = function(endpoints, node, module)
   end
 end
 
-SOCKETS["lunode.node.custom.link"] = function(endpoints, node, module)
+SOCKETS["lunode.node.link"] = function(endpoints, node, module)
   local new = module.new
   function module.new(connection, ...)
     if type(connection.conn) == "userdata" then -- the link to the member itself is a table

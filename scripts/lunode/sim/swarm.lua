@@ -3,7 +3,7 @@
 --
 --   world:swarm { duration = 60, intensity = 2, kinds = { "partition", "crash" } }
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local fields = require "lunode.sim.fields"
 local kinds = require "lunode.sim.kinds"
 local targets = require "lunode.sim.kinds.targets"

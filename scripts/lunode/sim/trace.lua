@@ -3,12 +3,12 @@
 --
 -- A record is a table: t (virtual seconds), kind, node (a name; nil: the world), and what the kind has beside.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local decoded = require "lunode.sim.report.decoded"
 local fields = require "lunode.sim.fields"
 local hash = require "lunode.hash"
 local msgpack = require "lunode.msgpack"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 
 local hash_of = hash.of
 

@@ -6,7 +6,7 @@
 -- lunode.test.seeds.tally combines the seeds by scope, and lunode.test.seeds.findings applies the severity.
 -- spec/sim/warnings_spec.lua generates the list in docs/internals/simulator.md from the declarations.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local fields = require "lunode.sim.fields"
 
 local M = {}

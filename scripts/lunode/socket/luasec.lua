@@ -2,7 +2,7 @@
 -- would restrict the connection and cannot be honoured is refused.
 
 local base64 = require "lunode.base64"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local tcp = require "lunode.socket.tcp"
 local tcp_client = require "lunode.tcp_client"
 

@@ -1,6 +1,6 @@
 -- How streams come about: task.connect and task.listen, over lunode.tcp_client and lunode.tcp_server.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local decoders = require "lunode.decoder"
 local departure = require "lunode.task.departure"
 local groups = require "lunode.task.group"

@@ -1,20 +1,20 @@
 -- Records the owner of a timer, a socket, a client or a callback where it is opened. The I/O modules report through
--- lunode.open_hook, and the libraries call `own` and `bind`.
+-- lunode.task.open_hook, and the libraries call `own` and `bind`.
 --
 -- The owner is the running code's group. In a node it is also a version of the script. lunode's own work shares the
--- node's process, so there an owner exists only inside `claim`, which the script's modules call (node/code/wrappers).
+-- node's process, so there an owner exists only inside `claim`, which the script's modules call (code/wrappers).
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local groups = require "lunode.task.group"
 local loop = require "lunode.loop"
-local open_hook = require "lunode.open_hook"
+local open_hook = require "lunode.task.open_hook"
 local scheduler = require "lunode.task.scheduler"
 
 local M = {}
 
 local POLL = 0.01 -- seconds between two looks of a timer that waits for the tasks of earlier code
 
----The owner in a plain script. That of a node has the same methods: see node/code/ownership.
+---The owner in a plain script. That of a node has the same methods: see code/ownership.
 ---@class lunode.task.owner
 ---@field group lunode.task.group?  nil: a request
 ---@field set lunode.task.owner.version?

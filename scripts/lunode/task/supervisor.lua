@@ -1,6 +1,6 @@
 -- Keeps background work running: `task.supervise`, and the count of failures that `leader_task` shares with it.
 
-local failures = require "lunode.failures"
+local failures = require "lunode.errors.failures"
 local groups = require "lunode.task.group"
 local loop = require "lunode.loop"
 local scheduler = require "lunode.task.scheduler"

@@ -1,10 +1,10 @@
 -- `lunode repl --sim`: a cluster of kv, a service or a custom node under the debugger; and the test of a saved session.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local debugger = require "lunode.repl.debugger"
 local saved_sessions = require "lunode.test.saved.session"
 local sim = require "lunode.sim"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 local timelines = require "lunode.repl.debugger.timeline"
 
 local M = {}
@@ -63,7 +63,7 @@ local function start_of(file)
   if not text then
     error(err, 0)
   end
-  local kind = require("lunode.node.code.script").kind(text)
+  local kind = require("lunode.release.source").kind(text)
   return kind == "service" and start_service or kind == "node" and start_custom
     or error(("%s does not return node.define or service.define; a plain script runs in a sim_it test, which "
       .. "`lunode test --repl` opens"):format(file), 0)

@@ -8,8 +8,8 @@
 local body = require "lunode.test.body"
 local clients = require "lunode.sim.checks.clients"
 local diff = require "lunode.test.diff"
-local fs = require "lunode.fs"
-local text_file = require "lunode.text_file"
+local fs = require "lunode.util.fs"
+local text_file = require "lunode.util.text_file"
 local tmp = require "lunode.test.tmp"
 
 local function path_of(name)

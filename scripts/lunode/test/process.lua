@@ -6,7 +6,7 @@
 --   local code, out, err = process.run { "redis-cli", "-p", 7001, "ping" }
 
 local cleanup = require "lunode.test.cleanup"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local posix = require "lunode.posix"
 local sorted = require "lunode.sorted"
 local tmp = require "lunode.test.tmp"

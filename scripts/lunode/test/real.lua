@@ -2,14 +2,14 @@
 -- own process where they are functions. It uses the host's loopback addresses, and so has no partitions.
 
 local cleanup = require "lunode.test.cleanup"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local harness = require "lunode.test.harness"
 local loop = require "lunode.loop"
 local parts_of_data = require "lunode.datadir.parts"
 local posix = require "lunode.posix"
 local programs = require "lunode.test.real.program"
 local task = require "lunode.task"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 

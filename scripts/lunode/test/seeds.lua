@@ -9,7 +9,7 @@
 
 local attempts = require "lunode.test.seeds.attempt"
 local channel = require "lunode.test.channel"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local controls = require "lunode.test.seeds.controls"
 local decide = require "lunode.sim.history.decide"
 local failures = require "lunode.test.seeds.failure"

@@ -4,7 +4,7 @@
 --   local shrink = require "lunode.test.shrink"
 --   local small = shrink.list(steps, function(candidate) return not passes(candidate) end)
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 
 local M = {}
 

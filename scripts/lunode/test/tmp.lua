@@ -7,7 +7,7 @@
 
 local cleanup = require "lunode.test.cleanup"
 local files = require "lunode.command.files"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local posix = require "lunode.posix"
 
 local M = {}

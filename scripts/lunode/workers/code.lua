@@ -1,11 +1,11 @@
 -- The code of a pool. Workers get their modules from the parent, which keeps each text, so that a replacement runs the
 -- same code even if the files have changed.
 
-local collections = require "lunode.collections"
-local modules = require "lunode.node.code.modules"
-local releases = require "lunode.node.release"
-local secrets = require "lunode.secrets"
-local worker_io = require "lunode.worker_io"
+local collections = require "lunode.util.collections"
+local modules = require "lunode.release.modules"
+local releases = require "lunode.release"
+local secrets = require "lunode.util.secrets"
+local worker_io = require "lunode.workers.io"
 
 local M = {}
 

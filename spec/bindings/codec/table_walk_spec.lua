@@ -1,7 +1,7 @@
 -- lunode.table_walk: the bytes of a table machine's snapshot, its slices, and states that break the contract.
 -- spec/raft/storage/table_states_spec.lua has generated states.
 local msgpack = require "lunode.msgpack"
-local table_graph = require "lunode.table_graph"
+local table_graph = require "lunode.util.table_graph"
 local table_snapshot = require "lunode.raft.storage.table_snapshot"
 local table_walk = require "lunode.table_walk"
 

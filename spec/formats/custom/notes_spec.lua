@@ -4,7 +4,7 @@ local data = require "spec.support.data"
 local lunode = require "spec.support.lunode"
 local ports = require "lunode.test.ports"
 local rpc = require "lunode.rpc"
-local stores = require "lunode.node.release.store"
+local stores = require "lunode.release.store"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 

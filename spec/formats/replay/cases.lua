@@ -14,7 +14,7 @@
 -- standalone node, it also replaces SUBSTR.
 
 local bytes = require "lunode.rdb_bytes"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local commands = require "spec.formats.commands"
 
 local M = {}

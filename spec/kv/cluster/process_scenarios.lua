@@ -8,7 +8,7 @@
 --   told.kills, told.counts, told.failovers             -- seconds from a leader's death to the next write, sorted
 
 local clients = require "spec.kv.cluster.process_clients"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local kit = require "spec.kv.cluster.process_kit"
 local loop = require "lunode.loop"
 local strace = require "spec.support.strace"

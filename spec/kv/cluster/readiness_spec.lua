@@ -10,7 +10,7 @@ local function probe(state)
   local task = require "lunode.task"
   state.answers = {}
   task.spawn(function()
-    local ready = require("lunode.node.readiness").new(state.node.cluster, function() end)
+    local ready = require("lunode.runtime.readiness").new(state.node.cluster, function() end)
     while true do
       local ok, reason = ready()
       table.insert(state.answers, { ok = ok, reason = reason, applied = state.node.cluster.applied })

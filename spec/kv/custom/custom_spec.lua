@@ -538,7 +538,7 @@ for _, sync in ipairs { "no", "always" } do
 
     it("does not take the place of a built-in command that was logged before it was added", function()
       local custom = require "lunode.kv.custom"
-      local before = require("lunode.collections").merge({}, custom.commands())
+      local before = require("lunode.util.collections").merge({}, custom.commands())
       local undeclare = require("lunode.kv.custom.declarations").savepoint()
       finally(function()
         custom.set_commands(before)

@@ -1,6 +1,6 @@
 -- A command begins and ends in one place, and leaves nothing behind for the next one. spec.kv.fake_node checks that
 -- after each command.
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local custom = require "lunode.kv.custom"
 local fake_node = require "spec.kv.fake_node"
 local log_commands = require "lunode.kv.log_commands"

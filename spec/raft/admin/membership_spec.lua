@@ -64,7 +64,7 @@ sim_it("a member that joins a leader whose recorded address is stale names the r
   local admin, problem = cluster.state.n1.node.admin, nil
   world:get("n1").loop:call(admin.status, admin, function(status)
     problem = status.members[1].problem
-  end, require("lunode.collections").map_of)
+  end, require("lunode.util.collections").map_of)
   world:run(2)
   assert.matches("n2 cannot connect to it at n1:7999;.*%-%-cluster%-address", problem)
 end)

@@ -1,4 +1,4 @@
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local slowness = require "lunode.raft.driver.slowness"
 
 local function peer(fields)

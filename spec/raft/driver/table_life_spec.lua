@@ -189,7 +189,7 @@ describe("the members", function()
     start "{}"
     world:crash "n3"
     world:run(4)
-    local equality, count = world:get("n1"):require "lunode.equality", 0
+    local equality, count = world:get("n1"):require "lunode.util.equality", 0
     local digest = equality.digest
     function equality.digest(...)
       count = count + 1

@@ -1,5 +1,5 @@
 -- A state machine that is a table and a function, and the leader's task, in the simulator.
-local equality = require "lunode.equality"
+local equality = require "lunode.util.equality"
 local json = require "lunode.json"
 local msgpack = require "lunode.msgpack"
 local sim = require "lunode.sim"

@@ -29,7 +29,7 @@ local function rows_of(cluster, asked)
         rows[row.id] = row
       end
       done:resolve()
-    end, load("lunode.collections").map_of)
+    end, load("lunode.util.collections").map_of)
     done:wait()
   end)
   return rows

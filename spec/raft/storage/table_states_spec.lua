@@ -1,9 +1,9 @@
 -- Generated states of a table machine: their snapshots are exact, and their digests agree with a comparison of fields.
 local difference = require "lunode.sim.report.difference"
-local equality = require "lunode.equality"
+local equality = require "lunode.util.equality"
 local hash = require "lunode.hash"
 local msgpack = require "lunode.msgpack"
-local table_graph = require "lunode.table_graph"
+local table_graph = require "lunode.util.table_graph"
 local table_snapshot = require "lunode.raft.storage.table_snapshot"
 
 local STATES = os.getenv "LUNODE_FULL" == "1" and 10000 or 2500

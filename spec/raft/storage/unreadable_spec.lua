@@ -61,7 +61,7 @@ it("an unreadable history of settings is reported", function()
   local warnings = {}
   local _, restart = start(function()
     require("lunode.logger").warn = function(format) warnings[#warnings + 1] = format end
-    require("lunode.node.settings_history").new():load "data"
+    require("lunode.code.settings_history").new():load "data"
   end)
   assert.same({}, warnings)
   restart(nothing, true)

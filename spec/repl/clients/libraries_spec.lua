@@ -3,7 +3,7 @@
 
 local certificate = require "spec.support.certificate"
 local cleanup = require "lunode.test.cleanup"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local http = require "lunode.http"
 local kit = require "spec.rpc.kit"
 local lunode = require "spec.support.lunode"

@@ -142,7 +142,7 @@ it("hex and watch hide the node's own secrets", function()
   local dir = tmp.dir()
   tmp.write(dir .. "/app.lua", 'return require("lunode.node").define { name = "app", start = function() end }')
   start(dir, "a", { "run", "app.lua" })
-  attach(dir, "a", "-e", ('require("lunode.secrets").add %q'):format(SECRET))
+  attach(dir, "a", "-e", ('require("lunode.util.secrets").add %q'):format(SECRET))
   for _, tool in ipairs { "hex %q", "watch(function() return %q end, 1, 1)" } do
     for _, format in ipairs { "lua", "json" } do
       assert.matches("redacted", attach(dir, "a", "-e", tool:format(SECRET), "--format", format))

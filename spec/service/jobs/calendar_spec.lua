@@ -1,7 +1,7 @@
 -- Timers with a schedule: their times in zones and at DST changes, and their runs across restarts.
 
 local calendar = require "lunode.service.jobs.calendar"
-local days = require("lunode.calendar").days
+local days = require("lunode.util.calendar").days
 local kit = require "spec.service.kit"
 local service = require "lunode.service"
 local zones = require "lunode.service.jobs.zone"

@@ -79,7 +79,8 @@ describe("a suspended call whose member loses the leadership", function()
   end
 
   sim_it("has them, too, in the group to which its key moves while it waits", { seeds = 1 }, function(world)
-    local source = require("lunode.text_file").read "spec/service/mailbox.lua":gsub("sharded = false", "sharded = true")
+    local source = require("lunode.util.text_file").read "spec/service/mailbox.lua"
+      :gsub("sharded = false", "sharded = true")
     local tmp = require "lunode.test.tmp"
     local cluster = kit.start(world, tmp.write(tmp.dir() .. "/mailbox.lua", source), { members = { g1 = 1, g2 = 1 } })
     cluster.groups:order("add-group", "g1")

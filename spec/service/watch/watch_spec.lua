@@ -304,7 +304,7 @@ describe("a watch in a cluster", function()
 
   sim_it("refuses a cursor whose entries have been compacted", { seeds = 1 }, function(world)
     world:on_load(function(_, name, module)
-      local open = name == "lunode.node.member" and module.open
+      local open = name == "lunode.runtime.member" and module.open
       if open then
         function module.open(given, options)
           given.log_keep, options.segment_size = 1, 4096

@@ -92,7 +92,7 @@ end
 local function serve_transactions(self, methods, bug)
   local rows, count = {}, 0 -- a commit replaces the table
   local function commit(writes)
-    rows = require("lunode.collections").merge(require("lunode.collections").merge({}, rows), writes)
+    rows = require("lunode.util.collections").merge(require("lunode.util.collections").merge({}, rows), writes)
   end
   function methods.transaction(_, steps)
     count = count + 1

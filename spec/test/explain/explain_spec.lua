@@ -190,7 +190,7 @@ describe("the report of a seed", function()
       world:cluster("m.lua", 1)
       world:node("late", function()
         require("lunode.loop").timer(3, function()
-          print("error: " .. select(2, pcall(require("lunode.collections").merge, nil, { 1 })))
+          print("error: " .. select(2, pcall(require("lunode.util.collections").merge, nil, { 1 })))
           print "shutting down"
           os.exit(2)
         end)
@@ -199,7 +199,7 @@ describe("the report of a seed", function()
     end)]]
     assert.matches("^FAILED[^\n]*\n +node n1 has exited with code 1 at [^\n]*m.lua:2: a bug\n", out)
     assert.matches("node late has exited with code 2 [^\n]*attempt to index[^\n]*\n +This error is lunode's own, "
-      .. "raised at lunode/collections.lua:%d+[^\n]*\n +then the test failed: [^\n]*eventually", out)
+      .. "raised at lunode/util/collections.lua:%d+[^\n]*\n +then the test failed: [^\n]*eventually", out)
     assert.equal(1, select(2, out:gsub("lunode's own", "")))
     assert.matches("after the faults\nstack traceback:\n%s+spec/x_spec.lua:10:[^\n]*\nseed 1", kit.whole(out))
   end)

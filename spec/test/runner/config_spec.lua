@@ -1,6 +1,6 @@
 -- `lunode test` in projects that busted's defaults or a .busted file describe.
 
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local kit = require "spec.test.kit"
 local lunode = require "spec.support.lunode"
 local posix = require "lunode.posix"

@@ -339,7 +339,7 @@ describe("a run of specs", function()
 
   it("lets a real node of describe_both read the project's files, without its stores", function()
     for _, name in ipairs { "lib", "data", "data/old" } do
-      assert(require("lunode.fs").make_directories(kit.dir .. "/" .. name))
+      assert(require("lunode.util.fs").make_directories(kit.dir .. "/" .. name))
     end
     for _, name in ipairs { "lib/m.lua", "data/seed.lua", "data/old/FORMAT" } do
       tmp.write(kit.dir .. "/" .. name, "return 1")

@@ -51,7 +51,7 @@ describe("the busted command", function()
   end)
 
   it("takes further modules with -m, and a further helper", function()
-    assert(require("lunode.fs").make_directories(dir .. "/lib"))
+    assert(require("lunode.util.fs").make_directories(dir .. "/lib"))
     tmp.write(dir .. "/lib/prices.lua", "return 7")
     tmp.write(dir .. "/helper.lua", 'HELPED = require("lunode.json").encode(8)')
     tmp.write(dir .. "/one_spec.lua", [[sim_it("runs", { seeds = 1 }, function()
@@ -85,9 +85,9 @@ describe("the busted command", function()
     end })]]
 
   it("gives luacov the lines of a service's script", function()
-    assert(require("lunode.fs").make_directories(dir .. "/app"))
+    assert(require("lunode.util.fs").make_directories(dir .. "/app"))
     os.remove(dir .. "/shop.lua")
-    assert(require("lunode.fs").make_directories(dir .. "/luacov"))
+    assert(require("lunode.util.fs").make_directories(dir .. "/luacov"))
     tmp.write(dir .. "/luacov/runner.lua", LUACOV)
     tmp.write(dir .. "/app/shop.lua", [[return require("lunode.service").define { name = "s", read = { get = function()
       return 1

@@ -97,7 +97,7 @@ describe("a saved session of a terminal", function()
   local function record(inputs)
     local s, path = require "spec.support.prompt" { terminal = true }, tmp.dir() .. "/login_spec.lua"
     require("lunode.test.saved.prompt").record(s.session, {})
-    cleanup.add(function() require("lunode.secrets").on_sent = nil end)
+    cleanup.add(function() require("lunode.util.secrets").on_sent = nil end)
     for _, input in ipairs(inputs) do
       s.eval(input[1])
       s.await(input[2] or "")

@@ -3,7 +3,7 @@
 -- got, and a new payment must show the code that the event has promised. simulated.lua and real.lua run the members.
 
 local apps = require "spec.workloads.code.app"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local sorted = require "lunode.sorted"
 
 local M = {}

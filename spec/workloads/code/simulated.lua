@@ -2,7 +2,7 @@
 
 local apps = require "spec.workloads.code.app"
 local cli = require "spec.support.simulated_cli"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 
 local M = {}
 local methods = { deploy_seconds = 0.3 }
@@ -14,7 +14,7 @@ function M.new(world)
   local self = setmetatable({ world = world, client = world:node "client", hosts = 0, runtimes = {} },
     { __index = methods })
   world:on_load(function(node, name, module)
-    if name == "lunode.node.release.member" then
+    if name == "lunode.runtime.deploy.member" then
       local start = module.start
       function module.start(deployer, settings, store, running)
         self.runtimes[node] = running.runtime

@@ -2,7 +2,7 @@
 -- one it compares the records, every index, the migrated balance and the settings with a model. operator.lua adds
 -- the faults. In a sharded service, the records also move between two groups.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local kit = require "spec.service.kit"
 local model = require "spec.workloads.deploys.model"
 local operator = require "spec.workloads.deploys.operator"

@@ -36,7 +36,7 @@ local function add_loading(member, host, kv)
   local start = kv.start
   function kv.start(options)
     local files = host:require "lunode.kv.load_files"
-    host:require("lunode.text_file").read_raw = function(path) return host.disk.files[path] end
+    host:require("lunode.util.text_file").read_raw = function(path) return host.disk.files[path] end
     member.files, member.globals = files, host:require "_G"
     member.globals.ticks = {}
     expect("the files do not load", nil, files.load { PATH })

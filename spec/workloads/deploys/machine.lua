@@ -1,7 +1,7 @@
 -- Draws deploys of a replicated machine, by reloads or restarts and under load: edits, new versions, rollbacks, refused
 -- scripts, and the move from snapshots into a store. The state must be the sum of the entries on every member.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local expect = require("spec.workloads.deploys.model").expect
 local tmp = require "lunode.test.tmp"
 

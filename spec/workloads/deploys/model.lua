@@ -1,6 +1,6 @@
 -- A plain Lua model of a service with one table, a balance and settings, and the script that declares the same.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local hash = require "lunode.hash"
 local kit = require "spec.service.kit"
 local sorted = require "lunode.sorted"

@@ -1,7 +1,7 @@
 -- Deploys an application as an operator does, with members that object, are slow, absent or crash, and checks that the
 -- exit code and the dry run have told the truth.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local model = require "spec.workloads.deploys.model"
 local tmp = require "lunode.test.tmp"
 

@@ -3,7 +3,7 @@
 local M = {}
 
 local function back_up(run, node, member, backup)
-  local is_stale = member.cluster and not node:require("lunode.node.readiness").confirm(member.cluster, 5)
+  local is_stale = member.cluster and not node:require("lunode.runtime.readiness").confirm(member.cluster, 5)
   local copies = not member.closed and member.runtime:backups()
   if copies and not copies:is_busy() then
     copies:start(backup.name, function(err)
@@ -38,15 +38,15 @@ end
 -- The main chunk of a node that runs from a backup.
 local function restored(given, settings, cluster, found)
   require("lunode.logger").sink = function() end
-  local member = assert(require("lunode.node.custom.member").start {
+  local member = assert(require("lunode.node.member").start {
     file = given.file, read = given.read, id = given.id, dir = ".", listen = "127.0.0.1:7000", on_failure = error,
     cluster = cluster, finder = given.finder,
-    settings = require("lunode.node.settings").given(settings, function() end),
+    settings = require("lunode.code.settings").given(settings, function() end),
   })
   if member.replicated then -- a machine applies entries only with a release
-    local deployer = setmetatable({ script = given.file }, { __index = require "lunode.node.custom.deployer" })
-    local store = require("lunode.node.release.store").new()
-    require("lunode.node.release.member").start(deployer, { data = ".", cluster = cluster }, store, member)
+    local deployer = setmetatable({ script = given.file }, { __index = require "lunode.node.deployer" })
+    local store = require("lunode.release.store").new()
+    require("lunode.runtime.deploy.member").start(deployer, { data = ".", cluster = cluster }, store, member)
   end
   require("lunode.task").spawn(function()
     local peer <close> = require("lunode.rpc").peer "127.0.0.1:7000"

@@ -3,7 +3,7 @@
 return {
   {
     name = "output that precedes its sync, when a before_sleep hook syncs the store",
-    module = "lunode.node.custom.storage",
+    module = "lunode.node.storage",
     from = "  barrier.after_iteration(self.end_iteration)\n",
     to = [[
     barrier.release(self.mark)
@@ -13,21 +13,21 @@ return {
   },
   {
     name = "a backup without the writes that are only in the log",
-    module = "lunode.node.custom.store_format",
+    module = "lunode.node.store_format",
     from = "rows:snapshot()",
     to = "rows:sealed_snapshot()",
     violation = "^a backup lacks the write",
   },
   {
     name = "a deadlock of nested calls, when a receiver limits its running handlers",
-    module = "lunode.node.custom.links",
+    module = "lunode.node.links",
     from = "  concurrency = link.MAX_CALLS * link.NESTED_FACTOR,",
     to = "",
     violation = "^a burst fails in a healthy cluster",
   },
   {
     name = "a reloaded state machine that does not get its store",
-    module = "lunode.node.custom.member",
+    module = "lunode.node.member",
     from = "self.replicated:load(checked)",
     to = "",
     violation = "upvalue 'rows'",
@@ -38,11 +38,11 @@ return {
     from = "self:read_ahead() -- a machine need not support two at a time",
     to = "",
     violation = "an outdated snapshot is read",
-    directed = { "spec/node/code/host_spec.lua", "reads the driver's snapshot to its end", "an outdated snapshot" },
+    directed = { "spec/code/host_spec.lua", "reads the driver's snapshot to its end", "an outdated snapshot" },
   },
   {
     name = "a timer that a running handler sets again after a reload",
-    module = "lunode.node.code.wrappers",
+    module = "lunode.code.wrappers",
     from = "local function claim(set, fn, ...)\n",
     to = "local function claim(set, fn, ...) if set.is_retired and fn == loop.timer then "
       .. "return fn(..., ownership.bind(set, (select(2, ...))), select(3, ...)) end\n",

@@ -2,7 +2,7 @@
 
 local apps = require "spec.workloads.releases.apps"
 local cli = require "spec.support.simulated_cli"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local connections = require "spec.kv.groups.transactions.worlds"
 local json = require "lunode.json"
 

@@ -2,7 +2,7 @@
 -- operator.lua runs the commands, and compares the members with model.lua.
 
 local apps = require "spec.workloads.releases.apps"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local operators = require "spec.workloads.releases.operator"
 
 local M = {}

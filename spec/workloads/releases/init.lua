@@ -3,7 +3,7 @@
 
 local apps = require "spec.workloads.releases.apps"
 local clusters = require "spec.workloads.releases.cluster"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local expect = require("spec.workloads.deploys.model").expect
 local sorted = require "lunode.sorted"
 local swarm = require "lunode.sim.swarm"
@@ -393,7 +393,7 @@ function M.run(world, kind, is_sharded, grows)
   }
   run.runtimes = {}
   world:on_load(function(node, name, module)
-    if name == "lunode.node.release.member" then
+    if name == "lunode.runtime.deploy.member" then
       local start = module.start
       function module.start(deployer, settings, store, started)
         run.runtimes[node] = started.runtime

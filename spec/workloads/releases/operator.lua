@@ -3,7 +3,7 @@
 
 local apps = require "spec.workloads.releases.apps"
 local clusters = require "spec.workloads.releases.cluster"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local models = require "spec.workloads.releases.model"
 
 local M = {}
@@ -393,7 +393,7 @@ function M.start(world, kind)
   world:on_load(function(node, name, module)
     if name == "lunode.rpc" and self.commands[node] then
       watch_calls(self, node, module)
-    elseif name == "lunode.node.release.member" then
+    elseif name == "lunode.runtime.deploy.member" then
       local start = module.start
       function module.start(deployer, settings, store, running)
         self.runtimes[node] = running.runtime

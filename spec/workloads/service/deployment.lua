@@ -127,7 +127,7 @@ end
 -- Members that lag need a snapshot only if several thresholds are small at once, which `explore` seldom draws.
 local function shorten_logs(world)
   world:on_load(function(_, name, module)
-    local open = name == "lunode.node.member" and module.open
+    local open = name == "lunode.runtime.member" and module.open
     if open then
       function module.open(given, options)
         given.log_keep, options.store.overlay = 0, 1000

@@ -1,6 +1,6 @@
 -- The steps of script.lua in SQL. SQLite decides the order of keys and numbers, the ranges, and the constraints.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 
 local M = {}
 

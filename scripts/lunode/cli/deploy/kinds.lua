@@ -2,7 +2,7 @@
 
 local M = {}
 
-local MODULES = { kv = "lunode.kv.kind", service = "lunode.service.kind", node = "lunode.node.custom.kind" }
+local MODULES = { kv = "lunode.kv.kind", service = "lunode.service.kind", node = "lunode.node.kind" }
 
 ---@param kind string?
 ---@return lunode.node.deployer  without a known kind, one that has only what a process needs to ask its cluster

@@ -2,8 +2,8 @@
 -- rocks, such as pl/ or dkjson.lua in /usr/share/lua/5.4.
 
 local file_io = require "lunode.file_io"
-local fs = require "lunode.fs"
-local releases = require "lunode.node.release"
+local fs = require "lunode.util.fs"
+local releases = require "lunode.release"
 
 local M = {}
 

@@ -2,9 +2,9 @@
 
 local config = require "lunode.options.config"
 local file_io = require "lunode.file_io"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local posix = require "lunode.posix"
-local release_files = require "lunode.node.release.files"
+local release_files = require "lunode.release.files"
 local sorted = require "lunode.sorted"
 
 local M = {}

@@ -8,7 +8,7 @@
 -- no longer exist or no longer expire; PEXPIREAT … XX leaves those alone. The same holds for the fields of
 -- hashes, which the source expires by replicating HDEL.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local targets = require "lunode.cli.import.target"
 
 local M = {}

@@ -1,6 +1,6 @@
 -- The source of an import: a dump file, a Redis server, or all primaries of a Redis Cluster. Functions raise errors.
 
-local addresses = require "lunode.rpc.options"
+local addresses = require "lunode.net.options"
 local rdb = require "lunode.redis.rdb"
 local redis = require "lunode.redis"
 local replica = require "lunode.redis.replica"

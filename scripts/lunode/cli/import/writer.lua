@@ -1,7 +1,7 @@
 -- Turns the keys of a dump and the commands of a replication stream into commands for the node.
 
-local codes = require "lunode.codes"
-local collections = require "lunode.collections"
+local codes = require "lunode.errors.codes"
+local collections = require "lunode.util.collections"
 local files = require "lunode.command.files"
 local rdb = require "lunode.redis.rdb"
 local rebuild = require "lunode.redis.rebuild"

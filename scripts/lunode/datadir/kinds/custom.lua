@@ -1,6 +1,6 @@
 -- The store of a custom node, or its backup: a lunode.datadir.kind.
 
-local format = require "lunode.node.custom.store_format"
+local format = require "lunode.node.store_format"
 local log_tail = require "lunode.datadir.log_tail"
 local replica = require "lunode.replica"
 local scan = require "lunode.datadir.kinds.scan"

@@ -1,6 +1,6 @@
 -- The part of a check that is the same for every kind: reads each row of a store, and collects the damage.
 
-local marks = require "lunode.node.marks"
+local marks = require "lunode.runtime.marks"
 local show = require "lunode.datadir.show"
 
 local M = {}

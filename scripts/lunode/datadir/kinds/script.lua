@@ -1,9 +1,9 @@
 -- The store of a plain script, or its backup: a lunode.datadir.kind. Its rows and its log entries are only bytes.
 
-local marks = require "lunode.node.marks"
+local marks = require "lunode.runtime.marks"
 local scan = require "lunode.datadir.kinds.scan"
 local show = require "lunode.datadir.show"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 
 local M = {}
 

@@ -1,7 +1,7 @@
 -- Rows of a service and entries of its log as lines for people: as service/state/machine.lua, rows.lua and requests.lua
 -- write them, and the modules in migrations/service. Reads no files.
 
-local dedup = require "lunode.node.dedup"
+local dedup = require "lunode.runtime.dedup"
 local deferred = require "lunode.service.state.deferred"
 local inspect = require "lunode.repl.inspect"
 local msgpack = require "lunode.msgpack"

@@ -1,10 +1,10 @@
--- Commands that read, on a member of a cluster: they wait for a read index (node/reads), and run here. Those of a
+-- Commands that read, on a member of a cluster: they wait for a read index (runtime/reads), and run here. Those of a
 -- connection with a proposal in flight run after that, so that replies keep the order of the commands.
 
 local committed = require "lunode.kv.path.committed"
 local errors = require "lunode.kv.errors"
 local loop = require "lunode.loop"
-local queues = require "lunode.node.reads"
+local queues = require "lunode.runtime.reads"
 
 local M = {}
 

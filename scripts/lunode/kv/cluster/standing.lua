@@ -5,7 +5,7 @@ local errors = require "lunode.kv.errors"
 local getkeys = require "lunode.kv.getkeys"
 local loop = require "lunode.loop"
 local members = require "lunode.kv.cluster.members"
-local places = require "lunode.node.member"
+local places = require "lunode.runtime.member"
 local sentinel = require "lunode.kv.cluster.sentinel"
 local slot = require "lunode.slot"
 

@@ -9,7 +9,7 @@ local batch = require "lunode.batch"
 local getkeys = require "lunode.kv.getkeys"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local options = require "lunode.rpc.options"
+local options = require "lunode.net.options"
 local proposals = require "lunode.kv.cluster.proposals"
 
 local M = {}

@@ -10,7 +10,7 @@ local help = require "lunode.kv.help"
 local resp = require "lunode.resp"
 local syntax = require "lunode.kv.syntax"
 
-local null, set_of = resp.null, require("lunode.collections").set_of
+local null, set_of = resp.null, require("lunode.util.collections").set_of
 
 local NO_KEYS = resp.error("ERR The command has no key arguments")
 local NO_COMMAND = resp.error("ERR Invalid command specified")

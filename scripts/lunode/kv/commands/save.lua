@@ -1,9 +1,9 @@
--- Copies of a running node's data: BGSAVE, LASTSAVE and SAVE. How they are made: node/copies.lua.
+-- Copies of a running node's data: BGSAVE, LASTSAVE and SAVE. How they are made: runtime/copies.lua.
 --
 -- BGSAVE writes into one of two directories in the node's own, backup-1 and backup-2, in turn: so there is always a
 -- whole one once there was one, and never more than two. LASTSAVE says when the last one was made, as Redis counts: at
 -- first, when the node started.
-local backup = require "lunode.node.backup"
+local backup = require "lunode.runtime.backup"
 local blocking = require "lunode.kv.path.blocking"
 local command = require "lunode.kv.command"
 local complexity = require "lunode.kv.complexity"

@@ -3,7 +3,7 @@
 -- within such a collection, because the node keeps state in memory about all others.
 local errors = require "lunode.kv.errors"
 local keys = require "lunode.kv.keys"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 
 local M = {}
 

@@ -7,7 +7,7 @@
 --   declarations             = list | "@" length:u16be member list
 --   0xFF "declared/" member  → list
 --   list                     = MessagePack array of strings, each the array {name, has a handler, FIELDS…}
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
 local msgpack = require "lunode.msgpack"

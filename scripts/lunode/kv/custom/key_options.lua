@@ -1,7 +1,7 @@
 -- Completes the options with which a custom command declares its keys, so that finding the keys of a call never raises.
 -- Only members with a blocked, watching or tracking client look for them; an error would undo the write there alone.
 -- Earlier releases accepted incomplete options, so they are not refused.
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local getkeys = require "lunode.kv.getkeys"
 
 local M = {}

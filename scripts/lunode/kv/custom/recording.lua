@@ -10,7 +10,7 @@
 --   units          = MessagePack array of {part, is_first, call, step, call, step, ...}, ordered by call; "": none
 --
 -- is_first: the members of a cluster waited at this unit, see kv.cluster.recordings.
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local handler = require "lunode.kv.custom.handler"
 local msgpack = require "lunode.msgpack"
 

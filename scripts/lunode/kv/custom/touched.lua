@@ -2,7 +2,7 @@
 -- and not from its declaration: a handler can derive keys, and need not write those that it declares.
 --
 -- A call can raise after it has written, and the handler can catch that. So a call is judged when the next one begins.
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
 local getkeys = require "lunode.kv.getkeys"

@@ -5,7 +5,7 @@ local encryption = require "lunode.raft.links.encryption"
 local logger = require "lunode.logger"
 local peers = require "lunode.kv.groups.peers"
 local resp = require "lunode.resp"
-local options_of = require "lunode.rpc.options"
+local options_of = require "lunode.net.options"
 
 local M = {}
 

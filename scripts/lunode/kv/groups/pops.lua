@@ -8,7 +8,7 @@
 --
 -- The clients of a key share what the node knows about it, so a client that joins sleeping ones sends nothing.
 local blocking = require "lunode.kv.path.blocking"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local errands = require "lunode.kv.groups.errands"
 local getkeys = require "lunode.kv.getkeys"
 local keys = require "lunode.kv.keys"

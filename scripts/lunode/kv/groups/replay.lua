@@ -3,7 +3,7 @@
 local batch = require "lunode.batch"
 local groups = require "lunode.kv.groups"
 local log_commands = require "lunode.kv.log_commands"
-local marks = require "lunode.node.marks"
+local marks = require "lunode.runtime.marks"
 local places = require "lunode.groups.place"
 local recording = require "lunode.kv.custom.recording"
 local replicas = require "lunode.replica"

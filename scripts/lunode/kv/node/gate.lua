@@ -1,7 +1,7 @@
 -- Holds a client's commands until the node knows by which users to judge them. Checks no password and no rule.
 --
--- A member that has restarted, joined or been cut off may have an old version of the users (node/gate), and a new shard
--- has none. A session that begins or authenticates at such a time has a `ticket`, in one of two stages:
+-- A member that has restarted, joined or been cut off may have an old version of the users (runtime/gate), and a new
+-- shard has none. A session that begins or authenticates at such a time has a `ticket`, in one of two stages:
 --
 --   waiting      The users are unknown. No command runs.
 --   provisional  The users are known but may be out of date. Commands that this member answers alone run; the others
@@ -11,7 +11,7 @@
 -- A server that has not reached its cluster or its shard map yet, and has no data, falls back on its own users. It runs
 -- administrative commands only for clients that have given a password.
 local errors = require "lunode.kv.errors"
-local gates = require "lunode.node.gate"
+local gates = require "lunode.runtime.gate"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 

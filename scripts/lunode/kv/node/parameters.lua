@@ -1,6 +1,6 @@
 -- The parameters of CONFIG that this node acts on, under Redis's names. Those that mean nothing to it are in
 -- kept_parameters.lua.
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local eviction = require "lunode.kv.node.eviction"
 local client_limits = require "lunode.kv.node.limits"
 local kept = require "lunode.kv.node.kept_parameters"
@@ -268,7 +268,7 @@ function M.defaults()
     timeout = 0, -- seconds
     protected = false,
     changed = {}, -- the names that CONFIG SET has set, for CONFIG REWRITE
-    maxmemory_clients = tostring(require("lunode.node.client_memory").DEFAULT),
+    maxmemory_clients = tostring(require("lunode.net.client_memory").DEFAULT),
   }
 end
 

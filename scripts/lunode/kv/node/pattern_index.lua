@@ -1,7 +1,7 @@
 -- A set of glob patterns that finds those that match a name. It tries only the patterns whose literal start and end
 -- the name has. If those are many, it also looks for a literal between two wildcards, such as "7" in "*:user:*7*".
 local glob = require "lunode.glob"
-local prefix_map = require "lunode.prefix_map"
+local prefix_map = require "lunode.util.prefix_map"
 
 local M = {}
 

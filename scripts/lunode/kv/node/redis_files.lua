@@ -1,6 +1,6 @@
 -- Refuses the first start of `lunode kv` beside the data files of a Redis server. The node cannot load them, so an
 -- application that was moved from Redis would find an empty database, and begin to write to it.
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local options = require "lunode.options.parser"
 local store = require "lunode.store"
 

@@ -10,7 +10,7 @@ local errors = require "lunode.kv.errors"
 local gate = require "lunode.kv.node.gate"
 local logger = require "lunode.logger"
 local resp = require "lunode.resp"
-local set_of = require("lunode.collections").set_of
+local set_of = require("lunode.util.collections").set_of
 
 local M = {}
 

@@ -1,6 +1,6 @@
 -- MONITOR: who sees what the others send, and how that is written. While anybody does, all commands take the long way,
 -- with their names as they were sent.
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local command = require "lunode.kv.command"
 local complexity = require "lunode.kv.complexity"
 local loop = require "lunode.loop"

@@ -2,9 +2,9 @@
 -- groups another one, for clients that know Redis Cluster. Admits connections, whose
 -- messages go to kv.path.dispatch.
 local command = require "lunode.kv.command"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local limits = require "lunode.kv.node.limits"
-local node_tls = require "lunode.node.tls"
+local node_tls = require "lunode.net.tls"
 local parameters = require "lunode.kv.node.parameters"
 local resp = require "lunode.resp"
 local sessions = require "lunode.kv.path.session"

@@ -2,7 +2,7 @@
 -- commands.
 local acl_check = require "lunode.kv.acl_check"
 local channels = require "lunode.kv.node.channels"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local keys = require "lunode.kv.keys"
 local orders = require "lunode.kv.path.order"
 

@@ -6,7 +6,7 @@
 local acl_check = require "lunode.acl.check"
 local errors = require "lunode.kv.errors"
 local getkeys = require "lunode.kv.getkeys"
-local prefix_map = require "lunode.prefix_map"
+local prefix_map = require "lunode.util.prefix_map"
 local resp = require "lunode.resp"
 local sorted = require "lunode.sorted"
 

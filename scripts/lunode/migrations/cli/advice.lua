@@ -10,11 +10,11 @@ local kinds = require "lunode.cli.deploy.kinds"
 local metadata = require "lunode.raft.storage.metadata"
 local msgpack = require "lunode.msgpack"
 local parts = require "lunode.datadir.parts"
-local releases = require "lunode.node.release"
+local releases = require "lunode.release"
 local replica = require "lunode.replica"
 local retired = require "lunode.migrations.retired"
 local sorted = require "lunode.sorted"
-local stores = require "lunode.node.release.store"
+local stores = require "lunode.release.store"
 local upgraded = require "lunode.migrations.upgraded"
 
 local M = {}

@@ -32,7 +32,7 @@ local PLAIN_FILES = { name = "files" } -- what runs until a configuration names 
 ---@class lunode.raft.release
 ---@field generation integer  rises with each deploy
 ---@field name string
----@field has_boundary boolean?  a custom machine switches at its entry: see node/custom/succession
+---@field has_boundary boolean?  a custom machine switches at its entry: see node/succession
 ---@field predecessor string?  the release that it has replaced, if it accepts the commands of that one
 
 ---@class lunode.raft.member

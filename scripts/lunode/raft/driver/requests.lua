@@ -7,7 +7,7 @@ local errors = require "lunode.rpc.errors"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local sorted = require "lunode.sorted"
-local tracebacks = require "lunode.traceback"
+local tracebacks = require "lunode.errors.traceback"
 
 local M = {}
 

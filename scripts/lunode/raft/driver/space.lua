@@ -2,7 +2,7 @@
 -- disk is full hands over.
 
 local buggify = require "lunode.buggify"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local requests = require "lunode.raft.driver.requests"

@@ -20,8 +20,8 @@
 -- In a cluster with a name, the welcome of a visit (`to` is "") has two more fields: the member's advertised address,
 -- and the local address at which the connection has arrived. They differ from the dialed one behind a load balancer.
 
-local compatibility = require "lunode.compatibility"
-local collections = require "lunode.collections"
+local compatibility = require "lunode.util.compatibility"
+local collections = require "lunode.util.collections"
 local encryption = require "lunode.raft.links.encryption"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"

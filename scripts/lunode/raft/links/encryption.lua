@@ -4,7 +4,7 @@
 -- While a cluster changes over from plain connections, with `plain`, members take both kinds, and who finds no TLS at
 -- the other end comes without the next time.
 
-local codes = require "lunode.codes"
+local codes = require "lunode.errors.codes"
 local tcp_client = require "lunode.tcp_client"
 
 local M = {}

@@ -3,7 +3,7 @@
 --
 --   {kind, value}     {kind}
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local loop = require "lunode.loop"
 local sorted = require "lunode.sorted"
 

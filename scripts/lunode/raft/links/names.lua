@@ -2,7 +2,7 @@
 -- only the first of them, which is this machine if it has one of the addresses.
 
 local dns_io = require "lunode.dns_io"
-local rpc_options = require "lunode.rpc.options"
+local rpc_options = require "lunode.net.options"
 
 local M = {}
 

@@ -1,12 +1,12 @@
 -- Short connections to a cluster address, beside those between members: to see who is there, or to ask one question.
 
 local auth = require "lunode.raft.links.auth"
-local codes = require "lunode.codes"
+local codes = require "lunode.errors.codes"
 local encryption = require "lunode.raft.links.encryption"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local names = require "lunode.raft.links.names"
-local options_of = require "lunode.rpc.options"
+local options_of = require "lunode.net.options"
 
 local M = {}
 

@@ -4,7 +4,7 @@
 
 local loop = require "lunode.loop"
 local sorted = require "lunode.sorted"
-local timeouts = require "lunode.timeouts"
+local timeouts = require "lunode.task.timeouts"
 
 local M = {}
 

@@ -1,7 +1,7 @@
 -- The secrets of a member: the primary one and, during a rotation, an alternate one. A member accepts both. It connects
 -- with the primary, and tries the other one after a peer has refused it, so the handshake (auth.lua) is the same for
 -- peers that have only one secret. While a cluster gets its first secret, having none is a further alternative.
-local codes = require "lunode.codes"
+local codes = require "lunode.errors.codes"
 
 local M = {}
 

@@ -7,7 +7,7 @@
 -- as of it) is in the row "snapshot" of storage.lua, durably, before the log is cut.
 
 local buggify = require "lunode.buggify"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local copies = require "lunode.raft.storage.store_snapshots"
 local core = require "lunode.raft.core"
 local logger = require "lunode.logger"

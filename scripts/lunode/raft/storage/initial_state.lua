@@ -1,9 +1,9 @@
 -- Names the fields of a script's `state` that have no effect, because only a new cluster starts from that table. A
 -- member remembers the table of its first start, so that it can tell an edit from a field that `apply` has changed.
 
-local equality = require "lunode.equality"
+local equality = require "lunode.util.equality"
 local logger = require "lunode.logger"
-local table_graph = require "lunode.table_graph"
+local table_graph = require "lunode.util.table_graph"
 local table_snapshot = require "lunode.raft.storage.table_snapshot"
 
 local M = {}

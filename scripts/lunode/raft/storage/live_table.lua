@@ -1,7 +1,7 @@
 -- Reads the state of a machine that is a table in slices, during which no entry is applied. It reports a state that
 -- cannot be saved, or that is too large for a table. Part of pieces.lua.
 
-local equality = require "lunode.equality"
+local equality = require "lunode.util.equality"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local slices = require "lunode.raft.storage.slices"

@@ -8,7 +8,7 @@
 -- A number is of one transfer: what belongs to an earlier one is not heard.
 
 local buggify = require "lunode.buggify"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"

@@ -1,9 +1,9 @@
 -- The snapshot of a machine that is a table. It keeps values, shared tables, cycles, and the tags that tell JSON's {}
 -- from []. Equal states need not have equal bytes. Formats: docs/internals/data-format.md.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local msgpack = require "lunode.msgpack"
-local table_graph = require "lunode.table_graph"
+local table_graph = require "lunode.util.table_graph"
 local table_walk = require "lunode.table_walk"
 
 local M = {}

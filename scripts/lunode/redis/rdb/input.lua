@@ -4,7 +4,7 @@
 --   length = 00xxxxxx | 01xxxxxx u8 | 0x80 u32be | 0x81 u64be
 --   string = length bytes | 0xC0 i8 | 0xC1 i16le | 0xC2 i32le | 0xC3 length length lzf
 local bytes = require "lunode.rdb_bytes"
-local codes = require "lunode.codes"
+local codes = require "lunode.errors.codes"
 
 local byte, sub, unpack = string.byte, string.sub, string.unpack
 

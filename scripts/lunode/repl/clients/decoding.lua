@@ -2,7 +2,7 @@
 -- used, so that reads of messages, lines and bytes can alternate. A client's "resp" decodes replies, not commands.
 
 local buffers = require "lunode.task.buffer"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local decoders = require "lunode.decoder"
 
 local M = {}

@@ -1,6 +1,6 @@
 -- `listen` at the prompt: a server whose connections are `tcp` clients, numbered from 1.
 
-local addresses = require "lunode.rpc.options"
+local addresses = require "lunode.net.options"
 local line_mode = require "lunode.repl.clients.line_mode"
 local proxy = require "lunode.repl.clients.proxy"
 local task = require "lunode.task"

@@ -1,9 +1,9 @@
 -- The objects that stand for peers at the prompt. Each wraps a library's object, and passes on to it every name that
 -- the prompt does not define itself. Its state is in a link, which no user sees. Knows no protocol.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local inspect = require "lunode.repl.inspect"
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 
@@ -93,7 +93,7 @@ local function signatures(letter, own)
     local info, parameters = debug.getinfo(own[key], "u"), {}
     for n = 2, info.nparams do
       local name = debug.getlocal(own[key], n)
-      parameters[n - 1] = not name:find "^excess" and name or nil -- see lunode.ignored
+      parameters[n - 1] = not name:find "^excess" and name or nil -- see lunode.errors.ignored
     end
     parameters[#parameters + 1] = info.isvararg and "…" or nil
     lines[i] = ("  %s:%s(%s)"):format(letter, key, table.concat(parameters, ", "))

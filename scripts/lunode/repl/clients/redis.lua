@@ -1,9 +1,9 @@
 -- `redis` at the prompt: a lunode.redis client with errors that are raised, and pushes that are printed. Tab and
 -- peers() ask on a connection of their own, because the user's may be inside MULTI.
 
-local addresses = require "lunode.rpc.options"
+local addresses = require "lunode.net.options"
 local clients = require "lunode.redis.client"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local proxy = require "lunode.repl.clients.proxy"
 
 local M = {}

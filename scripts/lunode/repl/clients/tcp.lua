@@ -1,9 +1,9 @@
 -- `tcp` at the prompt: a lunode.task.stream with a timeout for each call, whose arrivals are shown. It does not
 -- reconnect automatically, because the peer would have forgotten the dialogue.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local decoding = require "lunode.repl.clients.decoding"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local line_mode = require "lunode.repl.clients.line_mode"
 local loop = require "lunode.loop"
 local proxy = require "lunode.repl.clients.proxy"

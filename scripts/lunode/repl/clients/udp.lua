@@ -1,10 +1,10 @@
 -- `udp` at the prompt: a lunode.udp socket with a default destination, whose datagrams are shown and kept for `read`.
 
 local decoding = require "lunode.repl.clients.decoding"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local line_mode = require "lunode.repl.clients.line_mode"
 local proxy = require "lunode.repl.clients.proxy"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local task = require "lunode.task"
 local udp = require "lunode.udp"
 

@@ -82,7 +82,7 @@ function M.new(url, options, feed)
   if not socket then
     error(err, 0)
   end
-  local link = proxy.link("ws", { address = require("lunode.http.url").redact(url) }, options, feed)
+  local link = proxy.link("ws", { address = require("lunode.net.url").redact(url) }, options, feed)
   link.client = socket
   function link.state()
     return socket.close_code and ("closed with code %d"):format(socket.close_code) or "connected"

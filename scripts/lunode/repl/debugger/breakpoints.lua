@@ -1,8 +1,8 @@
 -- The lines at which the simulator's prompt stops or finds a change, and what it says if it has seen no such line.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local names = require "lunode.repl.names"
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 local sorted = require "lunode.sorted"
 local source_lines = require "lunode.repl.source_lines"
 
@@ -31,7 +31,7 @@ local MAX_LEVELS, MAX_CALLERS, MAX_FILES = 30, 3, 8
 
 -- A service's scripts come from its log, under names that are relative to their project.
 local function frame_of(node, file, line)
-  local text_file = node.env.package.loaded["lunode.text_file"]
+  local text_file = node.env.package.loaded["lunode.util.text_file"]
   return { file = file, line = line, source = text_file and text_file.running and text_file.running(file) }
 end
 

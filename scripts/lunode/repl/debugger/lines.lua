@@ -5,7 +5,7 @@
 -- line without its coroutine, so this module keeps all coroutines, and finds the one that is at that line.
 
 local limit = require "lunode.limit"
-local line_counts = require "lunode.line_counts"
+local line_counts = require "lunode.util.line_counts"
 local patches = require "lunode.sim.patches"
 local probe = require "lunode.probe"
 local source_lines = require "lunode.repl.source_lines"

@@ -1,6 +1,6 @@
 -- The names of `lunode attach` on a simulated member, such as `store` and `rows`. Its kind of node supplies them.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local listing = require "lunode.repl.listing"
 local rows = require "lunode.repl.tools.rows"
 local sim_clients = require "lunode.repl.debugger.clients"

@@ -4,7 +4,7 @@
 -- Whatever a prompt does with the objects of a run may change it, so a run that was `touched` is never continued: the
 -- next move replays it. Only `act` changes the future, and its actions are part of every replay.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local sim_lines = require "lunode.repl.debugger.lines"
 local source_lines = require "lunode.repl.source_lines"
 local task = require "lunode.task"

@@ -3,7 +3,7 @@
 local inspect = require "lunode.repl.inspect"
 local listing = require "lunode.repl.listing"
 local masks = require "lunode.repl.tools.masks"
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 local script_locals = require "lunode.repl.tools.locals"
 local source_lines = require "lunode.repl.source_lines"
 local task = require "lunode.task"

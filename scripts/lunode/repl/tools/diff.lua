@@ -1,6 +1,6 @@
 -- The prompt's diff(): each member sends the paths of a value, and `lunode attach` shows those that differ.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local hash = require "lunode.hash"
 local inspect = require "lunode.repl.inspect"
 local listing = require "lunode.repl.listing"

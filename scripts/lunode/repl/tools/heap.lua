@@ -4,7 +4,7 @@
 local listing = require "lunode.repl.listing"
 local locals = require "lunode.repl.tools.locals"
 local loop = require "lunode.loop"
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 local probe = require "lunode.probe"
 local secrets = require "lunode.repl.secrets"
 local slices = require "lunode.repl.tools.slices"

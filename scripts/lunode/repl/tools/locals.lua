@@ -1,7 +1,7 @@
 -- Finds the local variables of a running script. They outlive its main chunk as upvalues of its callbacks, so this
 -- walks the objects that lead to those. Calls none of their functions.
 
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 
 local M = {}
 

@@ -4,7 +4,7 @@
 -- decides. It also tells which client's call is running, so that the tools hide what `trace` hides of that call.
 
 local inspect = require "lunode.repl.inspect"
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 local secrets = require "lunode.repl.secrets"
 local source_lines = require "lunode.repl.source_lines"
 

@@ -2,7 +2,7 @@
 
 local listing = require "lunode.repl.listing"
 local locals = require "lunode.repl.tools.locals"
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 local secrets = require "lunode.repl.secrets"
 local slices = require "lunode.repl.tools.slices"
 local sorted = require "lunode.sorted"

@@ -2,11 +2,11 @@
 -- "service.acl"; clients of the Redis protocol as ACL.
 
 local access = require "lunode.service.auth.access"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local errors = require "lunode.rpc.errors"
 local rules = require "lunode.acl.rules"
 local subcommands = require "lunode.acl.commands"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local users = require "lunode.service.state.users"
 
 local M = {}

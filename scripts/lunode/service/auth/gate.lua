@@ -1,10 +1,10 @@
--- Keeps clients out of a member that has just started until it knows the current users (node/gate). Once open, it stays
--- open.
+-- Keeps clients out of a member that has just started until it knows the current users (runtime/gate). Once open, it
+-- stays open.
 
 local core = require "lunode.raft.core"
 local errors = require "lunode.rpc.errors"
 local files = require "lunode.acl.file"
-local gates = require "lunode.node.gate"
+local gates = require "lunode.runtime.gate"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local task = require "lunode.task"

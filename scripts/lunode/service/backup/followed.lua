@@ -1,10 +1,11 @@
--- The log of a service, for who keeps a copy of it (lunode.node.following), and how such a copy becomes a state again.
+-- The log of a service, for who keeps a copy of it (lunode.runtime.following), and how such a copy becomes a state
+-- again.
 --
 -- An entry of the copy is what the member's was, without its term: `clock seed format` (raft.core.HEAD), then what
 -- machine.lua has there. What was no command only marks a place, with a clock and a seed alone.
 
 local core = require "lunode.raft.core"
-local following = require "lunode.node.following"
+local following = require "lunode.runtime.following"
 local groups = require "lunode.service.sharding.groups"
 local machines = require "lunode.service.state.machine"
 local msgpack = require "lunode.msgpack"

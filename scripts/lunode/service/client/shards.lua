@@ -4,7 +4,7 @@
 
 local clients = require "lunode.service.client"
 local hash = require "lunode.hash"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 
 local M = {}
 

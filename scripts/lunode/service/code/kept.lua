@@ -7,7 +7,7 @@
 --
 -- A path with a final "/" is a directory that the script has listed. Its text has the names of the Lua files.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local file_io = require "lunode.file_io"
 local hash = require "lunode.hash"
 local logger = require "lunode.logger"

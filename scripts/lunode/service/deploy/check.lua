@@ -1,20 +1,20 @@
 -- Compares new code with the stored records, the pending work and the users' rules, and warns of what is allowed but
 -- probably not meant. state/versions.lua has what the leader refuses. Changes nothing.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local failures = require "lunode.service.path.failures"
 local indexes = require "lunode.service.state.indexes"
 local keyed = require "lunode.service.state.keyed"
-local messages = require "lunode.node.release.messages"
+local messages = require "lunode.release.messages"
 local migration = require "lunode.service.state.migration"
 local migrators = require "lunode.service.deploy.migrator"
 local msgpack = require "lunode.msgpack"
 local rows = require "lunode.service.state.rows"
 local rules = require "lunode.acl.rules"
 local schemas = require "lunode.service.tables.schema"
-local settings = require "lunode.node.settings"
+local settings = require "lunode.code.settings"
 local steps = require "lunode.service.state.steps"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local users = require "lunode.service.state.users"
 
 local M = {}

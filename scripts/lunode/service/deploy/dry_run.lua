@@ -3,7 +3,7 @@
 
 local check = require "lunode.service.deploy.check"
 local codes = require "lunode.service.code"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local executors = require "lunode.service.path.executor"
 local indexes = require "lunode.service.state.indexes"
 local keyed = require "lunode.service.state.keyed"

@@ -1,7 +1,7 @@
 -- The attempts of effects and sends on the leader: each is a task, followed by a job that records its outcome.
 -- A new leader repeats the attempts whose outcome is not committed, as often as starts.lua permits.
 
-local blame = require "lunode.blame"
+local blame = require "lunode.errors.blame"
 local buggify = require "lunode.buggify"
 local deferred = require "lunode.service.state.deferred"
 local executors = require "lunode.service.path.executor"

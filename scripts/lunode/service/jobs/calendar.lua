@@ -1,6 +1,6 @@
 -- Schedules of timers: a time of day or a cron expression, in a time zone. Parses them, and finds their next time.
 
-local calendar = require "lunode.calendar"
+local calendar = require "lunode.util.calendar"
 local zones = require "lunode.service.jobs.zone"
 
 local M = {}

@@ -13,7 +13,7 @@ local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local starts = require "lunode.service.jobs.starts"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local write_set = require "lunode.service.state.write_set"
 
 local M = {}

@@ -1,7 +1,7 @@
 -- Time zones from the system's tzdata: TZif files of version 2 and later (RFC 8536). Never uses the process's own zone.
 -- The simulator shares this module with its nodes, so it requires only modules that are shared too.
 
-local calendar = require "lunode.calendar"
+local calendar = require "lunode.util.calendar"
 
 local M = {}
 

@@ -3,13 +3,13 @@
 local arguments = require "lunode.service.tables.arguments"
 local calls = require "lunode.rpc.calls"
 local deferred = require "lunode.service.state.deferred"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local keyed = require "lunode.service.state.keyed"
 local loop = require "lunode.loop"
 local prefixes = require "lunode.service.path.prefixes"
 local rows = require "lunode.service.state.rows"
 local wait = require "lunode.service.path.wait"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 
 local setmetatable = setmetatable
 

@@ -2,18 +2,18 @@
 -- raises becomes the outcome of that one call. Does not decide what runs, or on which rows.
 
 local arguments = require "lunode.service.tables.arguments"
-local blame = require "lunode.blame"
+local blame = require "lunode.errors.blame"
 local buggify = require "lunode.buggify"
 local contexts = require "lunode.service.path.context"
 local errors = require "lunode.rpc.errors"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local rows = require "lunode.service.state.rows"
 local runners = require "lunode.runner"
 local scheduler = require "lunode.task.scheduler"
 local service_globals = require "lunode.service.code.globals"
-local secrets = require "lunode.secrets"
+local secrets = require "lunode.util.secrets"
 
 local type, unpack = type, table.unpack
 

@@ -2,7 +2,7 @@
 -- It has no key, so in a sharded service each group answers for its own.
 
 local arguments = require "lunode.service.tables.arguments"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local deferred = require "lunode.service.state.deferred"
 local errors = require "lunode.rpc.errors"
 local keyed = require "lunode.service.state.keyed"

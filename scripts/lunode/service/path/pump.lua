@@ -5,7 +5,7 @@
 
 local abandonment = require "lunode.service.path.abandonment"
 local calls = require "lunode.service.path.calls"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local executors = require "lunode.service.path.executor"
 local forwarding = require "lunode.service.path.forwarding"
 local loop = require "lunode.loop"

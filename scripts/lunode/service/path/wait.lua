@@ -4,7 +4,7 @@
 -- the member that a plain client is connected to) then repeats the call with the time that is left, and that attempt is
 -- parked. So each hop knows how long an answer may take, and a failover does not restart the timeout.
 
-local codes = require "lunode.codes"
+local codes = require "lunode.errors.codes"
 local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
 local task = require "lunode.task"

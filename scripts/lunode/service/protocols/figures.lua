@@ -3,7 +3,7 @@
 local executors = require "lunode.service.path.executor"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 
 local M = {}
 

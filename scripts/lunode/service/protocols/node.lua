@@ -7,7 +7,7 @@ local errors = require "lunode.rpc.errors"
 local loop = require "lunode.loop"
 local machines = require "lunode.service.state.machine"
 local msgpack = require "lunode.msgpack"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local task = require "lunode.task"
 local watches = require "lunode.service.client.watch"
 

@@ -7,7 +7,7 @@ local gates = require "lunode.service.auth.gate"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local page = require "lunode.page"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local users = require "lunode.service.state.users"
 
 local M = {}

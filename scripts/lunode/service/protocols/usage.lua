@@ -3,7 +3,7 @@
 -- or in replication is not included.
 
 local loop = require "lunode.loop"
-local secrets = require "lunode.secrets"
+local secrets = require "lunode.util.secrets"
 local sorted = require "lunode.sorted"
 
 local M = {}

@@ -11,7 +11,7 @@
 local access = require "lunode.service.auth.access"
 local buggify = require "lunode.buggify"
 local changes = require "lunode.service.watch.changes"
-local codes = require "lunode.codes"
+local codes = require "lunode.errors.codes"
 local errors = require "lunode.rpc.errors"
 local handlers = require "lunode.rpc.handlers"
 local json = require "lunode.json"

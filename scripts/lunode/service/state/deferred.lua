@@ -19,7 +19,7 @@ local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"
 local queues = require "lunode.service.state.queues"
 local requests = require "lunode.service.state.requests"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local write_set = require "lunode.service.state.write_set"
 
 local M = {}

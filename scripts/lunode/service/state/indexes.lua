@@ -12,7 +12,7 @@
 --
 -- `rest` is 0x8000 plus the difference between an integer and the nearest float.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local index_key = require "lunode.index_key"
 local msgpack = require "lunode.msgpack"
 local steps = require "lunode.service.state.steps"

@@ -2,7 +2,7 @@
 
 local buggify = require "lunode.buggify"
 
-local lower_bound = require("lunode.collections").lower_bound
+local lower_bound = require("lunode.util.collections").lower_bound
 
 local M = {}
 

@@ -8,7 +8,7 @@
 --
 -- Other rows are every member's of the group, as in any service.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local errors = require "lunode.rpc.errors"
 local slots = require "lunode.slot"
 local transaction = require "lunode.service.state.transaction"

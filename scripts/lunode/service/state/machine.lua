@@ -27,6 +27,7 @@ local keyed = require "lunode.service.state.keyed"
 local lineage = require "lunode.service.state.lineage"
 local loop = require "lunode.loop"
 local migration = require "lunode.service.state.migration"
+local migration_steps = require "lunode.migrations.service.steps"
 local migrations = require "lunode.migrations"
 local msgpack = require "lunode.msgpack"
 local rejections = require "lunode.service.state.rejections"
@@ -159,7 +160,7 @@ function methods:attach(store)
     self.is_spread = spread == 1
     load_code(self)
   end
-  migrations.run("service", self)
+  migrations.run(migration_steps, "service", self)
   local row = store:get "\xFFgroups"
   if row and self.options.is_copy then
     self.groups = self.options.groups_of_copy(self, (("s1"):unpack(row)))

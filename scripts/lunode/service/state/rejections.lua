@@ -2,7 +2,7 @@
 --
 --   "k" → {format, {rejection, …}}, the newest first
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local msgpack = require "lunode.msgpack"
 
 local M = {}

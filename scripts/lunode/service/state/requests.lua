@@ -16,7 +16,7 @@
 -- refused.
 
 local buggify = require "lunode.buggify"
-local dedup = require "lunode.node.dedup"
+local dedup = require "lunode.runtime.dedup"
 local errors = require "lunode.rpc.errors"
 local hash = require "lunode.hash"
 local keyed = require "lunode.service.state.keyed"

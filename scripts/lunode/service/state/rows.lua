@@ -7,13 +7,13 @@
 -- In a sharded service (keyed.lua) a handler sees the rows of one key alone, and the prefix is not "d". No operation
 -- sees an expired row; the leader deletes it later (sweeper.lua).
 
-local blame = require "lunode.blame"
+local blame = require "lunode.errors.blame"
 local bind = require "lunode.service.handler" --[[@as fun(hooks: table): table<string, function>]]
 local indexes = require "lunode.service.state.indexes"
 local keyed = require "lunode.service.state.keyed"
 local migration = require "lunode.service.state.migration"
 local msgpack = require "lunode.msgpack"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 
 local decode, encode, type = msgpack.decode_own, msgpack.encode, type
 

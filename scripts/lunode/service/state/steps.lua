@@ -1,7 +1,7 @@
 -- `migrate` and `migrate_row` as tables of steps, keyed by the version that each step produces.
 
 local msgpack = require "lunode.msgpack"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 
 local M = {}
 

@@ -2,7 +2,7 @@
 -- operation. The users are rows with the prefix "u": see acl.store.
 
 local check = require "lunode.acl.check"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local stores = require "lunode.acl.store"
 
 local M = {}

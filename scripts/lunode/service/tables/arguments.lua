@@ -1,10 +1,10 @@
 -- The `arguments` of a service's definition: checks an operation's arguments with the rules of a table's fields.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local errors = require "lunode.rpc.errors"
 local msgpack = require "lunode.msgpack"
 local schemas = require "lunode.service.tables.schema"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 local transaction = require "lunode.service.state.transaction"
 local values = require "lunode.options.values"
 

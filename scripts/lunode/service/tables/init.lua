@@ -2,7 +2,7 @@
 -- entries together, after all of its checks. Layout: state/indexes.lua. Guide: docs/guide/tables.md.
 
 local cursors = require "lunode.service.tables.cursors"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local indexes = require "lunode.service.state.indexes"
 local key_prefix = require("lunode.index_key").prefix
 local keyed = require "lunode.service.state.keyed"
@@ -11,9 +11,9 @@ local migration = require "lunode.service.state.migration"
 local msgpack = require "lunode.msgpack"
 local rows = require "lunode.service.state.rows"
 local schemas = require "lunode.service.tables.schema"
-local secrets = require "lunode.secrets"
+local secrets = require "lunode.util.secrets"
 local steps = require "lunode.service.state.steps"
-local suggest = require "lunode.options.suggest"
+local suggest = require "lunode.errors.suggest"
 
 local decode, entry_of, refuse, type = msgpack.decode_own, indexes.entry, schemas.refuse, type
 local operation, read, MAX_KEY = rows.current, rows.read, indexes.MAX_KEY

@@ -1,12 +1,12 @@
 -- Compiles the `tables` of a service's definition, and validates records against them. Touches no rows.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local hash = require "lunode.hash"
-local ignored = require "lunode.ignored"
+local ignored = require "lunode.errors.ignored"
 local indexes = require "lunode.service.state.indexes"
 local msgpack = require "lunode.msgpack"
-local secrets = require "lunode.secrets"
-local suggest = require "lunode.options.suggest"
+local secrets = require "lunode.util.secrets"
+local suggest = require "lunode.errors.suggest"
 
 local math_type, next, null, type = math.type, next, msgpack.null, type
 

@@ -13,7 +13,7 @@ local buggify = require "lunode.buggify"
 local errors = require "lunode.rpc.errors"
 local list = require "lunode.task.list"
 local loop = require "lunode.loop"
-local prefix_map = require "lunode.prefix_map"
+local prefix_map = require "lunode.util.prefix_map"
 local wait = require "lunode.service.path.wait"
 
 local M = {}

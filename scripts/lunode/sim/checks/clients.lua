@@ -3,7 +3,7 @@
 
 local decide = require "lunode.sim.history.decide"
 local fields = require "lunode.sim.fields"
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 local patches = require "lunode.sim.patches"
 local warnings = require "lunode.sim.warnings"
 

@@ -1,7 +1,7 @@
 -- Counts what the code of a node can still reach, and says what holds it. lunode.sim.checks.leaks compares the counts.
 
-local blame = require "lunode.blame"
-local own_files = require "lunode.own_files"
+local blame = require "lunode.errors.blame"
+local own_files = require "lunode.util.own_files"
 
 local M = {}
 

@@ -1,7 +1,7 @@
 -- Calls the function of `world:always`, and warns if a call suggests that it cannot fail: it has left out its verdict,
 -- or has looked at a process that has ended.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local warnings = require "lunode.sim.warnings"
 
 local M = {}

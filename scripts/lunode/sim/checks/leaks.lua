@@ -4,7 +4,7 @@
 -- Each step compares a script with itself: a cache or a pool stops growing under the same load, and a leak does not.
 -- Idle time is cheap only for a node without heartbeats, so the long waits come only after a first sign of growth.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local holdings = require "lunode.sim.checks.holdings"
 local replay = require "lunode.sim.checks.replay"
 local sorted = require "lunode.sorted"

@@ -1,9 +1,9 @@
 -- Warnings about steps of a spec that had no effect, which its assertions cannot see: a call of `world:at` that never
 -- ran, and a `run_until` whose timeout nobody looked at. Each names its line in the spec.
 
-local own_files = require "lunode.own_files"
-local text_file = require "lunode.text_file"
-local tokens = require "lunode.options.tokens"
+local own_files = require "lunode.util.own_files"
+local text_file = require "lunode.util.text_file"
+local tokens = require "lunode.util.tokens"
 local warnings = require "lunode.sim.warnings"
 
 local M = {}

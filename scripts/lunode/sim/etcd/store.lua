@@ -2,7 +2,7 @@
 -- and answers are those of the JSON gateway. A state machine: it has no clock, and knows nothing of members.
 
 local base64 = require "lunode.base64"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local json = require "lunode.json"
 
 local M = {}

@@ -1,7 +1,7 @@
 -- An attempt is one entry of a calm seed's schedule, whose faults are decided during the run. Each has its own random
 -- numbers, so shrinking can drop the attempts that did nothing.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local kinds = require "lunode.sim.kinds"
 local random = require "lunode.sim.random"
 local swarm = require "lunode.sim.swarm"

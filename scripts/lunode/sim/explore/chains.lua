@@ -5,7 +5,7 @@
 -- when clients succeed again.
 
 local attempts = require "lunode.sim.explore.attempts"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local random = require "lunode.sim.random"
 local swarm = require "lunode.sim.swarm"
 

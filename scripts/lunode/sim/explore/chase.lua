@@ -2,7 +2,7 @@
 -- on when another node takes over. That makes many short-lived leaders, each of which leaves work half done. Faults at
 -- random times rarely do so, because they mostly hit followers, and last longer than an election.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local random = require "lunode.sim.random"
 local swarm = require "lunode.sim.swarm"
 local words_of = require("lunode.sim.explore.triggers").words_of

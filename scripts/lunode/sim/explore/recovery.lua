@@ -6,7 +6,7 @@
 -- A recovery run is a value of the world's option `keep`. Each id stands for one fault, whatever the others are, so it
 -- is replayed and shrunk like any run.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local conditions = require "lunode.sim.explore.conditions"
 local kinds = require "lunode.sim.kinds"
 local rotation = require "lunode.sim.explore.rotation"

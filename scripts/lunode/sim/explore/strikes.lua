@@ -2,7 +2,7 @@
 
 local by_name = require("lunode.sim.kinds").by_name
 local chase = require "lunode.sim.explore.chase"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local random = require "lunode.sim.random"
 local swarm = require "lunode.sim.swarm"
 

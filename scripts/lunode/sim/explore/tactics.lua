@@ -3,7 +3,7 @@
 -- healthy enough to reach them.
 
 local attempts = require "lunode.sim.explore.attempts"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local messages = require "lunode.sim.explore.messages"
 local sorted = require "lunode.sorted"
 local swarm = require "lunode.sim.swarm"

@@ -1,6 +1,6 @@
 -- What the checkers of weaker guarantees find: a named anomaly, with the few operations that show it.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local diagram = require "lunode.sim.history.diagram"
 local values = require "lunode.sim.history.values"
 

@@ -1,7 +1,7 @@
 -- Checkers that need no order of operations: unique ids, and sets and counters that converge.
 
 local anomaly = require "lunode.sim.history.anomaly"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local values = require "lunode.sim.history.values"
 
 local M = {}

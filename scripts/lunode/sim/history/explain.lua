@@ -1,7 +1,7 @@
 -- Says why the operations of a key have no order: the first completion that nothing explains, the few operations that
 -- contradict each other, and the last order that did exist. Does not search itself: `search` does.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local diagram = require "lunode.sim.history.diagram"
 local search = require "lunode.sim.history.search"
 local sorted = require "lunode.sorted"

@@ -5,7 +5,7 @@
 -- transaction has read, and that the final value comes last.
 
 local anomaly = require "lunode.sim.history.anomaly"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local serializable = require "lunode.sim.history.serializable"
 local values = require "lunode.sim.history.values"
 

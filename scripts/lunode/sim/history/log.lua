@@ -2,7 +2,7 @@
 -- committed → offset. Offsets may be sparse, and a poll may be stale or short, but it must not skip a message.
 
 local anomaly = require "lunode.sim.history.anomaly"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local sorted = require "lunode.sorted"
 local values = require "lunode.sim.history.values"
 

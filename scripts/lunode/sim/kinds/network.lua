@@ -1,6 +1,6 @@
 -- The faults of the network: of links, connections and hosts. lunode.sim.kinds describes the fields of a record.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local effects = require "lunode.sim.effects"
 local links = require "lunode.sim.net.link"
 local targets = require "lunode.sim.kinds.targets"

@@ -1,8 +1,8 @@
 -- The C modules of other projects that a simulated node may load. C code is outside the simulation, so this module
 -- supplies what each real process has for itself: default settings, and its own order of a table's keys.
 
-local collections = require "lunode.collections"
-local own_files = require "lunode.own_files"
+local collections = require "lunode.util.collections"
+local own_files = require "lunode.util.own_files"
 
 local real_require = require -- while a world runs, the one in the globals leads to the nodes
 local concat, find, match, sub = table.concat, string.find, string.match, string.sub -- a node may change its methods

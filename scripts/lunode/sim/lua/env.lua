@@ -4,15 +4,15 @@
 
 local c_modules = require "lunode.sim.lua.c_modules"
 local code = require "lunode.sim.code"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local errors = require "lunode.sim.lua.errors"
 local libraries = require "lunode.sim.lua.library"
 local marks = require "lunode.sim.lua.marks"
 local order = require "lunode.sim.lua.order"
 local output = require "lunode.sim.lua.output"
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 local simulated_io = require "lunode.sim.lua.io"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 local warnings = require "lunode.sim.warnings"
 local watchdog = require "lunode.watchdog"
 
@@ -301,7 +301,7 @@ function M.new(node, doors, globals)
   function environment.load(chunk, name, mode, ...)
     if select("#", ...) > 0 then
       local is_script = type(chunk) == "string" and mode == "t" and tostring(name):find "^@"
-        and environment.package.loaded["lunode.node.custom.member"]
+        and environment.package.loaded["lunode.node.member"]
       local marked = is_script and marks.load(node.world, chunk, name, (...))
       if marked then
         return marked

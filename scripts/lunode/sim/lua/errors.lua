@@ -1,10 +1,10 @@
 -- What the code of a node raises, as text: with the line of the script, and without the simulator's own frames. Where
 -- the real world has functions in C, the simulator has Lua, whose lines an error would name.
 
-local advise = require("lunode.traceback").advise
-local own_files = require "lunode.own_files"
+local advise = require("lunode.errors.traceback").advise
+local own_files = require "lunode.util.own_files"
 local watchdog = require "lunode.watchdog"
-require "lunode.advice" -- now, because while a node runs it would get that node's modules
+require "lunode.errors.advice" -- now, because while a node runs it would get that node's modules
 
 local M = {}
 

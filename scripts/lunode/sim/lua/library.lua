@@ -1,10 +1,10 @@
 -- The clock and the random numbers of Lua's standard library for one life of a simulated node: they follow the world's
 -- clock and seed. The time zone is UTC, so that a seed runs alike on every machine.
 
-local calendar = require "lunode.calendar"
-local collections = require "lunode.collections"
+local calendar = require "lunode.util.calendar"
+local collections = require "lunode.util.collections"
 local errors = require "lunode.sim.lua.errors"
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 local random = require "lunode.sim.random"
 local warnings = require "lunode.sim.warnings"
 
@@ -32,7 +32,7 @@ local function check_caller(node, name, remedy)
   end
 end
 
----lunode.determinism for a simulated node.
+---lunode.util.determinism for a simulated node.
 ---@param node lunode.sim.node
 ---@return table
 function M.determinism(node)

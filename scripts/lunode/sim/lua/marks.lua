@@ -4,7 +4,7 @@
 -- most of a run, and the debugger needs the hook.
 
 local hash = require "lunode.hash"
-local tokens = require "lunode.options.tokens"
+local tokens = require "lunode.util.tokens"
 
 local M = {}
 

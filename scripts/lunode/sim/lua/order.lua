@@ -4,7 +4,7 @@
 -- Objects get an ordinal when they get a metatable, when they are coroutines, or when somebody prints them: all of
 -- that happens in the same order in each run. Keys that have none get theirs in the order of their creation.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local hash = require "lunode.hash"
 ---bindings/sim/sim_keys.c
 ---@class lunode.sim.keys
@@ -15,7 +15,7 @@ local hash = require "lunode.hash"
 ---@field text_function fun(real: function, otherwise: function): function
 ---@field metatable_function fun(real: function, on_collector: function, ordinals: table): function
 local key_lists = require "lunode.sim.keys"
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 local processes = require "lunode.sim.process" --[[@as lunode.sim.process_module]]
 
 local getmetatable, next, rawget, type = debug.getmetatable, next, rawget, type

@@ -9,7 +9,7 @@
 
 local code = require "lunode.sim.code"
 local libraries = require "lunode.sim.lua.library"
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 
 local M = {}
 

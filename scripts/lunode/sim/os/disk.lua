@@ -8,7 +8,7 @@
 -- After a sync that has failed the system takes the records for written: they can still be read, and the next sync is a
 -- success, but the disk never gets them. Only `renew` writes them again.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local directories = require "lunode.sim.os.directory"
 local effects = require "lunode.sim.effects"
 local file_histories = require "lunode.sim.file_history"

@@ -2,9 +2,9 @@
 -- processes, and power cuts, as a real write is done only when it is on the disk. A directory exists only
 -- through the paths of its files.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local file_histories = require "lunode.sim.file_history"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local posix = require "lunode.posix"
 local sorted = require "lunode.sorted"
 

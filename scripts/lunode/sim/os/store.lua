@@ -1,7 +1,7 @@
 -- `lunode.store` for a simulated node. Its handles are those of the C store: only the directories (store_directory.lua)
 -- and the store's environment (store_host.lua) are simulated.
 
-local callable = require "lunode.task.callable"
+local callable = require "lunode.util.callable"
 local core = require "lunode.sim.store_core" --[[@as lunode.sim.store_core]]
 local directories = require "lunode.sim.os.store_directory"
 local errors = require "lunode.sim.lua.errors"

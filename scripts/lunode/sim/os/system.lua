@@ -5,7 +5,7 @@
 -- Each method receives a descriptor, which is 0 for the process itself. It fails with nil and the name of an errno or
 -- of a status.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local datagrams = require "lunode.sim.net.datagram"
 local file_calls = require "lunode.sim.os.system_files"
 local keepalive = require "lunode.sim.net.keepalive"

@@ -1,13 +1,13 @@
--- lunode.worker_io in a simulated world. A worker has its own globals and modules, and runs on its node's loop. Its
+-- lunode.workers.io in a simulated world. A worker has its own globals and modules, and runs on its node's loop. Its
 -- messages take a seeded time, and the fault "worker_crash" ends it before or after a call has run.
 
 local code = require "lunode.sim.code"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local effects = require "lunode.sim.effects"
 local env = require "lunode.sim.lua.env"
 local msgpack = require "lunode.msgpack"
 local sorted = require "lunode.sorted"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 
 local M = {}
 

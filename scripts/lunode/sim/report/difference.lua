@@ -1,8 +1,8 @@
 -- Finds where two values differ. Encoded values differ at fields if both are MessagePack or JSON, and otherwise as a
 -- whole.
 
-local equality = require "lunode.equality"
-local table_graph = require "lunode.table_graph"
+local equality = require "lunode.util.equality"
+local table_graph = require "lunode.util.table_graph"
 
 local M = {}
 

@@ -3,7 +3,7 @@
 
 local code = require "lunode.sim.code"
 local fields = require "lunode.sim.fields"
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 
 local M = {}
 

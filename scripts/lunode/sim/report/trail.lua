@@ -1,7 +1,7 @@
 -- Selects the records that explain a violated history: those that carried the offending value, the messages about its
 -- key, the rare messages between the members, and the faults. A request stands on one line with its reply.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local decoded = require "lunode.sim.report.decoded"
 local sorted = require "lunode.sorted"
 local traces = require "lunode.sim.trace"

@@ -2,7 +2,7 @@
 -- A partition between members is no excuse.
 
 local anomaly = require "lunode.sim.history.anomaly"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local effects = require "lunode.sim.effects"
 local kinds = require "lunode.sim.kinds"
 local warnings = require "lunode.sim.warnings"

@@ -1,6 +1,6 @@
 -- The option `progress` of a workload: writes must succeed while a majority of the members is up and connected.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local errors = require "lunode.sim.lua.errors"
 local kinds = require "lunode.sim.kinds"
 local warnings = require "lunode.sim.warnings"

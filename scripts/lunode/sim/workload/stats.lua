@@ -1,7 +1,7 @@
 -- Measures a workload: messages between the members, latency, and the time until a write is visible everywhere.
 -- While the world runs, it only keeps references to what the members send.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local decoded = require "lunode.sim.report.decoded"
 local msgpack = require "lunode.msgpack"
 local sorted = require "lunode.sorted"

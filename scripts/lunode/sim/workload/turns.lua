@@ -4,7 +4,7 @@
 -- reached every member. The statistics need that, and so does the pause after the last fault: a new write could carry
 -- an old one that the fault has lost, so the clients only read until the members have caught up by themselves.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local kinds = require "lunode.sim.kinds"
 
 local M = {}

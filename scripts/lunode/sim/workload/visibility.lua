@@ -4,7 +4,7 @@
 -- everywhere. Either bound alone would measure how often the clients read. So this finds the distribution that best
 -- explains the bounds of all writes (Turnbull, 1976), and draws each write's delay from it, within its own bounds.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local sorted = require "lunode.sorted"
 
 local M = {}

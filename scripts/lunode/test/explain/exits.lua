@@ -1,6 +1,6 @@
 -- The part of a seed's report about the nodes that have failed. Their errors are often the cause of the test's.
 
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 
 local M = {}
 

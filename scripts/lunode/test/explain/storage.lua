@@ -1,7 +1,7 @@
 -- The section of a report that shows what scripts did with their files and stores just before each restart, and just
 -- after it. It also follows the offending values: which write has put one on a disk, and which has removed it.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local msgpack = require "lunode.msgpack"
 local rows = require "lunode.test.explain.rows"
 local traces = require "lunode.sim.trace"

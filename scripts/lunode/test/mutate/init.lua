@@ -2,14 +2,14 @@
 -- tests that reach its line, and lists the mutants that pass.
 
 local bytecode = require "lunode.test.runner.bytecode"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local loop = require "lunode.loop"
 local mutants = require "lunode.test.mutate.mutants"
 local runner = require "lunode.test.runner"
 local sorted = require "lunode.sorted"
 local task = require "lunode.task"
 local terminal = require "lunode.test.runner.terminal"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 
 local M = {}
 

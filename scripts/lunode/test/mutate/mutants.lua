@@ -1,6 +1,6 @@
 -- Lists the mutants of a Lua source: its variants with a bug in one line. Each compiles, and keeps the line numbers.
 
-local tokens = require "lunode.options.tokens"
+local tokens = require "lunode.util.tokens"
 
 local M = {}
 

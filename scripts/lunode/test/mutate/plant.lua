@@ -3,9 +3,9 @@
 -- recognized by its text, so a spec's copy of the file is included.
 
 local channel = require "lunode.test.channel"
-local line_counts = require "lunode.line_counts"
+local line_counts = require "lunode.util.line_counts"
 local msgpack = require "lunode.msgpack"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 
 local M = {}
 

@@ -12,7 +12,7 @@
 -- lunode.test.real.program is the other side.
 
 local channel = require "lunode.test.channel"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local leader = require "lunode.sim.leader"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -38,7 +38,7 @@ end
 local function watch_errors()
   local on_error, handler = loop.on_error, nil
   local function dispatch(text)
-    local process = package.loaded["lunode.node.process"]
+    local process = package.loaded["lunode.runtime.process"]
     local only_logs = process and handler == process.log_unhandled
     if handler == nil or only_logs or tostring(text):find "/luassert/assert%.lua:" then
       return report(text)
@@ -114,8 +114,9 @@ local function load_from(project)
 end
 
 ---@param dir string  has the file `options`, and gets the file `events`
+---@param run fun(words: string[]): integer  `lunode run`
 ---@return integer code
-function M.main(dir)
+function M.main(dir, run)
   local file <close> = assert(io.open(dir .. "/options", "rb"))
   local options = assert(msgpack.decode(file:read "a"))
   write_event = channel.writer(dir .. "/events")
@@ -126,11 +127,11 @@ function M.main(dir)
     package.path, package.cpath = options.path, options.cpath
     watch_start()
     watch_raft()
-    rawset(require "lunode.node.code.resources", "log_failure", report) -- errors of a script's `stop`
-    rawset(require "lunode.node.custom.halt", "log_failure", report) -- a release's `apply` does not end its process
+    rawset(require "lunode.code.resources", "log_failure", report) -- errors of a script's `stop`
+    rawset(require "lunode.node.halt", "log_failure", report) -- a release's `apply` does not end its process
   end
   options.words[0] = options.executable
-  local code = require("lunode.cli.run").main(options.words)
+  local code = run(options.words)
   if code ~= 0 then
     M.emit { kind = "failed" }
   end

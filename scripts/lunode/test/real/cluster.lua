@@ -1,8 +1,8 @@
 -- world:cluster and service.simulate on real processes: the command lines of the members.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local fields = require "lunode.sim.fields"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 
 local M = {}
 

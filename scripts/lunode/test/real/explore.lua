@@ -3,7 +3,7 @@
 --
 -- In a long exploration, every fourth fault is long enough for the failover of a system with timeouts of many seconds.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local kinds = require "lunode.sim.kinds"
 local sim_explore = require "lunode.sim.explore"
 local targets = require "lunode.sim.kinds.targets"

@@ -3,7 +3,7 @@
 -- the simulator after all if either side then changes that data.
 
 local clients = require "lunode.sim.checks.clients"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local fields = require "lunode.sim.fields"
 local loop = require "lunode.loop"
 local msgpack = require "lunode.msgpack"

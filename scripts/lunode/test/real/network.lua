@@ -1,7 +1,7 @@
 -- The network of a real world. The spec's process is a router in lunode.test.real.sandbox. Each host is a network
 -- namespace behind it, with the address that the node has in the simulator. A partition is a routing rule.
 
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local options_of_run = require "lunode.test.options"
 local posix = require "lunode.posix"
 local process = require "lunode.test.process"

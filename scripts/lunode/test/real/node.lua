@@ -2,9 +2,9 @@
 -- simulated node, and the methods that faults and workloads call: start, stop, pause, resume, signal, note and output.
 
 local clients = require "lunode.sim.checks.clients"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local fields = require "lunode.sim.fields"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local functions = require "lunode.test.real.functions"
 local loop = require "lunode.loop"
 local network = require "lunode.test.real.network"

@@ -2,10 +2,10 @@
 
 local channel = require "lunode.test.channel"
 local cleanup = require "lunode.test.cleanup"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local msgpack = require "lunode.msgpack"
 local process = require "lunode.test.process"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 local tmp = require "lunode.test.tmp"
 
 local M = {}

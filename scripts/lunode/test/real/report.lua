@@ -1,7 +1,7 @@
 -- The report of a test that has failed on real processes: the faults, and each node's log near the failure.
 
 local explain = require "lunode.test.explain"
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local highlights = require "lunode.sim.report.highlights"
 local layout = require "lunode.test.explain.layout"
 local options_of_run = require "lunode.test.options"

@@ -3,7 +3,7 @@
 
 local child = require "lunode.command.child"
 local cleanup = require "lunode.test.cleanup"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local posix = require "lunode.posix"
 local process = require "lunode.test.process"
 local tmp = require "lunode.test.tmp"

@@ -10,7 +10,7 @@
 local body = require "lunode.test.body"
 local channel = require "lunode.test.channel"
 local clusters = require "lunode.test.real.cluster"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local effects = require "lunode.sim.effects"
 local events = require "lunode.sim.events"
 local explore = require "lunode.test.real.explore"

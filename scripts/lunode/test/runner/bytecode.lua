@@ -1,6 +1,6 @@
 -- Finds the lines of a chunk that have code. The debug library lists them only for functions that have been created.
 
-local bytecode = require "lunode.bytecode"
+local bytecode = require "lunode.util.bytecode"
 local sorted = require "lunode.sorted"
 
 local M = {}

@@ -1,9 +1,9 @@
 -- Has busted read its configuration, which is its defaults and a project's .busted file, and applies the parts that
 -- specs depend on. Output, order and repetition are left to the options of `lunode test`.
 
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local posix = require "lunode.posix"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 
 local M = {}
 

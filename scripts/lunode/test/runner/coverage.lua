@@ -2,11 +2,11 @@
 -- files, and formats them as LCOV. It reports the files under the working directory, except lunode's own modules.
 
 local bytecode = require "lunode.test.runner.bytecode"
-local line_counts = require "lunode.line_counts"
-local own_files = require "lunode.own_files"
+local line_counts = require "lunode.util.line_counts"
+local own_files = require "lunode.util.own_files"
 local posix = require "lunode.posix"
 local sorted = require "lunode.sorted"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 
 local M = {}
 

@@ -2,8 +2,8 @@
 -- directory, are selected too unless the configuration excludes them: a .busted file that was written for other specs
 -- must not turn them off unnoticed. A search of the whole project skips the libraries in it.
 
-local collections = require "lunode.collections"
-local fs = require "lunode.fs"
+local collections = require "lunode.util.collections"
+local fs = require "lunode.util.fs"
 local posix = require "lunode.posix"
 local sorted = require "lunode.sorted"
 

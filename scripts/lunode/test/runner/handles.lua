@@ -2,9 +2,9 @@
 --
 -- Each is reported with the user's line that created it, or else, like an accepted connection, with its callback.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local loop = require "lunode.loop"
-local own_files = require "lunode.own_files"
+local own_files = require "lunode.util.own_files"
 local patience = require "lunode.test.patience"
 local probe = require "lunode.probe"
 

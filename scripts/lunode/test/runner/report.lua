@@ -3,7 +3,7 @@
 --
 -- A test that is `pending` is told, and counts neither as passed nor as failed.
 
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local layout = require "lunode.test.explain.layout"
 local loop = require "lunode.loop"
 local terminal = require "lunode.test.runner.terminal"

@@ -3,7 +3,7 @@
 --
 -- A line a file: seconds, a space, the absolute path. In $LUNODE_TEST_TIMES, else in the user's cache directory.
 
-local fs = require "lunode.fs"
+local fs = require "lunode.util.fs"
 local posix = require "lunode.posix"
 local tmp = require "lunode.test.tmp"
 

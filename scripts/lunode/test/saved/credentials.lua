@@ -2,7 +2,7 @@
 -- occur in the literals of a saved session.
 
 local inspect = require "lunode.repl.inspect"
-local lua_tokens = require "lunode.options.tokens"
+local lua_tokens = require "lunode.util.tokens"
 local sorted = require "lunode.sorted"
 
 local M = {}

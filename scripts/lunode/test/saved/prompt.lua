@@ -1,7 +1,7 @@
 -- `save` in `lunode repl`: records the inputs, and writes a spec that repeats them against the same peers.
 
 local credentials = require "lunode.test.saved.credentials"
-local process_secrets = require "lunode.secrets"
+local process_secrets = require "lunode.util.secrets"
 local saved = require "lunode.test.saved.session"
 local saved_arrivals = require "lunode.test.saved.arrivals"
 local secrets = require "lunode.repl.secrets"

@@ -2,7 +2,7 @@
 -- lunode.test.saved.prompt does the same for real peers.
 
 local inspect = require "lunode.repl.inspect"
-local text_file = require "lunode.text_file"
+local text_file = require "lunode.util.text_file"
 
 local M = {}
 

@@ -180,7 +180,7 @@ local function search_fields(self, line)
   end
   for name, value in line:gmatch "%f[%w_]([%w_]+)=([^&;%s\"']+)" do
     if self:note_field(name, value) then
-      self:note_field(name, require("lunode.http.url").unescape((value:gsub("+", " "))))
+      self:note_field(name, require("lunode.net.url").unescape((value:gsub("+", " "))))
     end
   end
   local masked = line:gsub("\\.", "__") -- so that an escaped quote does not end a string

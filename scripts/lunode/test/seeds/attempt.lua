@@ -1,12 +1,12 @@
 -- Runs the body of a `sim_it` or a `real_it` once, in a new world with its checks and between the test's hooks.
 
-local blame = require "lunode.blame"
+local blame = require "lunode.errors.blame"
 local body = require "lunode.test.body"
 local checks = require "lunode.sim.checks"
 local cleanup = require "lunode.test.cleanup"
 local clients = require "lunode.sim.checks.clients"
 local code = require "lunode.sim.code"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local controls = require "lunode.test.seeds.controls"
 local decide = require "lunode.sim.history.decide"
 local diff = require "lunode.test.diff"
@@ -24,8 +24,8 @@ local properties = require "lunode.sim.properties"
 local recovery = require "lunode.sim.explore.recovery"
 local stream_run = require "lunode.sim.net.stream_run"
 local tallies = require "lunode.test.seeds.tally"
-local text_file = require "lunode.text_file"
-local tracebacks = require "lunode.traceback"
+local text_file = require "lunode.util.text_file"
+local tracebacks = require "lunode.errors.traceback"
 local warnings = require "lunode.sim.warnings"
 
 local M = {}

@@ -1,7 +1,7 @@
 -- Turns the faults of a failed seed into the steps of a directed test. A step waits for a kind of message if its fault
 -- has followed one, so it depends neither on what seeds draw nor on the number of other messages.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local decoded = require "lunode.sim.report.decoded"
 local explain = require "lunode.test.explain"
 local futures = require "lunode.sim.explore.futures"

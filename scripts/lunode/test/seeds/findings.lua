@@ -1,7 +1,7 @@
 -- Decides which findings fail a `sim_it` or a `real_it`. A finding has a severity, and a test has a threshold and the
 -- patterns of its option `allow`.
 
-local blame = require "lunode.blame"
+local blame = require "lunode.errors.blame"
 local options_of_run = require "lunode.test.options"
 
 local M = {}

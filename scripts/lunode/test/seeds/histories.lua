@@ -2,7 +2,7 @@
 -- They fail it, except for a verdict that `check` has returned: a plain test may expect that, and has no `allow`.
 
 local clients = require "lunode.sim.checks.clients"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local decide = require "lunode.sim.history.decide"
 local history_check = require "lunode.sim.checks.histories"
 local warnings = require "lunode.sim.warnings"

@@ -2,7 +2,7 @@
 -- (sim/explore/plain.lua), and then with fewer clients and an earlier end (sim/explore/limits.lua).
 
 local channel = require "lunode.test.channel"
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local explain = require "lunode.test.explain"
 local limits = require "lunode.sim.explore.limits"
 local plain = require "lunode.sim.explore.plain"

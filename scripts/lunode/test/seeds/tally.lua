@@ -1,6 +1,6 @@
 -- Adds up what the seeds of each sim_it test have covered, over all processes of a run.
 
-local collections = require "lunode.collections"
+local collections = require "lunode.util.collections"
 local histories = require "lunode.sim.checks.histories"
 local sorted = require "lunode.sorted"
 

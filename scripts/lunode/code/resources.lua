@@ -1,0 +1,643 @@
+-- Tracks the listeners, connections, timers and tasks that a script opens, so that the node can close them.
+-- lunode.task.owner adds them to the set that code/ownership chooses.
+--
+-- A set ends in three steps. It is retired: its listeners, timers and background tasks stop. It drains, as
+-- code/draining describes. It is closed: whatever its code still starts is stopped at once.
+
+local collections = require "lunode.util.collections"
+local draining = require "lunode.code.draining"
+local failures = require "lunode.errors.failures"
+local file_io = require "lunode.file_io"
+local global_changes = require "lunode.code.global_changes"
+local grace = require "lunode.net.grace"
+local groups = require "lunode.task.group"
+local hash = require "lunode.hash"
+local holds = require "lunode.readiness.holds"
+local listeners = require "lunode.code.listeners"
+local logger = require "lunode.logger"
+local loop = require "lunode.loop"
+local ownership = require "lunode.code.ownership"
+local scheduler = require "lunode.task.scheduler"
+local task = require "lunode.task"
+
+local M = {}
+
+M.MAX_FILE = 16 << 20 -- bytes, as in lunode.file
+local WEAK_KEYS, WEAK_VALUES = { __mode = "k" }, { __mode = "v" }
+local MIN_PRUNED = 64
+local POLL = 0.01 -- seconds
+local HOLD_POLL = 0.1 -- seconds; see `close_predecessors`
+local MAX_NOTED = 256 -- files
+
+---@class lunode.node.resource
+---@field object any  a weak reference: the loop holds an object while it is active
+---@field stop? fun(object: any, seconds: number?)  ends it before the grace period
+---@field holder any  the RPC request or the task that has opened it
+
+---@class lunode.node.resources
+---@field name string?  of the service, once its code is loaded
+---@field release_name string?  of the release that has the code, in a custom node
+---@field is_loading boolean  the top level of the script is running
+---@field is_earlier boolean?  its code may use what migrations/retired lists
+---@field has_old_defaults boolean?  see migrations/retired
+---@field is_release boolean?  its code is that of a release
+---@field opened lunode.node.resource[]
+---@field tasks lunode.task[]  some of them may have ended
+---@field prune_at integer
+---@field compact_at integer
+---@field taken lunode.node.listener[]  of older code, until the handover is committed
+---@field versions { running: lunode.node.resources?, ending: lunode.task.group[] }  shared by the versions of a script.
+---  `ending` has the background work that is cancelled, and may still have tasks
+---@field on_take_over fun()[]
+---@field files table<string, integer|false>  hashes of the files that the code has read outside of handlers, by path
+---@field file_count integer
+---@field handlers table<lunode.task, lunode.conn|true>  the tasks that answer requests, with their clients if known
+---@field answering table<lunode.conn, lunode.task>?  the reverse of `handlers`, while the set stops its connections
+---@field stopped_clients table<lunode.conn, true>  close after their replies, so no newer code has them
+---@field routes table<lunode.task, string>  of those that answer HTTP requests
+---@field served table<table, true>  the method tables of the RPC servers that call its code
+---@field borrowers integer  tasks of others that are running its code, each with a time limit of its own
+---@field loan table?  of a `serve`: keeps the connections of its service's top level open for its requests
+---@field deadline number  when the handlers of a draining set are cancelled
+---@field is_whole boolean?  it also has what other tasks open with its `require`; for custom nodes
+---@field term_of lunode.node.resources?  the code whose `leader_task` has this set, which owns the task's callbacks too
+---@field background lunode.task.group  what its top level, `start`, `serve` or `leader_task` has started
+---@field listeners table<string, lunode.node.listener>  by address; not those on port 0
+---@field predecessors lunode.node.resources[]  sets whose listening sockets it takes over, newest first
+---@field ending { seconds: number?, last: fun()? }?  how it will be closed, once a successor has taken over
+---@field watched lunode.node.handlers?  since that moment
+---@field is_rehearsal boolean  it is closed before the loop runs again, so it must not take or connect to anything
+---@field startup { task: lunode.task? }?  where its `serve` or `start` runs; a `start` has no task
+---@field has_run boolean?  its code has been in service, and not only tried
+---@field globals lunode.node.global_changes  that its code has made while it loaded
+---@field cut_off { timer: lunode.timer, requests: table[] }?  logs the requests that outlast the deadline
+---@field is_shutting_down boolean?
+---@field downloads lunode.conn[]  accepted connections that stay open at the shutdown, because they have more to send
+---@field is_retired boolean
+---@field is_closed boolean
+---@field is_displaced boolean  other code has taken one of its top-level listeners
+local methods = {}
+local metatable = { __index = methods, __name = "lunode.node.resources" }
+
+local caller, owners = ownership.caller, ownership.owners
+local is_running, release, cancel = ownership.is_running, ownership.release, ownership.cancel
+local ENDED = ownership.ENDED
+local in_use = {} ---@type lunode.node.resources[]  the sets of code that has opened something
+local used = setmetatable({}, WEAK_KEYS) ---@type table<table, lunode.node.resources[]>  by member
+
+---Is called when the code of a set is rejected, or is replaced in a service. code/loader sets it.
+---@type fun(set: lunode.node.resources)
+M.on_dismissed = function() end
+
+---@param related? lunode.node.resources  of the same script
+---@return lunode.node.resources
+function M.new(related)
+  local versions, background = related and related.versions or { ending = {} }, groups.new()
+  background.is_of_node, background.before = true, versions.ending
+  return setmetatable({
+    background = background,
+    name = nil, is_loading = false, opened = {}, compact_at = MIN_PRUNED, tasks = {}, prune_at = MIN_PRUNED,
+    taken = {}, files = {}, file_count = 0, is_displaced = false, listeners = {}, predecessors = {},
+    handlers = setmetatable({}, WEAK_KEYS), deadline = math.huge, is_rehearsal = false, is_retired = false,
+    downloads = {}, is_closed = false, borrowers = 0, on_take_over = {}, versions = versions,
+    routes = setmetatable({}, WEAK_KEYS), served = setmetatable({}, WEAK_KEYS), globals = global_changes.new(),
+    is_earlier = related and related.is_earlier, is_release = related and related.is_release,
+    has_old_defaults = related and related.has_old_defaults, stopped_clients = setmetatable({}, WEAK_KEYS),
+  }, metatable)
+end
+
+---A set for the code of a custom node, or for the --load files of kv, which is about to be loaded.
+---@param running? lunode.node.resources  of the code that it would replace
+---@return lunode.node.resources
+function M.new_whole(running)
+  local set = M.new(running)
+  set.is_loading, set.is_whole = true, true
+  set.predecessors = running and { running, table.unpack(running.predecessors) } or {}
+  return set
+end
+
+---Tracks an object, and returns it with the other results of the function that has opened it.
+---@param stop? fun(object: any, seconds: number?)
+---@param object any
+---@return any object, any ...
+function methods:add(stop, object, ...)
+  local holder, group = caller(), groups.current()
+  if object and group and group.parent and getmetatable(object) ~= scheduler.metatable then -- of a supervised run
+    group:add(object)
+  end
+  if self.is_closed and object and stop then
+    stop(object)
+  end
+  if #self.opened >= self.compact_at then
+    local kept = {}
+    for _, resource in ipairs(self.opened) do
+      kept[#kept + 1] = resource.object and resource or nil
+    end
+    self.opened, self.compact_at = kept, math.max(MIN_PRUNED, 2 * #kept)
+  end
+  self.opened[#self.opened + 1] = object and setmetatable({
+    object = object, stop = stop, holder = holder ~= object and holder or nil,
+  }, WEAK_VALUES) or nil
+  return object, ...
+end
+
+local function find_answering(self)
+  local answering = {}
+  for one, conn in next, self.handlers do -- into another table: the order does not show
+    if conn ~= true and is_running(one) then
+      answering[conn] = one
+    end
+  end
+  return answering
+end
+
+---Ends a connection that a listener with callbacks has accepted. A `task.handler` first gives its reply, and at a
+---shutdown, a download first completes.
+---@param conn lunode.conn
+function methods:stop_client(conn)
+  local handler = self.answering and self.answering[conn]
+  if handler then
+    self.stopped_clients[conn] = true
+    scheduler.add_cleanup(handler, { close = function() conn:close() end })
+  elseif self.is_shutting_down and not self.is_closed and conn:is_full() then
+    table.insert(self.downloads, conn)
+  else
+    conn:close()
+  end
+end
+
+---Stops tracking an object or a task, which then outlives the set.
+---@param object any
+function methods:forget(object)
+  for _, resource in ipairs(getmetatable(object) == scheduler.metatable and {} or self.opened) do
+    resource.object = resource.object ~= object and resource.object or nil
+  end
+  owners[object] = nil
+end
+
+---Takes an object from another set.
+---@param object { close: function }
+function methods:inherit(object)
+  owners[object] = self
+  self:add(release, object)
+end
+
+---@param resource lunode.node.resource
+---@return any object  nil if another set has inherited it
+function methods:object_of(resource)
+  return (owners[resource.object] or self) == self and resource.object or nil
+end
+
+---The tasks that have not ended.
+---@return lunode.task[]
+function methods:running()
+  local list, tasks = {}, self.tasks
+  for i = 1, #tasks do
+    local one = tasks[i]
+    if not ENDED[one.state] and owners[one] == self then
+      list[#list + 1] = one
+    end
+  end
+  self.tasks, self.prune_at = list, math.max(MIN_PRUNED, 2 * #list)
+  return list
+end
+
+---@param one lunode.task  belongs to the set from now on
+---@param stop? fun(one: lunode.task)
+---@return lunode.task
+function methods:adopt(one, stop)
+  if owners[one] ~= self then
+    if #self.tasks >= self.prune_at then
+      self:running()
+    end
+    owners[one], self.tasks[#self.tasks + 1] = self, one
+    if stop or self.is_closed then
+      self:add(stop or cancel, one)
+    elseif self.is_loading or not (self.handlers[one] or one.group and one.group.is_of_node) then
+      -- Only a request's child needs its holder. While code loads, `opened` also tells that it is active.
+      self:add(nil, one)
+    end
+  end
+  return one
+end
+
+---Starts a background task of the set.
+---@param fn function
+---@param ... any
+---@return lunode.task
+function methods:spawn(fn, ...)
+  return self:adopt(self.background:spawn(fn, ...))
+end
+
+---@param fn any  a value other than a function is returned as it is
+---@return any callback  whose timers, tasks and sockets belong to the set
+function methods:bind(fn)
+  return ownership.bind(self, fn)
+end
+
+---Calls a function now, as a task of the set. It must not wait.
+---@param fn function
+function methods:run_now(fn)
+  scheduler.resume(self:adopt(scheduler.host(groups.call, self.background, fn)))
+end
+
+-- ---------------------------------------------------------------- closing
+
+local function cancel_tasks(self)
+  for _, one in ipairs(self:running()) do
+    cancel(one)
+  end
+end
+
+-- The background work of its successors waits for these tasks to end.
+local function end_background(self)
+  local ending, background = self.versions.ending, self.background
+  for i = #ending, 1, -1 do
+    if ending[i] == background or not ending[i]:running()[1] then
+      table.remove(ending, i)
+    end
+  end
+  ending[#ending + 1] = background
+  background:cancel(background.reason or ownership.REPLACED)
+end
+
+local function close_all(self)
+  end_background(self)
+  local _ <close> = self.loan
+  self.loan = nil
+  local opened = self.opened
+  self.opened = {}
+  cancel_tasks(self)
+  for _, resource in ipairs(opened) do
+    local object = self:object_of(resource)
+    if object and getmetatable(object) ~= scheduler.metatable then
+      -- A connection is aborted, because a peer that does not read would keep it open.
+      local finish = type(object) == "userdata" and (object --[[@as any]]).abort or object.close
+      finish(object)
+    end
+  end
+end
+
+---@return lunode.migrations.standing
+function methods:standing()
+  return { is_earlier = self.is_earlier, has_old_defaults = self.has_old_defaults }
+end
+
+---@param standing lunode.migrations.standing
+function methods:set_standing(standing)
+  self.is_earlier, self.has_old_defaults = standing.is_earlier, standing.has_old_defaults
+end
+
+---Closes everything at once, without a grace period.
+function methods:abort()
+  self.is_retired, self.is_closed = true, true
+  close_all(self)
+end
+
+---Reports an error of a script while its set closes. The simulator wraps this function.
+---@param text string
+function M.log_failure(text)
+  logger.traceback(text)
+end
+
+local function wait_for_tasks(self)
+  local list = self:running()
+  while list[1] do
+    for _, one in ipairs(list) do
+      local ok, err = pcall(one.join, one)
+      if not ok and one:status() ~= "failed" then
+        error(err, 0) -- the grace period is over
+      elseif not ok then
+        M.log_failure(tostring(err))
+      end
+    end
+    list = self:running()
+  end
+end
+
+local function stop_all(self, kept, seconds)
+  self.is_retired = true
+  end_background(self)
+  self.answering = find_answering(self)
+  for _, resource in ipairs(self.opened) do
+    local object, stop = self:object_of(resource), resource.stop
+    if object and stop and not (kept[object] or (stop == release or stop == cancel) and is_running(resource.holder))
+    then
+      stop(object, seconds)
+    end
+  end
+  self.answering = nil
+end
+
+---Stops what `close` stops at once, except for the TCP listeners, which serve until a successor takes their sockets.
+---@param seconds? number  as for `close`
+function methods:retire(seconds)
+  local kept = {}
+  for _, listener in listeners.each(self) do
+    local is_custom_port = self.is_whole and listener.switch -- it is taken in `start` or never
+    kept[listener.object] = not (is_custom_port or listener.address:find "^udp ")
+    self.listeners[listener.address] = kept[listener.object] and listener or nil
+  end
+  stop_all(self, kept, seconds)
+end
+
+---Whether a successor has taken all of its listening sockets.
+---@return boolean
+function methods:is_replaced()
+  for _, listener in listeners.each(self) do
+    if not listener.heir then
+      return false
+    end
+  end
+  return true
+end
+
+---Whether its holds of lunode.readiness count. Code that is only tried must not take the member out of service, and
+---neither must new code while the listeners of the old code serve.
+---@return boolean
+function methods:affects_readiness()
+  if self.is_retired then
+    return false
+  elseif self.has_run then
+    return not self.predecessors[1]
+  end
+  local old = self.predecessors[1]
+  return not (self.name or self.is_loading or old and next(old.listeners))
+end
+
+local function finish(self, watched, last)
+  local tasks_end = draining.run(self, watched)
+  task.with_deadline(tasks_end, wait_for_tasks, self)
+  if last then
+    cancel_tasks(self)
+    last()
+    task.with_timeout(grace.DEFAULT, wait_for_tasks, self)
+  end
+  draining.await_closing_connections(self)
+  self.is_closed = true
+  close_all(self)
+  task.spawn(function() -- a cancelled task may open more while it cleans up
+    wait_for_tasks(self)
+    close_all(self)
+  end)
+end
+
+---Keeps the set's connections open, also after `close`, until the result is closed.
+---@return table
+function methods:borrow()
+  self.borrowers = self.borrowers + 1
+  return setmetatable({}, { __close = function()
+    self.borrowers = self.borrowers - 1
+  end })
+end
+
+---Retires the set and frees its addresses now, lets it drain, and closes it. Unless it has taken over, the older code
+---gets its listeners back.
+---@param seconds? number  for its handlers (default: `grace.DEFAULT`)
+---@param last? fun()  runs in a task after the set has drained
+---@param is_replaced? boolean  by a reload
+---@return lunode.task  ends when all is closed
+function methods:close(seconds, last, is_replaced)
+  if is_replaced and grace.reload then
+    seconds = grace.reload
+  end
+  seconds = seconds or grace.DEFAULT
+  for _, old in ipairs(self.has_run and self.predecessors or {}) do
+    old.is_shutting_down = self.is_shutting_down
+    old:close(seconds, old.ending.last)
+  end
+  local watched = self.watched or draining.watch(self)
+  local event = is_replaced and "reload" or self.is_shutting_down and "shutdown"
+  if event and watched.has_handlers() then
+    draining.expect_cut_off(self, watched.requests, seconds, event) -- before the servers' own timers
+  end
+  self.predecessors, self.deadline = {}, loop.now() + seconds
+  listeners.give_back(self, function()
+    stop_all(self, {}, seconds)
+  end)
+  self.is_closed = self.is_closed or self.is_rehearsal
+  return task.spawn(finish, self, watched, last)
+end
+
+---Limits the handlers of replaced code, which is draining, to the time of --shutdown-grace.
+function methods:cut_short()
+  local seconds = grace.left(grace.DEFAULT)
+  if loop.now() + seconds >= self.deadline then
+    return
+  end
+  self.deadline = loop.now() + seconds
+  if self.cut_off then
+    self.cut_off.timer:close()
+    draining.expect_cut_off(self, self.cut_off.requests, seconds, "shutdown")
+  end
+end
+
+---As `close`, with the time of --shutdown-grace.
+---@param last? fun()
+---@return lunode.task
+function methods:shut_down(last)
+  self.is_shutting_down = true
+  return self:close(grace.left(grace.DEFAULT), last)
+end
+
+-- The set permanently keeps a port that it has opened after it has taken over.
+local function commit_late_listeners(self)
+  if self.taken[1] then
+    listeners.commit(self, grace.reload or grace.DEFAULT)
+  end
+end
+
+-- Code with a hold of lunode.readiness may listen later, so the old listeners serve until then.
+local function close_predecessors(self)
+  commit_late_listeners(self)
+  local serving = {}
+  for _, old in ipairs(self.predecessors) do
+    if not old.is_retired and holds.is_held_by(self) then
+      old:retire(grace.reload or old.ending.seconds)
+    end
+    if holds.is_held_by(self) and not old:is_replaced() then
+      serving[#serving + 1] = old
+    else
+      old:close(old.ending.seconds, old.ending.last, true)
+    end
+  end
+  self.predecessors = serving
+  if serving[1] then
+    loop.timer(HOLD_POLL, function() close_predecessors(self) end)
+  end
+end
+
+---The set's code has started: it keeps the listeners that it has taken, and its predecessors close.
+---@param seconds? number  as for `close`
+---@param last? fun()
+function methods:take_over(seconds, last)
+  local old = self.predecessors[1]
+  for _, fn in ipairs(self.on_take_over) do
+    fn()
+  end
+  self.on_take_over, self.has_run = {}, true
+  self.versions.running = self.is_whole and self or self.versions.running
+  if old then
+    commit_late_listeners(old)
+    old.predecessors, old.ending, old.watched = {}, { seconds = seconds, last = last }, draining.watch(old)
+  end
+  listeners.commit(self, grace.reload or grace.DEFAULT)
+  close_predecessors(self)
+end
+
+---Waits, in a task, until the background work of the code that has just taken over has had its first turn.
+---@return string? failure  of a task that has failed in it
+function methods:await_start()
+  local deadline = loop.now() + grace.DEFAULT / 2 -- a predecessor that takes longer is reported as a fault
+  while self.background:must_wait() and loop.now() < deadline do
+    task.sleep(POLL)
+  end
+  task.yield()
+  return failures.fault(self.background)
+end
+
+---Runs a script's `stop` hook as a task of the set, and waits for it for the grace period. It logs the hook's errors.
+---@param hook function
+---@param argument any
+function methods:run_stop(hook, argument)
+  local one = self:adopt(scheduler.spawn(hook, argument), cancel)
+  if not pcall(one.join, one, grace.DEFAULT) then
+    M.log_failure("stop failed: " .. scheduler.failure_text(one))
+  elseif is_running(one) then
+    logger.warn("stop did not return within %d seconds, and was cancelled", grace.DEFAULT)
+    cancel(one)
+  end
+end
+
+local function is_used(set)
+  for _, sets in next, used do -- the order does not show
+    if sets[1] == set or sets[2] == set or sets[3] == set then
+      return true
+    end
+  end
+  return false
+end
+
+-- The top level of a service's new code runs while the old code still serves, so its background work has to wait.
+local function close_gate(set)
+  for _, other in ipairs(in_use) do
+    if other.name == set.name and other.has_run then
+      set.background.gate = task.completion()
+    end
+  end
+end
+
+local function open_gate(set)
+  local background = set.background
+  if background.gate and background.gate:resolve() then
+    background.before = set.versions.ending
+  end
+end
+
+---Closes the sets of a service's code that no member uses any more. A process may have several members.
+---@param name string
+---@param user? table  the member that calls; from now on it uses only the next three sets
+---@param running? lunode.node.resources
+---@param upcoming? lunode.node.resources
+---@param prepared? lunode.node.resources
+function M.close_unused(name, user, running, upcoming, prepared)
+  if user then
+    local before = used[user] and used[user][1] or running
+    used[user] = { running, upcoming, prepared }
+    if running and before then
+      running.versions, before.versions.running, running.has_run = before.versions, running, true
+      open_gate(running)
+    end
+    if before and before ~= running then
+      M.on_dismissed(before)
+    end
+  end
+  for i = #in_use, 1, -1 do
+    if in_use[i].name == name and (name == "" or not is_used(in_use[i])) then
+      table.remove(in_use, i):close(nil, nil, running ~= nil)
+    end
+  end
+end
+
+-- ---------------------------------------------------------------- loading
+
+---The code will not run: closes what it has opened, gives back the listeners that it took, and restores the globals.
+function methods:discard()
+  self.globals:undo()
+  end_background(self)
+  self.name, self.is_loading, self.is_retired, self.is_closed = "", false, true, true
+  M.on_dismissed(self)
+  if self.is_whole and (self.opened[1] or self.taken[1]) then
+    self:close()
+  end
+  M.close_unused ""
+end
+
+---Discards a service's code that was loaded on trial, if it may have opened something. Otherwise it can still be used.
+function methods:end_trial()
+  if self.is_rehearsal and collections.index_of(in_use, self) then
+    self:discard()
+  end
+end
+
+---The top level of the script has ended.
+---@param name string?  of its service; nil: it has failed
+function methods:was_loaded(name)
+  self.name, self.is_loading = name, false
+  if not name then
+    self:discard()
+  elseif not self.is_whole then
+    close_gate(self)
+  end
+end
+
+local function digest(text)
+  return text and hash.of(0, text) or false
+end
+
+local function read_noted(path)
+  if path:find "/$" then
+    local names = require("lunode.file").list(path)
+    return names and table.concat(names, "/")
+  end
+  return (file_io.read_now(path, M.MAX_FILE))
+end
+
+---@param path string  of a file that the code has read, or with a final "/", of a directory that it has listed
+---@param text string?
+function methods:note_file(path, text)
+  self.file_count = self.file_count + (self.files[path] == nil and 1 or 0)
+  if self.files[path] ~= nil or self.is_loading or self.file_count <= MAX_NOTED then
+    self.files[path] = digest(text)
+  end
+end
+
+---Whether a file that the code has read outside of its handlers is different now.
+---@return boolean
+function methods:has_stale_files()
+  for path, noted in next, self.files do -- the result does not depend on the order
+    if digest(read_noted(path)) ~= noted then
+      return true
+    end
+  end
+  return false
+end
+
+---The set for what is opened now through the modules of this set's code.
+---@return lunode.node.resources?  nil: it is not tracked
+function methods:for_caller()
+  local owner = ownership.find(self)
+  if owner and not owner.is_whole and (owner.name or owner.is_loading) then -- of a service's code, not of its `serve`
+    in_use[collections.index_of(in_use, owner) or #in_use + 1] = owner
+  end
+  return owner
+end
+
+---The owner of what the caller opens, or passes as a callback, through the modules and objects of this set's code.
+---@return lunode.node.owner?  nil: it is not tracked
+function methods:owner()
+  local set = self:for_caller()
+  return set and ownership.owner(set)
+end
+
+return M

@@ -1,0 +1,142 @@
+-- Loads the script of a custom node with code/script, and checks what it returns.
+
+local blame = require "lunode.errors.blame"
+local collections = require "lunode.util.collections"
+local hash = require "lunode.hash"
+local modules = require "lunode.release.modules"
+local ownership = require "lunode.code.ownership"
+local release_files = require "lunode.release.files"
+local releases = require "lunode.release"
+local resources = require "lunode.code.resources"
+local scripts = require "lunode.code.script"
+
+local M = {}
+
+---Returns the script's text, the finder of its modules, its release, and modules that were read before; or nil and an
+---error.
+---@alias lunode.node.custom.reader fun(path: string): string?, any, lunode.node.release?, table?
+
+---@class lunode.node.custom.code: lunode.node.local_script  the caller calls `was_loaded` or `discard` on its resources
+---@field name string
+---@field digest integer  of the script, and of the modules that it has required or names when `start` returns
+---@field settings lunode.node.setting[]
+---@field start fun(self: lunode.node.self)
+---@field start_position string  "FILE:LINE" of the script's function
+---@field is_return boolean?  it has run before the code that it replaces
+---@field stop? fun(self: lunode.node.self)
+---@field store_code lunode.code?  of the store error that its `start` has raised
+---@field change string?  an option of its `start` that a reload cannot change
+---@field obstacle string?  "ERESTART" or "EAGAIN": a reload has refused it, but a restart or a later reload can run it
+---@field moves_state boolean?  its machine is of another kind than the running one, such as a store after snapshots
+
+---@param value any
+---@return boolean  whether it is a result of `node.define`
+function M.is_definition(value)
+  return type(value) == "table" and (getmetatable(value) or {}).__name == "lunode.node"
+end
+
+---@param release lunode.node.release?  nil: the member's files
+---@param options? { read: lunode.node.custom.reader?, finder: function? }  of a simulated member
+---@return lunode.node.custom.reader
+function M.reader(release, options)
+  options = options or {}
+  return not release and options.read or function(path)
+    return releases.script(release, path, options.finder)
+  end
+end
+
+local function read_module(code, name)
+  local module, is_in_id = modules.take(code, name)
+  if module and is_in_id then
+    code.digest = code.digest + hash.of(0, name, module.text) -- in any order
+  end
+  return module
+end
+
+local function load(path, read, running, limit, may_be_discarded)
+  local text, find, release, known = read(path)
+  if not text then
+    return nil, find
+  end
+  local opened, traceback = resources.new_whole(running and running.resources), nil
+  local code = {
+    file = releases.is_deployed(release) and release.file or path, resources = opened, modules = {}, texts = {},
+    digest = hash.of(0, text), sources = { text }, late = collections.merge({}, known), find = find, read = read_module,
+    release = release,
+  }
+  opened.release_name = release and release.name or releases.FILES
+  local ok, result
+  do
+    local _ <close> = may_be_discarded and opened.globals:watch(code)
+    ok, result = scripts.call(limit, ownership.bind(opened, scripts.run), function(err)
+      traceback = debug.traceback()
+      return tostring(err)
+    end, code, text)
+  end
+  if ok and M.is_definition(result) then
+    code.name, code.settings, code.stop = result.name, result.settings, result.stop
+    code.start, code.start_position = ownership.bind(opened, result.start), blame.definition(result.start)
+    return code
+  end
+  opened:discard()
+  if not ok then
+    return nil, scripts.explain(code, result, traceback)
+  end
+  local is_service = type(result) == "table" and (getmetatable(result) or {}).__name == "lunode.service"
+  return nil, code.file .. " returns no node; end it with `return node.define { … }`", is_service
+end
+
+---@param path string
+---@param read? lunode.node.custom.reader  (default: the selected release, or the file)
+---@param running? lunode.node.custom.code  whose listening sockets the new code can take over
+---@param limit? number|boolean  see `call`
+---@return lunode.node.custom.code? code
+---@return string? err
+---@return boolean? is_service  the script has returned one instead
+function M.load(path, read, running, limit)
+  return load(path, read or M.reader(releases.selected), running, limit, running ~= nil)
+end
+
+---Runs the top level before any other code of the process, and leaves no trace of it.
+---@param path string
+---@param read lunode.node.custom.reader
+---@return lunode.node.custom.code?  nil if it does not load
+function M.inspect(path, read)
+  local code = load(path, read, nil, nil, true)
+  if code then
+    code.resources:discard()
+  end
+  return code
+end
+
+---Makes code that was loaded from the member's files their release.
+---@param code lunode.node.custom.code
+---@param is_earlier boolean  it has applied entries under an earlier version of lunode
+---@return string? err
+function M.adopt(code, is_earlier)
+  local find = code.find
+  local release, err = require("lunode.release.plain_files").pack(code.file, code.sources[1], function(name, paths)
+    local module = not paths and code.texts[name] -- its file may have changed since
+    if module and not module.path then
+      return module.text
+    end
+    return find(name, paths)
+  end)
+  if not release then
+    return err
+  end
+  code.release = is_earlier and releases.as_earlier(release) or release
+  code.find, code.resources.release_name = release_files.own_finder(code.release, find), code.release.name
+end
+
+---Reads the modules that the code may require later. REQUIRES: `start` has returned, because it may write them.
+---@param code lunode.node.custom.code
+---@param running? lunode.node.custom.code
+---@return string? err
+function M.read_late(code, running)
+  local id, err = modules.keep_late(code, running)
+  code.digest = code.digest + id
+  return err
+end
+
+return M

@@ -1,0 +1,115 @@
+# dependencies: one run names all that are missing
+
+set(MISSING "")
+
+# require_module(PREFIX NAME…): finds a library by the first of its pkg-config names that this system uses.
+macro(require_module prefix)
+  pkg_search_module(${prefix} QUIET IMPORTED_TARGET ${ARGN})
+  if(NOT ${prefix}_FOUND)
+    string(JOIN " or " names ${ARGN})
+    list(APPEND MISSING "the pkg-config module ${names}")
+  endif()
+endmacro()
+
+# require_archive(VARIABLE PREFIX NAME): finds the static form of a library that require_module has looked for.
+macro(require_archive variable prefix name)
+  list(TRANSFORM ${prefix}_LIBRARIES REPLACE "^(.*lua.*)$" "lib\\1.a" OUTPUT_VARIABLE archives)
+  list(FILTER archives INCLUDE REGEX "\\.a$")
+  find_library(${variable} NAMES ${name} ${archives} HINTS ${${prefix}_LIBRARY_DIRS})
+  if(NOT ${variable})
+    list(APPEND MISSING "the static library ${name}")
+  endif()
+endmacro()
+
+# require_loaded(VARIABLE NAME PATTERN [DIR…]): finds a library that is loaded at run time. VARIABLE gets its soname,
+# which is the part of the file's name that matches PATTERN.
+macro(require_loaded variable name pattern)
+  find_library(${variable}_LIBRARY ${name} HINTS ${ARGN})
+  if(${variable}_LIBRARY)
+    file(REAL_PATH ${${variable}_LIBRARY} real_path)
+    string(REGEX MATCH "lib${name}${pattern}" ${variable} ${real_path})
+  else()
+    list(APPEND MISSING "the shared library lib${name}.so")
+  endif()
+endmacro()
+
+# Scripts of clients are of Lua 5.1.
+require_module(LUA51 lua5.1 lua-5.1 lua51)
+require_archive(LUA51_STATIC_LIBRARY LUA51 liblua5.1.a)
+require_module(CJSON51 lua5.1-cjson)
+require_archive(LUA51_CJSON_LIBRARY CJSON51 liblua5.1-cjson.a)
+require_module(BITOP51 lua5.1-bitop)
+require_archive(LUA51_BITOP_LIBRARY BITOP51 liblua5.1-bitop.a)
+require_module(MPACK mpack)
+require_module(XXHASH libxxhash)
+require_module(OPENSSL3 openssl>=3)
+require_module(YAJL yajl)
+require_module(ZLIB zlib)
+require_module(EDIT libedit)
+require_module(SODIUM libsodium)
+require_loaded(MIMALLOC_SONAME mimalloc "[.]so[.][0-9]+")
+if(LUNODE_ROCKSDB)
+  require_module(ROCKSDB rocksdb)
+  require_loaded(ROCKSDB_SONAME rocksdb "[.]so[.][0-9]+[.][0-9]+" ${ROCKSDB_LIBRARY_DIRS})
+endif()
+
+# Debian 12 has no llhttp library, only the sources that Node.js is built from.
+pkg_search_module(LLHTTP QUIET IMPORTED_TARGET libllhttp>=9)
+if(NOT LLHTTP_FOUND)
+  find_path(LLHTTP_HEADER_DIR llhttp.h PATHS /usr/share/include/llhttp)
+  find_path(LLHTTP_SOURCE_DIR llhttp.c PATHS /usr/share/llhttp)
+  if(NOT LLHTTP_HEADER_DIR OR NOT LLHTTP_SOURCE_DIR)
+    list(APPEND MISSING "the pkg-config module libllhttp, version 9 or later")
+  endif()
+endif()
+
+# Only some distributions give LevelDB a pkg-config module, and its CMake package would ask for a C++ compiler.
+pkg_search_module(LEVELDB QUIET leveldb)
+find_path(LEVELDB_INCLUDE_DIR leveldb/c.h HINTS ${LEVELDB_INCLUDE_DIRS})
+find_library(LEVELDB_LIBRARY leveldb HINTS ${LEVELDB_LIBRARY_DIRS})
+if(NOT LEVELDB_INCLUDE_DIR OR NOT LEVELDB_LIBRARY)
+  list(APPEND MISSING "LevelDB, with its header leveldb/c.h")
+endif()
+
+# The same holds for Snappy.
+pkg_search_module(SNAPPY QUIET snappy)
+find_path(SNAPPY_INCLUDE_DIR snappy-c.h HINTS ${SNAPPY_INCLUDE_DIRS})
+find_library(SNAPPY_LIBRARY snappy HINTS ${SNAPPY_LIBRARY_DIRS})
+if(NOT SNAPPY_INCLUDE_DIR OR NOT SNAPPY_LIBRARY)
+  list(APPEND MISSING "Snappy, with its header snappy-c.h")
+endif()
+
+if(MISSING)
+  list(JOIN MISSING "\n  " MISSING)
+  message(FATAL_ERROR "Install the development packages that provide:\n  ${MISSING}\n"
+                      "For libraries in other prefixes, set PKG_CONFIG_PATH or CMAKE_PREFIX_PATH. "
+                      "To build without RocksDB, configure with -DLUNODE_ROCKSDB=OFF.")
+endif()
+
+# The binary has Lua inside (its calls cost less than a shared library's) and exports it to C modules that scripts
+# require; these are not linked to a liblua of their own.
+include(share/dev/lua/source.cmake)
+add_subdirectory(share/dev/lua)
+
+add_library(lunode_options INTERFACE)
+target_compile_definitions(lunode_options INTERFACE _GNU_SOURCE)
+target_compile_options(lunode_options INTERFACE -Wall -Wextra -Wconversion -Wshadow -Wstrict-prototypes
+                                                $<$<BOOL:${LUNODE_WERROR}>:-Werror>)
+if(LUNODE_TSAN)
+  set(SANITIZERS -fsanitize=thread -fno-omit-frame-pointer)
+  target_compile_options(lunode_options INTERFACE ${SANITIZERS})
+  target_link_options(lunode_options INTERFACE ${SANITIZERS})
+endif()
+if(LUNODE_SANITIZE)
+  set(SANITIZERS -fsanitize=address,undefined -fno-sanitize-recover=undefined -fno-omit-frame-pointer)
+  target_compile_options(lunode_options INTERFACE ${SANITIZERS})
+  target_link_options(lunode_options INTERFACE ${SANITIZERS})
+endif()
+if(LUNODE_COVERAGE)
+  # Threads count, too.
+  target_compile_options(lunode_options INTERFACE --coverage -fprofile-update=atomic)
+  target_link_options(lunode_options INTERFACE --coverage)
+endif()
+if(LUNODE_FUZZ)
+  target_compile_options(lunode_options INTERFACE -fsanitize=fuzzer-no-link)
+endif()
