@@ -86,6 +86,24 @@ if(MISSING)
                       "To build without RocksDB, configure with -DLUNODE_ROCKSDB=OFF.")
 endif()
 
+# download_source(NAME DIR): downloads a library that is compiled from source, unless the user has chosen its directory.
+function(download_source name dir)
+  if(dir STREQUAL "${CMAKE_SOURCE_DIR}/build/${name}-source" AND "$ENV{LUNODE_NO_INSTALL}" STREQUAL "")
+    message(STATUS "Downloading the source of ${name} into ${dir}")
+    execute_process(COMMAND ${CMAKE_SOURCE_DIR}/share/dev/fetch-source ${name} ${dir} INPUT_FILE /dev/null)
+  endif()
+endfunction()
+
+# refuse_source(NAME DIR NEEDED FOUND URL): stops the build, and tells how to get the source that it needs.
+function(refuse_source name dir needed found url)
+  message(FATAL_ERROR "lunode needs the source of ${needed}:\n"
+                      "  ${dir} has ${found}\n"
+                      "On Debian, download it with:\n"
+                      "  share/dev/fetch-source ${name} ${dir}\n"
+                      "LUNODE_MIRROR names another Debian mirror. Otherwise, unpack a release from "
+                      "${url} and copy its src directory to that path.")
+endfunction()
+
 # The binary has Lua inside (its calls cost less than a shared library's) and exports it to C modules that scripts
 # require; these are not linked to a liblua of their own.
 include(share/dev/lua/source.cmake)

@@ -1,11 +1,11 @@
--- The binary's Lua compiles a `break` correctly. Lua 5.4.4 does not if the loop has a value to close, and a closure
--- uses one of its variables: it later closes whatever has taken that value's place on the stack.
+-- The binary's Lua compiles the programs that the Lua of Debian 12 or 13 compiles wrongly.
 -- luacheck: ignore 512 (each loop ends with its break)
 
 local lunode = require "spec.support.lunode"
 local store = require "lunode.store"
 local tmp = require "lunode.test.tmp"
 
+-- Lua 5.4.4 later closes whatever has taken the place of the loop's closing value on the stack.
 describe("a break in a loop whose variable a closure uses", function()
   it("closes the loop's value at once, and nothing else", function()
     local events = {}
@@ -57,9 +57,19 @@ describe("a break in a loop whose variable a closure uses", function()
   end)
 end)
 
+-- Up to Lua 5.4.7, a true comparison leaves the key's register as it was.
+describe("a comparison as the key of an upvalue's table", function()
+  local labels = { [true] = "up", [false] = "down" }
+
+  it("reads the value of its result", function()
+    local function label(state) return labels[state == "open"] end
+    assert.same({ "up", "down" }, { label "open", label "closed" })
+  end)
+end)
+
 describe("lunode version", function()
-  it("names a release of Lua from 5.4.7 on", function()
+  it("names a release of Lua from 5.4.9 on", function()
     local _, out = lunode.run { "version" }
-    assert.is_true(tonumber(out:match "%(Lua 5%.4%.(%d+)%)" or 0) >= 7, out)
+    assert.is_true(tonumber(out:match "%(Lua 5%.4%.(%d+)%)" or 0) >= 9, out)
   end)
 end)

@@ -343,12 +343,12 @@ describe("Lua's source", function()
     for _, preset in ipairs { "release", "debug" } do
       local code, err = configure(preset, tmp.dir() .. "/none")
       assert.equal(1, code)
-      assert.matches("needs the source of Lua 5%.4%.7 .*/none has no Lua source.*share/dev/fetch%-lua", err)
+      assert.matches("needs the source of Lua 5%.4%.9 .*/none has no Lua source.*share/dev/fetch%-source lua", err)
     end
   end)
 
-  it("is refused if it is older than 5.4.7, or not of 5.4", function()
-    for release, source in pairs { ["5.4.6"] = source_of(4, 6), ["5.5.0"] = source_of(5, 0) } do
+  it("is refused if it is older than 5.4.9, or not of 5.4", function()
+    for release, source in pairs { ["5.4.8"] = source_of(4, 8), ["5.5.0"] = source_of(5, 0) } do
       local code, err = configure("debug", source)
       assert.equal(1, code)
       assert.matches("has " .. release .. " On Debian, download it", err, 1, true)
@@ -359,7 +359,7 @@ describe("Lua's source", function()
     local source = source_of(4, 99)
     local code, err = configure("release", source)
     assert.equal(1, code)
-    assert.matches("needs Lua 5%.4%.7 or .* has 5%.4%.99 .*LUNODE_TUNE=OFF", err)
+    assert.matches("up to 5%.4%.9: .* has 5%.4%.99 .*/lua%-5%.4%.9%.tar%.gz.*LUNODE_TUNE=OFF", err)
     assert.equal(0, configure("debug", source))
   end)
 
@@ -369,7 +369,7 @@ describe("Lua's source", function()
     output { "mkdir", dir .. "/source" }
     tmp.write(dir .. "/source/lua.h", "")
     local path = bin .. ":" .. os.getenv "PATH"
-    assert.equal(100, (process.run { "share/dev/fetch-lua", dir .. "/source", env = { PATH = path } }))
+    assert.equal(100, (process.run { "share/dev/fetch-source", "lua", dir .. "/source", env = { PATH = path } }))
     assert.equal("source\nsource/lua.h\n", output { "find", dir, "-mindepth", "1", "-printf", "%P\n" })
   end)
 end)

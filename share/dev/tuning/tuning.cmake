@@ -18,12 +18,15 @@ endfunction()
 
 # The headers in this folder depend on Lua's internal names, which any release may change. Add a release here after
 # spec/project/tuning_spec.lua has passed with it.
-set(TESTED_LUA 5.4.7 5.4.8)
+set(TESTED_LUA 5.4.9)
 
 if(NOT LUA_RELEASE IN_LIST TESTED_LUA)
-  list(JOIN TESTED_LUA " or " tested)
-  message(FATAL_ERROR "The tuned interpreter needs Lua ${tested}:\n  ${LUNODE_LUA_SOURCE} has ${LUA_RELEASE}\n"
-                      "Put one of those releases there, or configure with -DLUNODE_TUNE=OFF.")
+  list(GET TESTED_LUA -1 newest)
+  message(FATAL_ERROR "The tuned interpreter was tested with Lua up to ${newest}:\n"
+                      "  ${LUNODE_LUA_SOURCE} has ${LUA_RELEASE}\n"
+                      "Replace that directory with the src directory of https://www.lua.org/ftp/lua-${newest}.tar.gz, "
+                      "and build again. Or keep the newer Lua, and build a slower binary with:\n"
+                      "  cmake --preset release -DLUNODE_TUNE=OFF && cmake --build --preset release")
 endif()
 if(NOT CMAKE_C_COMPILER_ID STREQUAL GNU)
   message(FATAL_ERROR "The tuned interpreter needs gcc. Delete ${CMAKE_BINARY_DIR} and build with CC=gcc, or configure "
