@@ -6,6 +6,7 @@
 --   local node = assert(kv.start { host = "127.0.0.1", port = 6380, dir = "data" })
 local acl = require "lunode.kv.acl"
 local admission = require "lunode.net.admission"
+local backoff = require "lunode.util.backoff"
 local channels = require "lunode.kv.node.channels"
 local client_memory = require "lunode.net.client_memory"
 local cluster = require "lunode.kv.cluster"
@@ -356,7 +357,7 @@ local function start_timers(node)
       return timer:again(EXPIRE_INTERVAL)
     end
     timer:again(retry) -- a read error below must neither end the timer nor be logged ten times a second
-    retry = math.min(2 * retry, LONGEST_RETRY)
+    retry = backoff.double(retry, LONGEST_RETRY)
     stats_module.tick(node)
     if not node.cluster then
       node.runtime.check_replica()

@@ -6,6 +6,7 @@
 -- A message is one line, whatever a peer has put into it: control characters are escaped, so nobody can forge a
 -- line of the log or reprogram the terminal that shows it.
 
+local escapes = require "lunode.util.escapes"
 local loop = require "lunode.loop"
 local secrets = require "lunode.util.secrets"
 
@@ -22,12 +23,6 @@ M.level = "info"
 ---@type fun(level: string, text: string)
 M.sink = function() end
 
-local function escape_byte(byte)
-  return ("\\x%02x"):format(byte:byte())
-end
-
-local NAMED = { ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t" }
-
 ---Escapes control characters as in Lua strings. UTF-8 is unchanged.
 ---@param text string
 ---@return string
@@ -35,16 +30,12 @@ function M.escape(text)
   if text:find "^[ -~]*$" then -- nearly every message is printable ASCII
     return text
   end
-  text = text:gsub("[%z\1-\31\127]", function(byte)
-    return NAMED[byte] or escape_byte(byte)
-  end)
+  text = text:gsub("[%z\1-\31\127]", escapes.lua)
   if not utf8.len(text) then
-    return (text:gsub("[\128-\255]", escape_byte))
+    return (text:gsub("[\128-\255]", escapes.hex))
   end
   -- The control characters U+0080 … U+009F.
-  return (text:gsub("\xc2[\x80-\x9f]", function(pair)
-    return (pair:gsub(".", escape_byte))
-  end))
+  return (text:gsub("\xc2[\x80-\x9f]", escapes.hex))
 end
 
 local function is_told(level)

@@ -1,12 +1,12 @@
 -- Bytes, times, values, rows and log entries as text, for every kind of node.
 
 local core = require "lunode.raft.core"
+local escapes = require "lunode.util.escapes"
 local inspect = require "lunode.repl.inspect"
 local marks = require "lunode.runtime.marks"
 
 local M = {}
 
-local ESCAPES = { ['"'] = '\\"', ["\\"] = "\\\\", ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t" }
 local PLAIN = "^[#-[^-~ !%]]*$" -- printable ASCII, except the quote and the backslash
 local UNLIMITED = 1 << 30
 
@@ -17,10 +17,7 @@ function M.quote(text)
   if text:find(PLAIN) then -- several times as fast as a gsub that finds nothing
     return '"' .. text .. '"'
   end
-  local quoted = text:gsub('[%c"\\\128-\255]', function(char)
-    return ESCAPES[char] or ("\\x%02x"):format(char:byte())
-  end)
-  return '"' .. quoted .. '"'
+  return escapes.quote(text)
 end
 
 ---@param milliseconds integer  since the epoch

@@ -1,15 +1,10 @@
 -- URLs (RFC 3986) and the form encoding of queries. Does no I/O.
 
+local escapes = require "lunode.util.escapes"
 local http_parser = require "lunode.http_parser"
 local suggest = require "lunode.errors.suggest"
 
 local M = {}
-
----@param char string
----@return string
-local function escape_byte(char)
-  return ("%%%02X"):format(char:byte())
-end
 
 ---Percent-encodes every byte that is not unreserved (RFC 3986, section 2.3).
 ---@param text string
@@ -32,7 +27,7 @@ function M.to_ascii(target)
   if utf8.len(target) == #target then -- it is ASCII, which is much faster to tell than to search
     return target
   end
-  return (target:gsub("[\128-\255]", escape_byte))
+  return (target:gsub("[\128-\255]", escapes.percent))
 end
 
 ---An invalid URL as an error may quote it: without a user and a password, which may contain any character.
@@ -53,7 +48,7 @@ function M.normalize_path(path)
     return path
   end
   return (path:gsub("[^/]+", function(segment)
-    return (M.unescape(segment):gsub("[%%/]", escape_byte))
+    return (M.unescape(segment):gsub("[%%/]", escapes.percent))
   end))
 end
 
@@ -190,7 +185,7 @@ end
 ---@param reference string
 ---@return lunode.http.url? url  nil if the reference does not lead to an HTTP URL
 function M.resolve(base, reference)
-  reference = reference:match("^[^#]*"):gsub("[^!-~]", escape_byte)
+  reference = reference:match("^[^#]*"):gsub("[^!-~]", escapes.percent)
   local url
   if reference:find "^//" then
     url = parse_http((base.encrypted and "https:" or "http:") .. reference)

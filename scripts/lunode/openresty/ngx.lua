@@ -3,6 +3,7 @@
 local base64 = require "lunode.base64"
 local collections = require "lunode.util.collections"
 local crypto = require "lunode.crypto"
+local escapes = require "lunode.util.escapes"
 local json = require "lunode.json"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
@@ -94,9 +95,7 @@ end
 
 function shared.escape_uri(text, kind)
   local escaped = kind == 0 and "[\0- #%%?\127-\255]" or "[^A-Za-z0-9._~!'()*-]"
-  return (text_of(text):gsub(escaped, function(byte)
-    return ("%%%02X"):format(byte:byte())
-  end))
+  return (text_of(text):gsub(escaped, escapes.percent))
 end
 
 function shared.unescape_uri(text)

@@ -1,6 +1,7 @@
 -- Writes values so that people can read them: as Lua constructors, sorted, bounded, and without any byte that could
 -- drive a terminal. Calls nothing of the values' own but `__tostring` and `__inspect`, and prints nothing.
 
+local escapes = require "lunode.util.escapes"
 local secrets = require "lunode.repl.secrets"
 
 local M = {}
@@ -29,12 +30,6 @@ M.KEYWORDS = KEYWORDS
 
 -- ---------------------------------------------------------------- text
 
-local NAMED = { ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t", ["\\"] = "\\\\", ['"'] = '\\"' }
-
-local function escape_byte(byte)
-  return NAMED[byte] or ("\\x%02x"):format(byte:byte())
-end
-
 -- Code points that terminals obey or hide: C1 controls, directions, joiners, line separators, tags.
 local function is_unseen(code)
   return code < 0xa0 or code == 0xad or code >= 0x200b and code <= 0x200f or code >= 0x2028 and code <= 0x202e
@@ -54,7 +49,7 @@ local function escape_high(text)
     local stop = bad and bad - 1 or #text
     parts[#parts + 1] = text:sub(position, stop):gsub("[\xc2-\xf4][\x80-\xbf]+", escape_char)
     if bad then
-      parts[#parts + 1] = escape_byte(text:sub(bad, bad))
+      parts[#parts + 1] = escapes.lua(text:sub(bad, bad))
     end
     position = stop + (bad and 2 or 1)
   end
@@ -63,7 +58,7 @@ end
 
 local CONTROLS = {} -- computed once, because a dump escapes megabytes of binary values
 for code = 0, 127 do
-  CONTROLS[string.char(code)] = (code < 32 or code == 127) and escape_byte(string.char(code)) or nil
+  CONTROLS[string.char(code)] = (code < 32 or code == 127) and escapes.lua(string.char(code)) or nil
 end
 
 ---Text in which control characters, and what is not UTF-8, are escaped as in Lua's strings.

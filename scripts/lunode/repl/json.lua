@@ -3,6 +3,7 @@
 -- What JSON has no word for becomes text: functions, userdata, NaN and infinities; strings that are no UTF-8 keep their
 -- valid parts, and U+FFFD stands for each byte of the others.
 
+local escapes = require "lunode.util.escapes"
 local inspect = require "lunode.repl.inspect"
 local secrets = require "lunode.repl.secrets"
 
@@ -10,8 +11,6 @@ local M = {}
 
 local MOST_DEPTH = 32
 local MOST_BYTES = 8 << 20 -- of the whole, about
-
-local ESCAPES = { ['"'] = '\\"', ["\\"] = "\\\\", ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t" }
 
 local function quote(text)
   local parts, position = {}, 1
@@ -21,9 +20,7 @@ local function quote(text)
     parts[#parts + 1] = bad and "\xef\xbf\xbd" or nil
     position = bad and bad + 1 or #text + 1
   end
-  return '"' .. table.concat(parts):gsub('[%z\1-\31\127"\\]', function(char)
-    return ESCAPES[char] or ("\\u%04x"):format(char:byte())
-  end) .. '"'
+  return '"' .. table.concat(parts):gsub('[%z\1-\31\127"\\]', escapes.json) .. '"'
 end
 
 local count, encode

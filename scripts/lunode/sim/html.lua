@@ -8,6 +8,7 @@
 local decoded = require "lunode.sim.report.decoded"
 local controls = require "lunode.sim.html.controls"
 local drawing = require "lunode.sim.html.drawing"
+local escapes = require "lunode.util.escapes"
 local model = require "lunode.sim.html.model"
 local plots = require "lunode.sim.html.plots"
 local sorted = require "lunode.sorted"
@@ -25,9 +26,7 @@ local OPERATIONS = { invoke = true, ok = true, failed = true, unknown = true } -
 -- As JSON that is as safe within an element `script`: bytes are the characters U+0000 … U+00FF, and the page decodes
 -- UTF-8 itself where it is valid. Nothing that could end the element, or begin one, gets through.
 local function quote(text)
-  return '"' .. text:gsub('[%c"\\<>&\x7f-\xff]', function(c)
-    return ("\\u%04x"):format(c:byte())
-  end) .. '"'
+  return '"' .. text:gsub('[%c"\\<>&\x7f-\xff]', escapes.new "\\u%04x") .. '"'
 end
 
 local function escape(text)

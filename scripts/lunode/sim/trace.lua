@@ -5,6 +5,7 @@
 
 local collections = require "lunode.util.collections"
 local decoded = require "lunode.sim.report.decoded"
+local escapes = require "lunode.util.escapes"
 local fields = require "lunode.sim.fields"
 local hash = require "lunode.hash"
 local msgpack = require "lunode.msgpack"
@@ -223,13 +224,10 @@ end
 -- ---------------------------------------------------------------- the transcript
 
 local SHOWN = 60 -- bytes of a message
+local escape = escapes.new("\\x%02x", { ["\n"] = "\\n", ["\r"] = "\\r", ['"'] = '\\"' })
 
 local function quote(data)
-  local shown = data:sub(1, SHOWN):gsub("[%c\128-\255\\\"]", function(byte)
-    if byte == "\n" then return "\\n" elseif byte == "\r" then return "\\r" elseif byte == '"' then return '\\"' end
-    return ("\\x%02x"):format(byte:byte())
-  end)
-  return '"' .. shown .. '"' .. (#data > SHOWN and " …" or "")
+  return escapes.quote(data:sub(1, SHOWN), escape) .. (#data > SHOWN and " …" or "")
 end
 
 M.quote = quote

@@ -1,5 +1,6 @@
 -- Keeps background work running: `task.supervise`, and the count of failures that `leader_task` shares with it.
 
+local backoff = require "lunode.util.backoff"
 local failures = require "lunode.errors.failures"
 local groups = require "lunode.task.group"
 local loop = require "lunode.loop"
@@ -92,7 +93,7 @@ function M.run(fn, ...)
   local failure = run_once(fn, ...)
   while failure do
     streak:fail(failure)
-    sync.completion():wait(math.min(MIN_PAUSE * 2 ^ (streak.count - 1), MAX_PAUSE))
+    sync.completion():wait(backoff.double(MIN_PAUSE, MAX_PAUSE, streak.count - 1))
     streak:begin()
     failure = run_once(fn, ...)
   end

@@ -2,6 +2,7 @@
 -- an error. It finds a secret verbatim, escaped, and each of its longer lines; not in other encodings.
 
 local collections = require "lunode.util.collections"
+local escapes = require "lunode.util.escapes"
 
 local M = {}
 
@@ -73,24 +74,22 @@ local function insert(secret)
   table.insert(known, at, secret)
 end
 
-local NAMED = { ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t", ['"'] = '\\"', ["\\"] = "\\\\" }
-local IN_JSON = setmetatable({ ["\b"] = "\\b", ["\f"] = "\\f", ["/"] = "\\/" }, { __index = NAMED })
+local IN_JSON = setmetatable({ ["\b"] = "\\b", ["\f"] = "\\f", ["/"] = "\\/" }, { __index = escapes.NAMED })
 
-local function escaper(pattern, format, named)
+local function escaper(pattern, escape)
   return function(text)
-    return (text:gsub(pattern, function(byte)
-      return named and named[byte] or format:format(byte:byte())
-    end))
+    return (text:gsub(pattern, escape))
   end
 end
 
-local json, cjson = escaper('[\0-\31"\\]', "\\u%04x", IN_JSON), escaper('[%c"\\/]', "\\u%04x", IN_JSON)
+local in_json = escapes.new("\\u%04x", IN_JSON)
+local json, cjson = escaper('[\0-\31"\\]', in_json), escaper('[%c"\\/]', in_json)
 
 local ESCAPES = {
   json, cjson,
-  escaper("%c", "\\x%02x", NAMED), escaper("[%c\128-\255]", "\\x%02x", NAMED), -- the log
-  escaper('[%c"\\]', "\\u%04x", NAMED), escaper('[%c"\\]', "\\x%02x", NAMED), -- JSON, and the prompt
-  escaper("[^%w._~-]", "%%%02X"), escaper("[^%w._~-]", "%%%02X", { [" "] = "+" }), -- URLs and forms
+  escaper("%c", escapes.lua), escaper("[%c\128-\255]", escapes.lua), -- the log
+  escaper('[%c"\\]', escapes.json), escaper('[%c"\\]', escapes.lua), -- JSON, and the prompt
+  escaper("[^%w._~-]", escapes.percent), escaper("[^%w._~-]", escapes.new("%%%02X", { [" "] = "+" })), -- URLs and forms
   function(text)
     return ("%q"):format(text):sub(2, -2)
   end,

@@ -2,6 +2,7 @@
 -- nothing. Large values are read in chunks.
 
 local id_text = require("lunode.stream").text
+local escapes = require "lunode.util.escapes"
 local targets = require "lunode.cli.import.target"
 
 local M = {}
@@ -218,10 +219,7 @@ end
 ---@param key string
 ---@return string
 local function describe(database, key)
-  local printable = key:sub(1, 100):gsub('[%c"\\\128-\255]', function(byte)
-    return ("\\x%02x"):format(byte:byte())
-  end)
-  return ('key "%s" in database %d'):format(printable, database)
+  return ("key %s in database %d"):format(escapes.quote(key:sub(1, 100), escapes.hex), database)
 end
 
 ---Compares a key of the source. The result is counted when the target is flushed.

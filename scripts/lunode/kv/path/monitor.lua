@@ -3,6 +3,7 @@
 local collections = require "lunode.util.collections"
 local command = require "lunode.kv.command"
 local complexity = require "lunode.kv.complexity"
+local escapes = require "lunode.util.escapes"
 local loop = require "lunode.loop"
 local resp = require "lunode.resp"
 local secrets = require "lunode.kv.node.secrets"
@@ -47,20 +48,10 @@ end
 
 -- ---- what they see
 
-local NAMED = {
+-- Redis also names the bell and the backspace.
+local escape = escapes.new("\\x%02x", {
   ["\\"] = "\\\\", ['"'] = '\\"', ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t", ["\a"] = "\\a", ["\b"] = "\\b",
-}
-
-local function escape(byte)
-  return NAMED[byte] or ("\\x%02x"):format(byte:byte())
-end
-
----A word as Redis shows it: quoted, and what cannot be printed is escaped.
----@param word string
----@return string
-function M.quote(word)
-  return '"' .. word:gsub('[%c"\\\128-\255]', escape) .. '"'
-end
+})
 
 -- They end it.
 local LAST = { reset = true, quit = true }
@@ -82,9 +73,9 @@ function methods:show(session, entry, name, args, script_database)
     sender = ("%s:%s"):format(host or "?", tostring(port))
   end
   local words = { ("+%d.%06d [%d %s] %s"):format(microseconds // 1000000, microseconds % 1000000,
-    script_database or session.database, sender, M.quote(name)) }
+    script_database or session.database, sender, escapes.quote(name, escape)) }
   for i = 1, #args do
-    words[i + 1] = M.quote(secrets.shown(entry, args, i))
+    words[i + 1] = escapes.quote(secrets.shown(entry, args, i), escape)
   end
   local line = table.concat(words, " ") .. "\r\n"
   for _, monitor in ipairs(self.list) do

@@ -1,6 +1,7 @@
 -- The attempts of effects and sends on the leader: each is a task, followed by a job that records its outcome.
 -- A new leader repeats the attempts whose outcome is not committed, as often as starts.lua permits.
 
+local backoff = require "lunode.util.backoff"
 local blame = require "lunode.errors.blame"
 local buggify = require "lunode.buggify"
 local deferred = require "lunode.service.state.deferred"
@@ -143,8 +144,8 @@ local function deliver(job, record)
   end
 end
 
-local function backoff(tries)
-  local longest = math.min(FIRST_BACKOFF << math.min(tries - 1, 30), MAX_BACKOFF)
+local function pause_after(tries)
+  local longest = math.floor(backoff.double(FIRST_BACKOFF, MAX_BACKOFF, tries - 1))
   return loop.random(longest // 2, longest) -- effects that failed together do not retry together
 end
 
@@ -182,7 +183,7 @@ local function record_outcome(job, writer)
   deferred.delete(pending, record)
   if send and job.verdict == "unknown" then -- it may have run, so it cannot fail
     send.misses, send.since = (send.misses or 0) + 1, math.max(send.since, writer.time, job.since or 0)
-    return retry(job, writer, record, backoff(math.min(send.misses, MAX_MISSES)))
+    return retry(job, writer, record, pause_after(math.min(send.misses, MAX_MISSES)))
   elseif send and job.verdict ~= "keep" then -- else it has run, and a retry must find its receipt
     sends.end_round(writer, record)
   end
@@ -191,7 +192,7 @@ local function record_outcome(job, writer)
     conclude(job, writer, record, effect.done, job.args)
   elseif not job.verdict and not job.is_permanent and record.tries < effect.attempts then
     local is_hasty = job.retry_after == 0 and record.tries > 1 -- "at once" would use up the attempts in an instant
-    retry(job, writer, record, not is_hasty and job.retry_after or backoff(record.tries))
+    retry(job, writer, record, not is_hasty and job.retry_after or pause_after(record.tries))
   elseif effect.failed and job.verdict ~= "keep" then
     conclude(job, writer, record, effect.failed, with_result(record, job.cause))
   else

@@ -1,5 +1,7 @@
 -- Values of a history: prints them for people, and gives equal ones one identity. Knows nothing of operations.
 
+local escapes = require "lunode.util.escapes"
+
 local M = {}
 
 local LONGEST = 32 -- bytes of a string that are shown
@@ -26,18 +28,11 @@ local function sorted_keys(value)
   return keys
 end
 
-local function quote(text)
-  return '"' .. text:gsub('[%c"\\\x80-\xff]', function(c)
-    return ({ ['"'] = '\\"', ["\\"] = "\\\\", ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t" })[c]
-      or ("\\x%02x"):format(c:byte())
-  end) .. '"'
-end
-
 local function show_string(text, longest)
   if #text <= longest then
-    return quote(text)
+    return escapes.quote(text)
   end
-  return quote(text:sub(1, longest)) .. ("… (%d bytes)"):format(#text)
+  return escapes.quote(text:sub(1, longest)) .. ("… (%d bytes)"):format(#text)
 end
 
 local show

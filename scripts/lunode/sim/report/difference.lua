@@ -2,6 +2,7 @@
 -- whole.
 
 local equality = require "lunode.util.equality"
+local escapes = require "lunode.util.escapes"
 local table_graph = require "lunode.util.table_graph"
 
 local M = {}
@@ -13,10 +14,6 @@ local SHOWN = 40 -- bytes
 ---@field from integer?  the first byte that is shown of long strings
 ---@field [1] string  one value, for a message
 ---@field [2] string  the other
-
-local function escape(char)
-  return ("\\x%02x"):format(char:byte())
-end
 
 ---@param value any
 ---@param limit? integer  bytes of a string
@@ -30,7 +27,7 @@ function M.show(value, limit)
     return type(value) == "table" and "a table" or tostring(value)
   end
   limit = limit or SHOWN
-  return '"' .. value:sub(1, limit):gsub('[%c"\\\128-\255]', escape) .. (#value > limit and '"…' or '"')
+  return escapes.quote(value:sub(1, limit), escapes.hex) .. (#value > limit and "…" or "")
 end
 
 local function of_scalars(path, a, b)
@@ -50,7 +47,7 @@ function M.of_values(a, b)
   local list = {}
   local function visit(field)
     if equality.differ(field.a, field.b) then
-      local path = field.path:gsub("[%c\128-\255]", escape)
+      local path = field.path:gsub("[%c\128-\255]", escapes.hex)
       list[#list + 1] = of_scalars(path, field.a, field.b)
     end
   end

@@ -1,15 +1,14 @@
 -- The reads in the report of a stream run. A transcript shows segments, and a script's reads have other boundaries.
 
+local escapes = require "lunode.util.escapes"
+
 local M = {}
 
 local MAX_READS, WIDTH = 16, 120 -- of a line; its first read may exceed the width
-local ESCAPES = { ["\n"] = "\\n", ["\r"] = "\\r", ['"'] = '\\"', ["\\"] = "\\\\" }
+local escape = escapes.new("\\x%02x", { ["\n"] = "\\n", ["\r"] = "\\r", ['"'] = '\\"', ["\\"] = "\\\\" })
 
 local function quote(read)
-  local text = read.data:gsub('[%c"\\\128-\255]', function(char)
-    return ESCAPES[char] or ("\\x%02x"):format(char:byte())
-  end)
-  return ('"%s"%s'):format(text, read.size > #read.data and ("… (%d bytes)"):format(read.size) or "")
+  return escapes.quote(read.data, escape) .. (read.size > #read.data and ("… (%d bytes)"):format(read.size) or "")
 end
 
 local function line_of(newest_first)

@@ -1,5 +1,7 @@
 -- Writes results as JUnit's XML, the dialect that build servers read. Well-formed XML 1.0, whatever the tests said.
 
+local escapes = require "lunode.util.escapes"
+
 local M = {}
 
 local ENTITY = { ["&"] = "&amp;", ["<"] = "&lt;", [">"] = "&gt;", ['"'] = "&quot;", ["\n"] = "&#10;", ["\t"] = "&#9;" }
@@ -10,10 +12,6 @@ local function is_character(code)
     or (code > 0xDFFF and code < 0xFFFE) or (code > 0xFFFF and code <= 0x10FFFF)
 end
 
-local function escape_byte(char)
-  return ("\\x%02x"):format(char:byte())
-end
-
 local function clean(text)
   local parts, at = {}, 1
   while at <= #text do
@@ -22,7 +20,7 @@ local function clean(text)
       local length = (text:find("^[\xC2-\xF4][\x80-\xBF]+", at)) and utf8.offset(text, 2, at)
       local char = length and text:sub(at, length - 1)
       local fine = char and utf8.len(char) == 1 and is_character(utf8.codepoint(char))
-      parts[#parts + 1] = fine and char or escape_byte(text:sub(at, at))
+      parts[#parts + 1] = fine and char or escapes.hex(text:sub(at, at))
       at = fine and length or at + 1
     else
       parts[#parts + 1] = text:sub(at, stop)

@@ -1,5 +1,6 @@
 -- Lines of text for a file or a terminal, where one more line, the status, stays beneath them. Draws nothing else.
 
+local escapes = require "lunode.util.escapes"
 local loop = require "lunode.loop"
 
 local M = {}
@@ -9,18 +10,12 @@ local M = {}
 local methods = {}
 local metatable = { __index = methods }
 
-local function escape(bytes)
-  return (bytes:gsub(".", function(char)
-    return ("\\x%02x"):format(char:byte())
-  end))
-end
-
 ---Nothing that a spec is named or says may drive the terminal.
 ---@param text string
 ---@return string  control characters but tab and newline as escapes; no bytes that are not UTF-8
 function M.printable(text)
-  text = text:gsub("[\0-\8\11-\31\127]", escape):gsub("\xC2[\x80-\x9F]", escape)
-  return utf8.len(text) and text or (text:gsub("[\x80-\xFF]", escape))
+  text = text:gsub("[\0-\8\11-\31\127]", escapes.hex):gsub("\xC2[\x80-\x9F]", escapes.hex)
+  return utf8.len(text) and text or (text:gsub("[\x80-\xFF]", escapes.hex))
 end
 
 -- `term` is one of busted's own dependencies.

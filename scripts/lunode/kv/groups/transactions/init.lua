@@ -4,6 +4,7 @@
 --
 --   it only reads   reads.lua, without locks. After repeated conflicts: as a write
 --   it writes       waits for its turn in queue.lua, and then goes through the two-phase commit of commit.lua
+local backoff = require "lunode.util.backoff"
 local buggify = require "lunode.buggify"
 local commits = require "lunode.kv.groups.transactions.commit"
 local errands = require "lunode.kv.groups.errands"
@@ -94,7 +95,7 @@ local function finish(self, tx, bytes, is_done)
 end
 
 local function pause(self, tries, fn)
-  local longest = math.min(SHORTEST * 2 ^ tries, LONGEST)
+  local longest = backoff.double(SHORTEST, LONGEST, tries)
   self.pauses[loop.timer(longest * loop.random(1, 1000) / 1000, function(timer)
     timer:close()
     self.pauses[timer] = nil
