@@ -80,22 +80,29 @@ describe_both("an HTTP server", function(world)
   it("reports a handler's `nil, err` in the same words with middleware or compression", function()
     local routes, statuses = {
       ["GET /text"] = function() return nil, "a message", "EINVAL" end,
-      ["GET /table"] = function() return nil, { code = "EINVAL" } end,
+      ["GET /table"] = function() return nil, { code = "EINVAL", message = "a table" }, {} end,
+      ["GET /file"] = function()
+        return require("lunode.file").open "/nonexistent", 200, { ["content-type"] = "text/html" }
+      end,
+      ["GET /empty"] = function() return nil, 200 end,
     }, {}
     local function log(_, proceed)
       local body, status, headers = proceed()
       statuses[#statuses + 1] = status
+      headers["Content-Type"] = "text/html"
       return body, status, headers
     end
     for _, options in ipairs { {}, { middleware = { log } }, { compress = true } } do
       local reported = with_server(routes, options, function(client)
         assert.same({ 500, 500 }, { client:get("/text").status, client:get("/table").status })
+        assert.same({ 500, 200 }, { client:get("/file").status, client:get("/empty").status })
       end)
-      assert.equal(2, #reported)
-      assert.matches('^a status must be [^\n]*got "a message"[^\n]*%(in the route GET /text%)', reported[1])
-      assert.matches("^a status must be [^\n]*got table", reported[2])
+      assert.equal(3, #reported)
+      assert.matches("^the handler returned nil and an error: a message %(in the route GET /text%)", reported[1])
+      assert.matches("^the handler returned nil and an error: a table", reported[2])
+      assert.matches("^the handler returned 200 and a Content%-Type, but nil as the body", reported[3])
     end
-    assert.same({ 500, 500 }, statuses)
+    assert.same({ 500, 500, 500, 200 }, statuses)
   end)
 
   it("passes WebSockets through middleware, and reports a response that middleware has lost", function()

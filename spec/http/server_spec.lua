@@ -81,6 +81,23 @@ describe("an HTTP server", function()
     assert.is_truthy(curl("-i", "-X", "DELETE", address .. "/jobs/1"):find "^HTTP/1.1 204 No Content\r\n")
   end)
 
+  it("passes no dot segment to a parameter, however it is spelled", function()
+    local function echo(request) return request.params.name end
+    local address = serve { ["GET /rest/*name"] = echo, ["GET /one/:name"] = echo, ["GET /part/:name.txt"] = echo }
+    local function get(target)
+      return bytes(address, ("GET %s HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"):format(target))
+    end
+    for _, target in ipairs {
+      "/rest/../a", "/rest/a/..", "/rest/a/./b", "/rest/%2e%2E/a", "/rest/a%2f.%2e%2Fb", "/one/..", "/one/.",
+      "/one/..%2fa", "/one/a%2F..", "/part/...txt", "http://x/rest/../a", "/rest/..?a",
+    } do
+      assert.matches("^HTTP/1.1 400 .* as a segment", get(target))
+    end
+    for target, name in pairs { ["/rest/.a/.../b.."] = ".a/.../b..", ["/one/%252e%252e"] = "%2e%2e" } do
+      assert.equal(name, get(target):match "\r\n\r\n(.*)")
+    end
+  end)
+
   it("tells who asks for what is not there", function()
     local address = serve { ["GET /a"] = function() return "a" end, ["POST /a"] = function() end }
     assert.equal("there is nothing at /b\n", curl(address .. "/b"))

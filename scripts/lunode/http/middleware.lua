@@ -41,7 +41,11 @@ end
 local function wrap(list, handler, rescue, server)
   local function run(request, at)
     if not list[at] then
-      return handler(request)
+      local body, status, headers = handler(request)
+      if body == nil then
+        exchanges.check_missing_body(request, status, headers)
+      end
+      return body, status, headers
     end
     local has_proceeded = false
     local body, status, headers = list[at](request, function()

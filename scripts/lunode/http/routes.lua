@@ -102,6 +102,16 @@ local function allowed(self, path)
   return next(found) and table.concat(suggest.names(found), ", ")
 end
 
+-- A handler that builds a file's path from such a parameter would leave its folder. The test follows decoding, because
+-- "..%2F" is one segment of the request's path, and two of the file's.
+local function has_dot_segment(param)
+  return param:find(".", 1, true) and ("/" .. param .. "/"):find "/%.%.?/"
+end
+
+local function refuse_dot_segment()
+  return 'a path must not have "." or ".." as a segment, even if it is encoded\n', 400
+end
+
 ---The route of a request, for the log. The path itself may contain a token.
 ---@param method string
 ---@param path string
@@ -113,7 +123,7 @@ end
 ---Finds the most specific of the routes that have the method.
 ---@param method string
 ---@param path string
----@return function? handler
+---@return function? handler  without a route, it refuses the request
 ---@return table<string, string>|string|nil params  if it has any; or the path's methods if only the method is wrong
 ---@return string? route
 function methods:find(method, path)
@@ -134,7 +144,11 @@ function methods:find(method, path)
     if found and found[1] then
       local params, names = {}, entry.names
       for i = 1, #names do
-        params[names[i]] = urls.unescape(found[i])
+        local param = urls.unescape(found[i])
+        if has_dot_segment(param) then
+          return refuse_dot_segment
+        end
+        params[names[i]] = param
       end
       return entry[key], params, entry.routes[key]
     end
