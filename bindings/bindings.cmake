@@ -167,7 +167,7 @@ endif()
 add_library(lunode_bindings STATIC ${BINDING_SOURCES} ${SCRIPT_OBJECT})
 add_dependencies(lunode_bindings script_object)
 target_include_directories(lunode_bindings PUBLIC ${BINDING_FOLDERS} ${LUA_INCLUDE_DIRS})
-set(BINDING_LIBRARIES PkgConfig::XXHASH PkgConfig::YAJL PkgConfig::OPENSSL3 PkgConfig::ZLIB ${SNAPPY_LIBRARY} llhttp)
+set(BINDING_LIBRARIES PkgConfig::XXHASH PkgConfig::OPENSSL3 PkgConfig::ZLIB ${SNAPPY_LIBRARY} llhttp yyjson)
 target_link_libraries(lunode_bindings PUBLIC lunode_core PRIVATE lunode_options ${BINDING_LIBRARIES})
 
 file(RELATIVE_PATH BIN_TO_LIBDIR ${CMAKE_INSTALL_FULL_BINDIR} ${CMAKE_INSTALL_FULL_LIBDIR})

@@ -6,91 +6,24 @@
 #include <errno.h>
 #include <float.h>
 #include <math.h>
-#include <stdio.h>
 #include <string.h>
-#include <yajl/yajl_parse.h>
+#include <yyjson.h>
 
-/* ---- building values. The functions have the signatures of yajl's callbacks: 0 stops parsing. */
+static bool refuse(struct ln_json_reader *reader, const char *reason, size_t consumed) {
+    reader->error = reason;
+    reader->consumed = consumed;
+    return false;
+}
 
-/* A table that grows is rebuilt at each power of two. So a container's first keys and values wait
- * on the stack, and a small one gets its table when its size is known. */
-enum { MAX_WAITING = 32 }; /* values */
+/* ---- building values */
 
-struct container {
-    lua_Integer count; /* of its values */
-    bool is_object;
-};
-
-/* The stack has each open container, as its table or as its waiting keys and values. Above an
- * object is its pending key. */
 struct builder {
     lua_State *L;
     struct ln_json_reader *reader;
     int types;
-    int depth;
-    size_t tables, keys; /* as the limits count them */
-    struct ln_json_limits limits;
-    struct container *open; /* by depth */
 };
 
-static int refuse(struct builder *b, const char *reason) {
-    (void)snprintf(b->reader->error, sizeof b->reader->error, "%s", reason);
-    return 0;
-}
-
-static int refuse_depth(struct builder *b) {
-    return refuse(
-        b, lua_pushfstring(b->L, "more than %d arrays and objects in each other", b->limits.depth));
-}
-
-static int refuse_count(struct builder *b, size_t limit, const char *what) {
-    b->reader->too_large = true;
-    return refuse(b, lua_pushfstring(b->L, "more than %I %s", (LUAI_UACINT)limit, what));
-}
-
-/* Replaces the waiting keys and values with their table. */
-static void make_table(lua_State *L, const struct container *c) {
-    int count = (int)c->count, top = lua_gettop(L);
-    int first = top + 1 - (c->is_object ? 2 * count : count);
-    lua_createtable(L, c->is_object ? 0 : count, c->is_object ? count : 0);
-    for (int at = first; at <= top; at++) { /* in order: the last of equal keys wins */
-        lua_pushvalue(L, at);
-        if (c->is_object) {
-            lua_pushvalue(L, ++at);
-            lua_rawset(L, -3);
-        } else {
-            lua_rawseti(L, -2, at - first + 1);
-        }
-    }
-    lua_copy(L, -1, first);
-    lua_settop(L, first);
-}
-
-/* Adds the value on top of the stack to the innermost open container. */
-static int put_value(struct builder *b) {
-    struct container *c = &b->open[b->depth];
-    if (++c->count < MAX_WAITING)
-        return 1;
-    if (c->count == MAX_WAITING)
-        make_table(b->L, c);
-    else if (c->is_object)
-        lua_rawset(b->L, -3);
-    else
-        lua_rawseti(b->L, -2, c->count);
-    return 1;
-}
-
-static int on_null(void *arg) {
-    struct builder *b = arg;
-    lua_getiuservalue(b->L, b->types, LN_MSGPACK_USER_NULL);
-    return put_value(b);
-}
-
-static int on_boolean(void *arg, int value) {
-    struct builder *b = arg;
-    lua_pushboolean(b->L, value);
-    return put_value(b);
-}
+static bool push_value(const struct builder *b, yyjson_val *value, int depth_left);
 
 /* Pushes a short number without an exponent, for which strtod takes ten times as long. Its digits
  * and its power of ten are exact as doubles, so their quotient is rounded correctly. */
@@ -115,118 +48,182 @@ static bool push_short_number(lua_State *L, const char *text, size_t len) {
     return true;
 }
 
-/* A number's type and rounding are Lua's, and do not depend on the library. */
-static int on_number(void *arg, const char *text, size_t len) {
-    struct builder *b = arg;
-    char digits[64];
+/* yyjson leaves a number as text that ends with a NUL, so that its type and rounding are Lua's. */
+static bool push_number(const struct builder *b, const char *text, size_t len) {
     if (push_short_number(b->L, text, len))
-        return put_value(b);
-    if (len < sizeof digits) {
-        memcpy(digits, text, len);
-        digits[len] = '\0';
-        (void)lua_stringtonumber(b->L, digits);
-    } else {
-        (void)lua_stringtonumber(b->L, lua_pushlstring(b->L, text, len));
-        lua_remove(b->L, -2);
+        return true;
+    if (lua_stringtonumber(b->L, text) != 0 && isfinite(lua_tonumber(b->L, -1)))
+        return true;
+    size_t end = (size_t)(text + len - b->reader->document->str_pool);
+    return refuse(b->reader, "a number that is too large", end);
+}
+
+static bool push_array(const struct builder *b, yyjson_val *array, int depth_left) {
+    size_t i = 0, count = 0;
+    yyjson_val *value = NULL;
+    lua_createtable(b->L, (int)yyjson_arr_size(array), 0);
+    yyjson_arr_foreach(array, i, count, value) {
+        if (!push_value(b, value, depth_left))
+            return false;
+        lua_rawseti(b->L, -2, (lua_Integer)i + 1);
     }
-    if (!isfinite(lua_tonumber(b->L, -1)))
-        return refuse(b, "a number that is too large");
-    return put_value(b);
+    return true;
 }
 
-static int on_key(void *arg, const unsigned char *text, size_t len) {
-    struct builder *b = arg;
-    if (b->open[b->depth].count >= LN_JSON_FREE_KEYS && ++b->keys > b->limits.keys)
-        return refuse_count(b, b->limits.keys, "keys in large objects");
-    lua_pushlstring(b->L, (const char *)text, len);
-    return 1;
-}
-
-static int on_string(void *arg, const unsigned char *text, size_t len) {
-    struct builder *b = arg;
-    lua_pushlstring(b->L, (const char *)text, len);
-    return put_value(b);
-}
-
-static int open_container(struct builder *b, bool is_object) {
-    if (b->depth == b->limits.depth)
-        return refuse_depth(b);
-    if (++b->tables > b->limits.tables)
-        return refuse_count(b, b->limits.tables, "arrays and objects");
-    b->open[++b->depth] = (struct container){.is_object = is_object};
-    luaL_checkstack(b->L, 2 * MAX_WAITING + LUA_MINSTACK, NULL);
-    return 1;
-}
-
-static int on_end(void *arg) {
-    struct builder *b = arg;
-    const struct container *c = &b->open[b->depth--];
-    if (c->count < MAX_WAITING)
-        make_table(b->L, c);
+static bool push_object(const struct builder *b, yyjson_val *object, int depth_left) {
+    size_t i = 0, count = 0;
+    yyjson_val *key = NULL, *value = NULL;
+    lua_createtable(b->L, 0, (int)yyjson_obj_size(object));
+    yyjson_obj_foreach(object, i, count, key, value) {
+        lua_pushlstring(b->L, unsafe_yyjson_get_str(key), unsafe_yyjson_get_len(key));
+        if (!push_value(b, value, depth_left))
+            return false;
+        lua_rawset(b->L, -3);
+    }
     /* Without the tag, an object that is emptied would become an array. */
-    if (c->is_object) {
-        lua_getiuservalue(b->L, b->types, LN_MSGPACK_USER_MAP);
-        lua_setmetatable(b->L, -2);
+    lua_getiuservalue(b->L, b->types, LN_MSGPACK_USER_MAP);
+    lua_setmetatable(b->L, -2);
+    return true;
+}
+
+/* Fails without a reason if the value is nested too deeply, because only `scan` can tell where. */
+static bool push_value(const struct builder *b, yyjson_val *value, int depth_left) {
+    switch (unsafe_yyjson_get_type(value)) {
+    case YYJSON_TYPE_STR:
+        lua_pushlstring(b->L, unsafe_yyjson_get_str(value), unsafe_yyjson_get_len(value));
+        return true;
+    case YYJSON_TYPE_RAW:
+        return push_number(b, unsafe_yyjson_get_raw(value), unsafe_yyjson_get_len(value));
+    case YYJSON_TYPE_BOOL:
+        lua_pushboolean(b->L, unsafe_yyjson_get_bool(value));
+        return true;
+    case YYJSON_TYPE_ARR:
+        return depth_left > 0 && push_array(b, value, depth_left - 1);
+    case YYJSON_TYPE_OBJ:
+        return depth_left > 0 && push_object(b, value, depth_left - 1);
+    default:
+        lua_getiuservalue(b->L, b->types, LN_MSGPACK_USER_NULL);
+        return true;
     }
-    return put_value(b);
+}
+
+/* ---- limits. yyjson has none, and takes 16 bytes for each value before any can be counted. */
+
+/* Returns the index of the quote that closes the string at text[start], or len if there is none. */
+static size_t string_end(const char *text, size_t start, size_t len) {
+    for (const char *at = text + start;
+         (at = memchr(at + 1, '"', (size_t)(text + len - at - 1)));) {
+        const char *backslashes = at;
+        while (backslashes[-1] == '\\')
+            backslashes--;
+        if ((at - backslashes) % 2 == 0)
+            return (size_t)(at - text);
+    }
+    return len;
+}
+
+static void refuse_count(const struct builder *b, size_t limit, const char *what, size_t consumed) {
+    (void)refuse(b->reader, lua_pushfstring(b->L, "more than %I %s", (LUAI_UACINT)limit, what),
+                 consumed);
+}
+
+/* Refuses the text at the first byte that exceeds a limit, if there is one. Returns the text, or a
+ * copy on the stack with spaces for the form feeds and vertical tabs between its tokens, which we
+ * accept and yyjson does not. */
+static const char *scan(const struct builder *b, const char *text, size_t len,
+                        struct ln_json_limits limits) {
+    size_t tables = 0, keys = 0, own_keys[LN_JSON_MAX_DEPTH + 1] = {0};
+    int depth = 0;
+    char *copy = NULL;
+    for (size_t i = 0; i < len && !b->reader->error; i++) {
+        switch (text[i]) {
+        case '"':
+            i = string_end(text, i, len);
+            break;
+        case '[':
+        case '{':
+            if (depth == limits.depth) {
+                refuse_count(b, (size_t)depth, "arrays and objects in each other", i + 1);
+            } else if (++tables > limits.tables) {
+                b->reader->too_large = true;
+                refuse_count(b, limits.tables, "arrays and objects", i + 1);
+            } else {
+                own_keys[++depth] = 0;
+            }
+            break;
+        case ']':
+        case '}':
+            if (depth > 0)
+                depth--;
+            break;
+        case ':':
+            if (++own_keys[depth] > LN_JSON_FREE_KEYS && ++keys > limits.keys) {
+                b->reader->too_large = true;
+                refuse_count(b, limits.keys, "keys in large objects", i + 1);
+            }
+            break;
+        case '\f':
+        case '\v':
+            if (!copy)
+                copy = memcpy(lua_newuserdatauv(b->L, len, 0), text, len);
+            copy[i] = ' ';
+            break;
+        default:
+            break;
+        }
+    }
+    return copy ? copy : text;
 }
 
 /* ---- parsing */
 
-static int on_array(void *arg) {
-    return open_container(arg, false);
-}
-
-static int on_object(void *arg) {
-    return open_container(arg, true);
-}
-
-static const yajl_callbacks callbacks = {
-    .yajl_null = on_null,
-    .yajl_boolean = on_boolean,
-    .yajl_number = on_number,
-    .yajl_string = on_string,
-    .yajl_start_map = on_object,
-    .yajl_map_key = on_key,
-    .yajl_end_map = on_end,
-    .yajl_start_array = on_array,
-    .yajl_end_array = on_end,
-};
-
-static bool parse(struct builder *b, const char *text, size_t len) {
-    struct ln_json_reader *reader = b->reader;
-    yajl_handle parser = reader->memory = yajl_alloc(&callbacks, NULL, b);
-    if (!parser)
+static bool parse(const struct builder *b, const char *text, size_t len, yyjson_read_flag numbers,
+                  yyjson_read_err *error) {
+    /* The cast is safe, because yyjson works on a copy unless it is told otherwise. */
+    b->reader->document = yyjson_read_opts((char *)text, len, numbers, NULL, error);
+    if (error->code == YYJSON_READ_ERROR_MEMORY_ALLOCATION)
         luaL_error(b->L, "%s", ln_status_text(-ENOMEM));
-    (void)yajl_config(parser, yajl_dont_validate_strings, 1); /* the caller has done that */
-    yajl_status status = yajl_parse(parser, (const unsigned char *)text, len);
-    size_t at = status == yajl_status_ok ? len : yajl_get_bytes_consumed(parser);
-    reader->consumed = at < len ? at : len;
-    if (status == yajl_status_ok)
-        status = yajl_complete_parse(parser);
-    if (status == yajl_status_ok) /* yajl overlooks an unterminated string after the value */
-        status = yajl_parse(parser, (const unsigned char *)"\n", 1);
-    if (status != yajl_status_ok && !reader->error[0]) {
-        unsigned char *why = yajl_get_error(parser, 0, NULL, 0);
-        (void)refuse(b, why ? (const char *)why : "malformed");
-        reader->error[strcspn(reader->error, "\n")] = '\0';
-        if (why)
-            yajl_free_error(parser, why);
-    }
-    return status == yajl_status_ok;
+    return b->reader->document != NULL;
 }
 
 void ln_json_reader_free(struct ln_json_reader *reader) {
-    if (reader->memory)
-        yajl_free(reader->memory);
+    yyjson_doc_free(reader->document);
     *reader = (struct ln_json_reader){0};
 }
 
 bool ln_json_read(lua_State *L, struct ln_json_reader *reader, int types, const char *text,
                   size_t len, struct ln_json_limits limits) {
-    struct container open[LN_JSON_MAX_DEPTH + 1];
-    open[0] = (struct container){0}; /* the document, whose only value stays on the stack */
-    luaL_checkstack(L, LUA_MINSTACK, NULL);
-    struct builder b = {.L = L, .reader = reader, .types = types, .limits = limits, .open = open};
-    return parse(&b, text, len);
+    enum { MAX_UNSCANNED = 256 << 10 }; /* bytes */
+    const struct builder b = {L, reader, types};
+    yyjson_read_err error;
+    int top = lua_gettop(L);
+    luaL_checkstack(L, 2 * limits.depth + LUA_MINSTACK, NULL); /* a table and a key at each level */
+
+    /* A short text takes little memory, and can exceed only the depth. So it is scanned only to
+     * find out why it has failed. */
+    if (len <= MAX_UNSCANNED && len <= limits.tables && len <= limits.keys) {
+        if (parse(&b, text, len, YYJSON_READ_NUMBER_AS_RAW, &error) &&
+            push_value(&b, yyjson_doc_get_root(reader->document), limits.depth))
+            return true;
+        ln_json_reader_free(reader);
+        lua_settop(L, top);
+    }
+
+    /* The part before an exceeded limit is parsed too, since a missing quote or bracket there would
+     * be the true cause. */
+    text = scan(&b, text, len, limits);
+    if (reader->error)
+        len = reader->consumed;
+    if (parse(&b, text, len, YYJSON_READ_NUMBER_AS_RAW, &error))
+        return push_value(&b, yyjson_doc_get_root(reader->document), limits.depth);
+    if (reader->error && error.code == YYJSON_READ_ERROR_UNEXPECTED_END)
+        return false;
+    /* When yyjson leaves numbers as text, it notices a missing digit one byte too late: in "[1.]",
+     * as the end of the data. */
+    if (error.code == YYJSON_READ_ERROR_INVALID_NUMBER ||
+        error.code == YYJSON_READ_ERROR_UNEXPECTED_END)
+        (void)parse(&b, text, len, YYJSON_READ_BIGNUM_AS_RAW, &error);
+    reader->too_large = false;
+    return refuse(reader, len > 0 ? error.msg : "input data is empty",
+                  error.pos < len ? error.pos + 1 : len);
 }

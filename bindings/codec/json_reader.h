@@ -1,4 +1,4 @@
-/* Parses JSON into Lua values, with yajl. */
+/* Parses JSON into Lua values, with yyjson. */
 #ifndef LUNODE_JSON_READER_H
 #define LUNODE_JSON_READER_H
 
@@ -18,16 +18,16 @@ struct ln_json_limits {
 
 /* Starts as all zeros. The caller owns it, so that a Lua error during parsing leaks nothing. */
 struct ln_json_reader {
-    void *memory;    /* yajl's parser */
-    char error[64];  /* why the document was rejected */
-    size_t consumed; /* bytes that were read until then */
-    bool too_large;  /* the reason is the limit of tables or of keys */
+    struct yyjson_doc *document;
+    const char *error; /* why the text was rejected; it may be a string on the stack */
+    size_t consumed;   /* bytes that were read until then */
+    bool too_large;    /* the reason is the limit of tables or of keys */
 };
 
 /* Pushes the document's value, or returns false and sets error and consumed. Either way, other
  * values may remain on the stack. types is the absolute index or pseudo-index of lunode.msgpack's
  * types. Raises if there is no memory.
- * REQUIRES: reader is new or freed; text is UTF-8 without unpaired escaped surrogates. */
+ * REQUIRES: reader is new or freed; text has no unpaired escaped surrogates. */
 bool ln_json_read(lua_State *L, struct ln_json_reader *reader, int types, const char *text,
                   size_t len, struct ln_json_limits limits);
 

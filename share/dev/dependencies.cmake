@@ -43,7 +43,6 @@ require_archive(LUA51_BITOP_LIBRARY BITOP51 liblua5.1-bitop.a)
 require_module(MPACK mpack)
 require_module(XXHASH libxxhash)
 require_module(OPENSSL3 openssl>=3)
-require_module(YAJL yajl)
 require_module(ZLIB zlib)
 require_module(EDIT libedit)
 require_module(SODIUM libsodium)
@@ -108,6 +107,8 @@ endfunction()
 # require; these are not linked to a liblua of their own.
 include(share/dev/lua/source.cmake)
 add_subdirectory(share/dev/lua)
+
+include(share/dev/yyjson.cmake)
 
 add_library(lunode_options INTERFACE)
 target_compile_definitions(lunode_options INTERFACE _GNU_SOURCE)

@@ -9,7 +9,9 @@ package() {
 	find "$to" -mindepth 1 -maxdepth 1 ! -name obj-\* -exec rm -rf {} +
 	tar -c --exclude=./build --exclude=./data --exclude=./.git . | tar -x -C "$to"
 	cp -R share/dev/debian "$to/debian"
-	[ ! -d build/lua-source ] || cp -R --parents build/lua-source "$to" # otherwise CMake downloads it
+	for source in build/lua-source build/yyjson-source; do
+		[ ! -d "$source" ] || cp -R --parents "$source" "$to" # otherwise CMake downloads it
+	done
 	version=$(sed -n 's/^project(lunode VERSION \([^ ]*\) .*/\1/p' CMakeLists.txt)
 	commits=$(git rev-list --count HEAD 2>/dev/null || echo 0)
 	date=$(git log -1 --format=%cD 2>/dev/null || date -R)

@@ -321,6 +321,17 @@ describe("the training", function()
   end)
 end)
 
+describe("yyjson's source", function()
+  it("is required, and the build names the remedy", function()
+    local code, _, err = process.run {
+      "cmake", "--preset", "debug", "-B", tmp.dir(), "-G", "Ninja", "-DLUNODE_YYJSON_SOURCE=" .. tmp.dir(),
+      seconds = 110,
+    }
+    assert.equal(1, code)
+    assert.matches("has no yyjson source.*share/dev/fetch%-source yyjson", (err:gsub("%s+", " ")))
+  end)
+end)
+
 describe("Lua's source", function()
   -- Returns CMake's exit code, and its errors on one line.
   local function configure(preset, source)

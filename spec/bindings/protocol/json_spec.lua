@@ -198,26 +198,37 @@ describe("json", function()
 
   it("names the offending byte of each kind of error", function()
     for text, message in pairs {
-      ["[1, 2"] = "premature EOF (line 1, byte 5)", ['["a'] = "premature EOF (line 1, byte 3)",
-      ["[[1]"] = "premature EOF (line 1, byte 4)", ['{"a":'] = "premature EOF (line 1, byte 5)",
-      [""] = "premature EOF (line 1, byte 0)", ['"a\xff"'] = "UTF8 string. (line 1, byte 3)",
+      ["[1, 2"] = "end of data (line 1, byte 5)", ['["a'] = "end of data (line 1, byte 3)",
+      ["[[1]"] = "end of data (line 1, byte 4)", ['{"a":'] = "end of data (line 1, byte 5)",
+      [""] = "empty (line 1, byte 0)", ['"a\xffbcd"'] = "UTF-8 encoding in string (line 1, byte 3)",
       ["[1e400,1]"] = "too large (line 1, byte 6)", [("["):rep(200)] = "in each other (line 1, byte 101)",
-      ['["a\nb"]'] = "string. (line 1, byte 3)",
-      ["1,2"] = "trailing garbage (line 1, byte 2)",
-      ["1] [2"] = "trailing garbage (line 1, byte 2)",
-      ["] [1"] = "in JSON text (line 1, byte 1)",
-      ["[1 2]"] = "',' or ']' (line 1, byte 4)",
-      ['{"a" 1}'] = "by a colon  (line 1, byte 6)",
-      ["[1,]"] = "in JSON text (line 1, byte 4)",
-      ["[truer]"] = "in json text. (line 1, byte 6)",
-      ["[nul]"] = "in json text. (line 1, byte 4)",
-      ["[1.]"] = "required after the  (line 1, byte 3)",
-      ["-Infinity"] = "required after the  (line 1, byte 1)",
-      ['{"\\q":1}'] = "before a character w (line 1, byte 3)",
-      ['[\t"\\"\t"]'] = "inside string. (line 1, byte 5)",
+      ['["a\nb"]'] = "control character in string (line 1, byte 4)",
+      ["1,2"] = "content after document (line 1, byte 2)",
+      ["1] [2"] = "content after document (line 1, byte 2)",
+      ["] [1"] = "a valid root value (line 1, byte 1)",
+      ["[1 2]"] = "a comma or a closing bracket (line 1, byte 4)",
+      ['{"a" 1}'] = "a colon after object key (line 1, byte 6)",
+      ["[1,]"] = "trailing comma is not allowed (line 1, byte 3)",
+      ["[truer]"] = "a comma or a closing bracket (line 1, byte 6)",
+      ["[nul]"] = "such as 'null' (line 1, byte 2)",
+      ["[1.]"] = "no digit after decimal point (line 1, byte 4)",
+      ["[1e,2]"] = "no digit after exponent sign (line 1, byte 4)",
+      ["-Infinity"] = "no digit after minus sign (line 1, byte 2)",
+      ['{"\\q":1}'] = "invalid escaped character in string (line 1, byte 4)",
+      ['[\t"\\"\t"]'] = "control character in string (line 1, byte 6)",
+      ["\xff\xfe[\0]\0"] = "UTF-16 encoding is not supported (line 1, byte 1)",
+      ["[" .. ('{"a":1,'):rep(200)] = "a string for object key (line 1, byte 9)", -- and not the depth
     } do
       assert.equal("EPROTO", refused(message, text))
     end
+  end)
+
+  it("skips one byte-order mark, at the start", function()
+    local mark = "\u{FEFF}"
+    assert.same({ mark }, json.decode(mark .. '["' .. mark .. '"]'))
+    refused("(line 1, byte 7)", mark .. "[1 2]")
+    refused("empty", mark)
+    refused("byte order mark", mark .. mark .. "1")
   end)
 
   it("accepts unusual documents", function()
@@ -258,6 +269,34 @@ describe("json", function()
     refused("more than 2 arrays", "[[[]]]", { max_depth = 2 })
     refused("more than 100 arrays", ("["):rep(1000000))
     assert.equal("EMSGSIZE", refused("max_bytes is 3", "1234", { max_bytes = 3 }))
+  end)
+
+  it("counts exactly, and nothing inside of strings, in short and long texts", function()
+    local fields = {}
+    for i = 1, 1002 do
+      fields[i] = ('"%d:[{\\"\\\\":"]:"'):format(i)
+    end
+    local object = "{" .. table.concat(fields, ",") .. "}"
+    for _, padding in ipairs { "", (" "):rep(1 << 20) } do
+      local text = "[" .. object .. ",\f" .. object .. padding .. "]"
+      assert.equal("]:", json.decode(text, { max_depth = 2, max_tables = 3, max_keys = 4 })[2]['7:[{"\\'])
+      assert.equal("EPROTO", refused("in each other (line 1, byte 2)", text, { max_depth = 1 }))
+      assert.equal("EMSGSIZE", refused("more than 2 arrays and objects", text, { max_tables = 2 }))
+      assert.equal("EMSGSIZE", refused("more than 3 keys", text, { max_keys = 3 }))
+    end
+  end)
+
+  it("takes no memory for the part of a text that lies beyond a limit", function()
+    local function peak_kib()
+      local status <close> = assert(io.open "/proc/self/status")
+      return tonumber(status:read("a"):match "VmHWM:%s*(%d+)")
+    end
+    for _, piece in ipairs { "[", "[]," } do
+      local text = "[" .. piece:rep(16 << 20) -- 256 MiB of yyjson's values
+      local before = peak_kib()
+      refused("more than 100 arrays", text, { max_tables = 100 })
+      assert.is_true(peak_kib() - before < 16 << 10)
+    end
   end)
 
   it("refuses what has no word in JSON, and works on", function()
