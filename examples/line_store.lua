@@ -137,6 +137,7 @@ end
 local function answer(conn, lines)
   local replies, needed = {}, 0
   for i, line in ipairs(lines) do
+    if line:find "^POST /" then return conn:close() end -- any web page can send one, with commands in its body
     local reply, needs_backup = execute(conn, line)
     replies[i] = reply
     if needs_backup then

@@ -81,6 +81,7 @@ local server = assert(tcp_server.listen(host, tonumber(port), {
   decoder = "line", max_line = 8192, high = 256 * 1024, low = 64 * 1024,
   on_connect = function(conn) conn.data = { conn = conn, topics = {}, count = 0, full = false, missed = 0 } end,
   on_message = function(conn, line)
+    if line:find "^POST /" then return conn:close() end -- any web page can send one, with commands in its body
     local name, topic, text = line:match "^(%u+) ([^ ]+) ?(.*)$"
     return commands[name] and commands[name](conn.data, topic, text) or "ERR SUB topic, UNSUB topic or PUB topic text"
   end,

@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 
 bool ln_resp_parse_integer(const char *p, const char *end, int64_t *out) {
     bool negative = p < end && *p == '-';
@@ -264,6 +265,19 @@ static int split_line(struct ln_resp_reader *r, const char *p, const char *end) 
     }
 }
 
+static bool word_is(const struct ln_resp_reader *r, uint32_t i, const char *text) {
+    size_t len = strlen(text);
+    return r->argv[i].len == len && strncasecmp(r->base + r->argv[i].off, text, len) == 0;
+}
+
+/* A browser lets any web page send a POST to any port, and the lines of its body would run as
+ * commands. Other requests end at their Host header. A command may still be named "post". */
+static bool is_http(const struct ln_resp_reader *r) {
+    if (r->argc == 3 && word_is(r, 0, "POST"))
+        return word_is(r, 2, "HTTP/1.1") || word_is(r, 2, "HTTP/1.0");
+    return r->argc > 0 && word_is(r, 0, "Host:");
+}
+
 static int read_inline(struct ln_resp_reader *r, const char *data, size_t len) {
     size_t most = r->limits.max_inline;
     size_t stop = len > most ? most + 1 : len;
@@ -287,7 +301,8 @@ static int read_inline(struct ln_resp_reader *r, const char *data, size_t len) {
     if (!r->text)
         return -ENOMEM;
     r->base = r->text;
-    return split_line(r, data, data + end);
+    int rc = split_line(r, data, data + end);
+    return rc == 1 && is_http(r) ? fail(r, "this port speaks RESP, not HTTP") : rc;
 }
 
 static int read_one(struct ln_resp_reader *r, const char *data, size_t len) {

@@ -64,7 +64,7 @@ void ln_resp_reader_free(struct ln_resp_reader *r);
  *
  *   1          a command of at least one argument is complete
  *   0          more bytes are needed
- *   -EPROTO    malformed: see error; every further call answers the same
+ *   -EPROTO    malformed, or an HTTP request: see error; every further call answers the same
  *   -ENOMEM    so does this
  *
  * *consumed is set by 1 and by 0 alike: empty commands (a blank line, *0, *-1) are passed over, and

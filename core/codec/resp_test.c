@@ -144,6 +144,13 @@ static void malformed_arrays_are_refused_in_the_words_of_redis(void **state) {
     expect_limited(&LN_RESP_LIMITS_DEFAULT, "*1\r\n\0\r\n", 7, "expected '$', got ' '");
 }
 
+static void an_http_request_is_refused_before_its_body(void **state) {
+    (void)state;
+    expect("POST /a?b HTTP/1.1\r\n\r\nDEL k\r\n", "this port speaks RESP, not HTTP");
+    expect("GET / HTTP/1.1\r\nhost: a\r\n", "|GET|/|HTTP/1.1\nthis port speaks RESP, not HTTP");
+    expect("POST a b\r\n \r\n*1\r\n$4\r\nPOST\r\n", "|POST|a|b\n|POST\n…");
+}
+
 static void a_refusal_is_final(void **state) {
     (void)state;
     struct ln_resp_reader r;
@@ -628,6 +635,7 @@ int main(void) {
         cmocka_unit_test(an_inline_command_with_a_nul_never_ends),
         cmocka_unit_test(unbalanced_quotes_are_refused),
         cmocka_unit_test(malformed_arrays_are_refused_in_the_words_of_redis),
+        cmocka_unit_test(an_http_request_is_refused_before_its_body),
         cmocka_unit_test(a_refusal_is_final),
         cmocka_unit_test(lengths_are_refused_past_the_limits_and_only_past_them),
         cmocka_unit_test(offsets_past_32_bits_are_refused),

@@ -37,14 +37,6 @@ return {
     x
     ! "SET a 'b'c\r\n"
     x
-    !> "POST / HTTP/1.0\r\n"
-    x
-    !> "Host: x\r\n"
-    x
-    !> "*1\r\n$4\r\npost\r\n"
-    x
-    !> "*2\r\n$5\r\nHOST:\r\n$1\r\nx\r\n"
-    x
   ]] },
 
   { "bytes that are no command", [[

@@ -42,7 +42,10 @@ end
 
 assert(tcp_server.listen(host, tonumber(port), {
   decoder = "line", max_line = MAX_LINE,
-  on_message = function(_, line) return execute(line) end,
+  on_message = function(conn, line)
+    if line:find "^POST /" then return conn:close() end -- any web page can send one, with commands in its body
+    return execute(line)
+  end,
   on_error = function(_, err)
     if not err.code then error(err, 0) end -- a bug, which is logged and closes the connection
     return "ERR " .. err.message -- the disk is full or damaged

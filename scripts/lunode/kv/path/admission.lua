@@ -8,7 +8,6 @@ local command = require "lunode.kv.command"
 local entries = require "lunode.kv.entry"
 local errors = require "lunode.kv.errors"
 local gate = require "lunode.kv.node.gate"
-local logger = require "lunode.logger"
 local resp = require "lunode.resp"
 local set_of = require("lunode.util.collections").set_of
 
@@ -26,9 +25,6 @@ local function unknown_command(name, args)
   end
   return errors.quoting("ERR unknown command '%s', with args beginning with: %s", name:sub(1, 128), table.concat(list))
 end
-
--- How an HTTP request begins, and its second line. A browser can be made to send one here, with commands in its body.
-local HTTP = { ["post"] = true, ["host:"] = true }
 
 ---For a command that there is, but not so: perhaps another one runs in its place.
 ---@param session lunode.kv.session
@@ -63,10 +59,6 @@ local function admit(session, name, args)
     end
   end
   if entry == nil then
-    if HTTP[name:lower()] and session.conn then
-      logger.warn("closed a connection that sent HTTP: this may be an attempt to run commands through a browser")
-      session.conn:abort() -- what follows is not looked at
-    end
     return nil, unknown_command(name, args)
   elseif count < entry.min or count > entry.max then
     return refuse(session, entry, entry.wrong_arity)
