@@ -9,7 +9,7 @@ description = { summary = "The Lua-scriptable network node", license = "BSD-2-Cl
 dependencies = { "lua >= 5.4, < 5.5" }
 build = {
   type = "command",
-  build_command = "cmake -S . -B build/rock -DCMAKE_BUILD_TYPE=Release -DBUILD_TESTING=OFF -DCMAKE_INSTALL_LIBDIR=lib && cmake --build build/rock -j 2 --target lunode lunode_module bytecode",
+  build_command = "cmake -S . -B build/rock -DCMAKE_BUILD_TYPE=Release -DBUILD_TESTING=OFF -DCMAKE_INSTALL_LIBDIR=lib && cmake --build build/rock -j 2 --target lunode lunode_module",
   install_command = [[
     cmake --install build/rock --component runtime --prefix "$(PREFIX)/all" &&
     mkdir -p "$(LUADIR)" "$(LIBDIR)" "$(BINDIR)" &&

@@ -15,6 +15,7 @@ set(BINDING_SOURCES
     bindings/codec/http_parser.c
     bindings/codec/index_key.c
     bindings/codec/json_reader.c
+    bindings/codec/mac.c
     bindings/codec/msgpack_value.c
     bindings/codec/openssl.c
     bindings/codec/resp_double.c
@@ -167,21 +168,24 @@ endif()
 add_library(lunode_bindings STATIC ${BINDING_SOURCES} ${SCRIPT_OBJECT})
 add_dependencies(lunode_bindings script_object)
 target_include_directories(lunode_bindings PUBLIC ${BINDING_FOLDERS} ${LUA_INCLUDE_DIRS})
-set(BINDING_LIBRARIES PkgConfig::XXHASH PkgConfig::OPENSSL3 PkgConfig::ZLIB ${SNAPPY_LIBRARY} llhttp yyjson)
+set(BINDING_LIBRARIES PkgConfig::XXHASH PkgConfig::OPENSSL3 PkgConfig::SODIUM PkgConfig::ZLIB ${SNAPPY_LIBRARY} llhttp yyjson)
 target_link_libraries(lunode_bindings PUBLIC lunode_core PRIVATE lunode_options ${BINDING_LIBRARIES})
 
 file(RELATIVE_PATH BIN_TO_LIBDIR ${CMAKE_INSTALL_FULL_BINDIR} ${CMAKE_INSTALL_FULL_LIBDIR})
 if(NOT BIN_TO_LIBDIR STREQUAL "../lib")
   set_property(SOURCE bindings/lunode.c APPEND PROPERTY COMPILE_DEFINITIONS "LUNODE_LIBDIR=\"${BIN_TO_LIBDIR}\"")
 endif()
-add_executable(lunode)
-set_target_properties(lunode PROPERTIES ENABLE_EXPORTS ON)
+# The binary without its Lua modules. It compiles them, and then they are added to a copy of it: see the target `lunode`.
+set(MAIN_SOURCES bindings/embedded.c bindings/lunode.c bindings/store/table_map.c)
+set(MAIN_OPTIONS -Wl,--wrap=fopen64) # see embedded.h
+add_executable(lunode_bare)
+set_target_properties(lunode_bare PROPERTIES ENABLE_EXPORTS ON RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/bare)
 if(LUNODE_TUNE)
   include(share/dev/tuning/tuning.cmake)
 else()
-  target_sources(lunode PRIVATE bindings/lunode.c bindings/store/table_map.c)
-  target_link_libraries(lunode PRIVATE lunode_bindings lunode_options lua)
-  target_link_options(lunode PRIVATE -Wl,--wrap=luaD_throw) # for the prompt's errors(): see lunode.c
+  target_sources(lunode_bare PRIVATE ${MAIN_SOURCES})
+  target_link_libraries(lunode_bare PRIVATE lunode_bindings lunode_options lua)
+  target_link_options(lunode_bare PRIVATE ${MAIN_OPTIONS} -Wl,--wrap=luaD_throw) # for the prompt's errors(): see lunode.c
 endif()
 
 # The prompt's editor, which the binary loads when there is a prompt. It finds the core in the binary.
@@ -192,17 +196,6 @@ set_target_properties(lunode_edit PROPERTIES PREFIX "" OUTPUT_NAME edit
                                              LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/lib/lua/5.4/lunode)
 # The signal handlers that give the terminal back stay, and so does what terminfo has read.
 target_link_options(lunode_edit PRIVATE -Wl,-z,nodelete)
-add_dependencies(lunode lunode_edit)
-
-# Message authentication codes, which are loaded when a secret is shared: by the binary, and by a stock lua5.4.
-add_library(lunode_mac MODULE bindings/codec/mac.c)
-target_include_directories(lunode_mac PRIVATE ${LUA_INCLUDE_DIRS})
-target_link_libraries(lunode_mac PRIVATE lunode_options PkgConfig::SODIUM)
-set_target_properties(lunode_mac PROPERTIES PREFIX "" OUTPUT_NAME mac
-                                            LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/lib/lua/5.4/lunode)
-# A thread may still be hashing a password when the Lua state is closed.
-target_link_options(lunode_mac PRIVATE -Wl,-z,nodelete)
-add_dependencies(lunode lunode_mac)
 
 # One module for all of `lunode.*`: Lua's all-in-one searcher finds luaopen_lunode_loop in lunode.so.
 add_library(lunode_module MODULE $<TARGET_OBJECTS:lunode_bindings> ${SCRIPT_OBJECT})
@@ -218,8 +211,21 @@ file(MAKE_DIRECTORY ${CMAKE_BINARY_DIR}/share/lua/5.4)
 file(CREATE_LINK ${CMAKE_SOURCE_DIR}/scripts/lunode ${CMAKE_BINARY_DIR}/share/lua/5.4/lunode SYMBOLIC)
 file(CREATE_LINK ${CMAKE_SOURCE_DIR}/docs/reference ${CMAKE_BINARY_DIR}/share/lua/5.4/lunode_reference SYMBOLIC)
 
-# The modules' bytecode. The script compares contents and not times, so it runs in every build.
-add_custom_target(bytecode ALL COMMAND lunode run ${CMAKE_SOURCE_DIR}/share/dev/precompile.lua VERBATIM)
+# These scripts compare contents and not times, so they run in every build.
+add_custom_target(embedded_files
+                  COMMAND lunode_bare run ${CMAKE_SOURCE_DIR}/share/dev/precompile.lua
+                  COMMAND lunode_bare run ${CMAKE_SOURCE_DIR}/share/dev/embed.lua bare/files
+                  BYPRODUCTS bare/files VERBATIM)
+
+# objcopy adds the files in a moment. Linking them in would repeat the link-time optimization after each edit of Lua.
+set(LUNODE_PROGRAM ${CMAKE_BINARY_DIR}/bin/lunode)
+file(MAKE_DIRECTORY ${CMAKE_BINARY_DIR}/bin)
+add_custom_command(OUTPUT ${LUNODE_PROGRAM}
+                   COMMAND ${CMAKE_OBJCOPY} --add-section .lunode_files=bare/files $<TARGET_FILE:lunode_bare> bare/whole
+                   COMMAND ${CMAKE_COMMAND} -E rename bare/whole ${LUNODE_PROGRAM}
+                   DEPENDS lunode_bare ${CMAKE_BINARY_DIR}/bare/files VERBATIM)
+add_custom_target(lunode ALL DEPENDS ${LUNODE_PROGRAM})
+add_dependencies(lunode embedded_files lunode_edit)
 
 # Which build it is. A new commit configures anew.
 set(BUILD "${LUNODE_BUILD}")

@@ -13,12 +13,12 @@ configure_file(share/lunode-backup@.service.in lunode-backup@.service @ONLY)
 # A man page for each verb, of what `lunode help` tells.
 add_custom_command(
   OUTPUT man/lunode-kv.1
-  COMMAND lunode run ${CMAKE_SOURCE_DIR}/share/dev/man.lua man ${PROJECT_VERSION}
-  DEPENDS lunode share/dev/man.lua scripts/lunode/cli.lua scripts/lunode/cli/kv.lua scripts/lunode/kv/kind.lua VERBATIM)
+  COMMAND lunode_bare run ${CMAKE_SOURCE_DIR}/share/dev/man.lua man ${PROJECT_VERSION}
+  DEPENDS lunode_bare share/dev/man.lua scripts/lunode/cli.lua scripts/lunode/cli/kv.lua scripts/lunode/kv/kind.lua VERBATIM)
 add_custom_target(man_pages ALL DEPENDS man/lunode-kv.1)
 
 # LuaLS looks for a file for each module; the types are in one.
-foreach(source IN ITEMS ${BINDING_SOURCES} bindings/terminal/edit.c bindings/codec/mac.c)
+foreach(source IN ITEMS ${BINDING_SOURCES} bindings/terminal/edit.c)
   file(STRINGS ${source} opens REGEX "^int luaopen_lunode_[a-z0-9_]+\\(lua_State \\*L\\) {")
   list(TRANSFORM opens REPLACE "^int luaopen_lunode_([a-z0-9_]+).*" "\\1")
   foreach(name IN LISTS opens)
@@ -29,9 +29,10 @@ foreach(source IN ITEMS ${BINDING_SOURCES} bindings/terminal/edit.c bindings/cod
   endforeach()
 endforeach()
 
-install(TARGETS lunode RUNTIME COMPONENT runtime)
+install(PROGRAMS ${LUNODE_PROGRAM} TYPE BIN COMPONENT runtime)
 install(TARGETS lunode_module LIBRARY DESTINATION ${CMAKE_INSTALL_LIBDIR}/lua/5.4 COMPONENT runtime)
-install(TARGETS lunode_edit lunode_mac LIBRARY DESTINATION ${CMAKE_INSTALL_LIBDIR}/lua/5.4/lunode COMPONENT runtime)
+install(TARGETS lunode_edit LIBRARY DESTINATION ${CMAKE_INSTALL_LIBDIR}/lua/5.4/lunode COMPONENT runtime)
+# The binary has its own copy of the modules. These are for a stock lua5.4, the `busted` command and editors.
 install(DIRECTORY scripts/lunode DESTINATION ${CMAKE_INSTALL_DATADIR}/lua/5.4 COMPONENT runtime
         FILES_MATCHING REGEX "\\.(lua|html|css|js)$")
 install(FILES ${CMAKE_BINARY_DIR}/share/lua/5.4/lunode_build.lua DESTINATION ${CMAKE_INSTALL_DATADIR}/lua/5.4 COMPONENT runtime)

@@ -1,13 +1,7 @@
-/* lunode.mac: the functions of libsodium. Types in lunode.meta.lua. A separate file (mac.so), so
- * that a node without secrets does not load libsodium. */
-#include "password_functions.h"
+/* lunode.mac: the functions of libsodium. Types in lunode.meta.lua. */
+#include "common.h"
 
-#include <errno.h>
-#include <lauxlib.h>
-#include <lua.h>
 #include <sodium.h>
-
-int luaopen_lunode_mac(lua_State *L);
 
 static const unsigned char *check_bytes(lua_State *L, int index, size_t *len) {
     return (const unsigned char *)luaL_checklstring(L, index, len);
@@ -96,16 +90,6 @@ static int mac_verify(lua_State *L) {
     return 1;
 }
 
-_Static_assert(LN_PASSWORD_HASH_SIZE == crypto_pwhash_STRBYTES, "a hash fits");
-
-static int run_password(bool verifies, char *hash, const char *password, size_t len) {
-    errno = 0;
-    if (verifies)
-        return crypto_pwhash_str_verify(hash, password, len) == 0 ? 1 : errno == ENOMEM ? -1 : 0;
-    int rc = crypto_pwhash_str_alg(hash, password, len, 2, 64 << 20, crypto_pwhash_ALG_ARGON2ID13);
-    return rc == 0 ? 1 : -1;
-}
-
 static int mac_verify_password(lua_State *L) {
     size_t len;
     const char *hash = luaL_checkstring(L, 1);
@@ -142,9 +126,6 @@ static const luaL_Reg mac_functions[] = {
 int luaopen_lunode_mac(lua_State *L) {
     if (sodium_init() < 0)
         return luaL_error(L, "libsodium cannot be used on this machine");
-    static ln_password_fn *fn = run_password;
-    lua_pushlightuserdata(L, (void *)&fn);
-    lua_setfield(L, LUA_REGISTRYINDEX, LN_PASSWORD_FUNCTIONS);
     luaL_newlib(L, mac_functions);
     return 1;
 }

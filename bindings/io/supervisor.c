@@ -111,7 +111,7 @@ static const char *push_command_line(lua_State *L, size_t *len) {
     return n < 0 ? NULL : lua_tolstring(L, -1, len);
 }
 
-/* The binary is found by its path, because an upgrade may have replaced it, with its scripts. */
+/* The binary is found by its path, because an upgrade may have replaced it. */
 static int supervisor_restart(lua_State *L) {
     static const char deleted[] = " (deleted)";
     char path[PATH_MAX] = {0};

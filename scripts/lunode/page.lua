@@ -6,13 +6,13 @@
 local admission = require "lunode.net.admission"
 local authorization = require "lunode.http.authorization"
 local collections = require "lunode.util.collections"
-local file = require "lunode.file"
 local histories = require "lunode.page.history"
 local ignored = require "lunode.errors.ignored"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local secrets = require "lunode.util.secrets"
 local task = require "lunode.task"
+local text_file = require "lunode.util.text_file"
 local version = require "lunode.version"
 
 local M = {}
@@ -86,7 +86,7 @@ local KINDS = { html = "text/html", css = "text/css", js = "text/javascript" }
 
 local function serve_file(name)
   return function()
-    local text, err = file.read(FOLDER .. name)
+    local text, err = text_file.read(FOLDER .. name) -- lunode.file would not see the copy inside the binary
     if not text then
       return err .. "\n", 404
     end

@@ -43,7 +43,8 @@ if(BUILD_TESTING)
 
   # For packagers: specs that need only busted and loopback. Without busted, ctest reports them as skipped.
   foreach(name IN ITEMS bindings/codec/mac bindings/protocol/json contract/log docs/readme task/task)
-    add_test(NAME spec/${name} COMMAND lunode test --timeout 300 spec/${name}_spec.lua WORKING_DIRECTORY ${CMAKE_SOURCE_DIR})
+    add_test(NAME spec/${name} COMMAND ${LUNODE_PROGRAM} test --timeout 300 spec/${name}_spec.lua
+             WORKING_DIRECTORY ${CMAKE_SOURCE_DIR})
     set_tests_properties(spec/${name} PROPERTIES LABELS specs SKIP_REGULAR_EXPRESSION "lunode test needs busted"
                                                  ENVIRONMENT LUNODE_TEST_TIMES=${CMAKE_BINARY_DIR}/spec_times)
   endforeach()

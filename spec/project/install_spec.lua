@@ -58,7 +58,7 @@ describe("an installation", function()
   end)
 
   it("has what few need where its binary finds it", function()
-    installed("/lib/lua/5.4/lunode/edit.so", "/lib/lua/5.4/lunode/mac.so")
+    installed "/lib/lua/5.4/lunode/edit.so"
     local code, out, err = process.run {
       prefix .. "/bin/lunode", "repl", "-e", 'package.searchpath("lunode.edit", package.cpath)', cwd = "/",
     }

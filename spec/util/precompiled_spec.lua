@@ -20,13 +20,13 @@ describe("the bytecode of lunode's modules", function()
     run { bin, "run", "share/dev/precompile.lua" }
   end
 
-  -- A copy of the build, with one more module.
+  -- A copy of the build, with one more module. Its binary has no embedded modules.
   setup(function()
     local prefix, build = tmp.dir() .. "/" .. ("long"):rep(40), lunode.bin:match "^(.*)/bin/[^/]*$"
     local modules = prefix .. "/bin/../share/lua/5.4"
     bin, module = prefix .. "/bin/lunode", modules .. "/lunode/extra.lua"
     bytecode = modules .. "/lunode_bytecode/extra.luac"
-    run { "install", "-D", lunode.bin, bin }
+    run { "install", "-D", build .. "/bare/lunode_bare", bin }
     run { "mkdir", "-p", prefix .. "/share/lua/5.4" }
     run { "cp", "-RL", build .. "/share/lua/5.4/lunode", build .. "/share/lua/5.4/lunode_bytecode", modules }
     tmp.write(module, SOURCE)

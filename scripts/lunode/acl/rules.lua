@@ -172,7 +172,7 @@ end
 
 -- ---------------------------------------------------------------- rules of a user
 
----A password as users keep it. libsodium is loaded with the first one.
+---A password as users keep it.
 ---@param text string
 ---@return string
 function M.sha256(text)

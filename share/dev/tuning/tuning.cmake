@@ -3,7 +3,7 @@
 
 option(LUNODE_TRAIN "With LUNODE_TUNE, optimize with the profile of a training run" ON)
 set(TUNING ${CMAKE_BINARY_DIR}/tuning)
-set(PROGRAM_SOURCES bindings/lunode.c bindings/store/table_map.c ${CORE_SOURCES} ${BINDING_SOURCES})
+set(PROGRAM_SOURCES ${MAIN_SOURCES} ${CORE_SOURCES} ${BINDING_SOURCES})
 
 # whole_program(TARGET OPTION…). Warnings are off: the libraries report ours, and Lua's are not ours to fix.
 function(whole_program target)
@@ -11,7 +11,7 @@ function(whole_program target)
   add_dependencies(${target} script_object)
   target_include_directories(${target} PRIVATE ${CORE_FOLDERS} ${BINDING_FOLDERS} ${LUA_INCLUDE_DIRS} ${LEVELDB_INCLUDE_DIR})
   target_compile_options(${target} PRIVATE -w ${ARGN})
-  target_link_options(${target} PRIVATE -w ${ARGN})
+  target_link_options(${target} PRIVATE ${MAIN_OPTIONS} -w ${ARGN})
   target_link_libraries(${target} PRIVATE lunode_options ${CORE_LIBRARIES} ${BINDING_LIBRARIES} ${CMAKE_DL_LIBS})
   set_target_properties(${target} PROPERTIES ENABLE_EXPORTS ON)
 endfunction()
@@ -56,8 +56,8 @@ list(APPEND PROGRAM_SOURCES ${LUA_SOURCES})
 set(GOTOS -fno-crossjumping -fno-gcse --param=max-goto-duplication-insns=64)
 
 if(NOT LUNODE_TRAIN OR CMAKE_CROSSCOMPILING)
-  whole_program(lunode ${GOTOS} -flto=auto)
-  target_compile_definitions(lunode PRIVATE LUNODE_INTERPRETER="untrained")
+  whole_program(lunode_bare ${GOTOS} -flto=auto)
+  target_compile_definitions(lunode_bare PRIVATE LUNODE_INTERPRETER="untrained")
   return()
 endif()
 
@@ -68,9 +68,9 @@ foreach(source IN LISTS PROGRAM_SOURCES)
 endforeach()
 
 # Code that the training did not run, or that has changed since, is optimized as if there were no profile.
-whole_program(lunode ${GOTOS} -flto=auto -fprofile-use -fprofile-partial-training -fprofile-correction
+whole_program(lunode_bare ${GOTOS} -flto=auto -fprofile-use -fprofile-partial-training -fprofile-correction
               -Wno-coverage-mismatch)
-target_compile_options(lunode PRIVATE -include ${TUNING}/outcome.h)
+target_compile_options(lunode_bare PRIVATE -include ${TUNING}/outcome.h)
 
 if(EXISTS ${TUNING}/outcome.h)
   set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${TUNING}/outcome.h) # to notice its deletion
@@ -82,5 +82,5 @@ set_target_properties(lunode_training PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${TUNI
 add_custom_command(OUTPUT ${TUNING}/outcome.h COMMENT "Training the interpreter" VERBATIM
                    COMMAND ${CMAKE_CURRENT_LIST_DIR}/train $<TARGET_FILE:lunode_training> ${TUNING})
 add_custom_target(training DEPENDS ${TUNING}/outcome.h)
-add_dependencies(training lunode_training lunode_mac)
-add_dependencies(lunode training)
+add_dependencies(training lunode_training)
+add_dependencies(lunode_bare training)
