@@ -23,7 +23,8 @@ local function read_sources()
   for path in paths:gmatch "scripts/lunode/([^\n]+)" do
     sources[path] = assert(tmp.read("scripts/lunode/" .. path)):gsub("%f[^\n\0]%s*%-%-[^\n]*", "")
   end
-  sources["codes.lua"] = nil
+  assert(sources["errors/codes.lua"])
+  sources["errors/codes.lua"] = nil
   return sources
 end
 

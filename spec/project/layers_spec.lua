@@ -1,4 +1,5 @@
--- The direction of dependencies between the layers of docs/architecture.md, read from the source files.
+-- The direction of dependencies between the layers of scripts/lunode/README.md and docs/architecture.md, read
+-- from the source files.
 local process = require "lunode.test.process"
 local tmp = require "lunode.test.tmp"
 
@@ -39,6 +40,7 @@ describe("the packages", function()
     assert.same({ "lunode.kv.keys" }, violations("runtime", 'local keys = require "lunode.kv.keys"'))
     assert.same({ "lunode.service." }, violations("kv", 'return require("lunode.service." .. name).x'))
     assert.same({ "lunode.migrations.service.rows" }, violations("kv", 'require "lunode.migrations.service.rows"'))
+    assert.same({ "lunode.raft.core" }, violations("net", 'function M.open()\n  require "lunode.raft.core"\nend'))
     assert.same({ "lunode.task" }, violations("util", "pcall(require, 'lunode.task')"))
     assert.same({}, violations("kv", 'require "lunode.runtime.backup"\n--   require "lunode.cli"'))
   end)

@@ -1,7 +1,7 @@
 -- The bytecode of lunode's own modules, which saves a process from compiling them. Only the build writes it
 -- (share/dev/precompile.lua), and it is installed beside the sources, so it has the same owner:
 --
---   share/lua/5.4/lunode/kv.lua  ─►  share/lua/5.4/lunode_bytecode/kv.init.luac
+--   share/lua/5.4/lunode/kv.lua  ─►  share/lua/5.4/lunode_bytecode/kv.luac
 --
 -- A file is the output of string.dump, followed by an 8-byte hash of the source and of that output. Lua does not verify
 -- bytecode, so the hash both detects an edited source and keeps a corrupt file from crashing the process.

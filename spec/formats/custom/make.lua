@@ -4,7 +4,7 @@
 --   FORMAT=1 MEMBERS=1 lunode test spec/formats/custom/make.lua  # with that format of the member list
 --
 -- The archive has cell.lua and the data of a member that was killed. Existing archives are never made again.
--- spec/node/custom/process_spec.lua opens them.
+-- spec/node/process_spec.lua opens them.
 
 local data = require "spec.support.data"
 local lunode = require "spec.support.lunode"

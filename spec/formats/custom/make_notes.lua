@@ -12,7 +12,7 @@
 local data = require "spec.support.data"
 local lunode = require "spec.support.lunode"
 local rpc = require "lunode.rpc"
-local stores = require "lunode.node.release.store"
+local stores = require "lunode.release.store"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 

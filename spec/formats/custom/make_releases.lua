@@ -3,7 +3,7 @@
 --   FORMAT=1 lunode test spec/formats/custom/make_releases.lua
 --
 -- The archive has sum.lua and three directories. Existing archives are never made again.
--- spec/node/custom/data_spec.lua opens them.
+-- spec/node/data_spec.lua opens them.
 --
 --   backup    of a killed member, with an entry of a release that has since been replaced
 --   starting  a member that has ended in the `start` of that release

@@ -9,7 +9,7 @@ local M = {}
 
 local COMPUTING_LIBRARIES = fields.set "bit cjson cjson.safe lpeg math rex_pcre2 string table utf8"
 local ACTING_LIBRARIES = fields.set "coroutine debug io os package"
-local COPIED_MODULES = fields.set "collections crypto sorted" -- of lunode's own; they are safe without I/O modules
+local COPIED_MODULES = fields.set "crypto sorted" -- of lunode's own; they are safe without I/O modules
 
 -- They are taken now, because a running world replaces some of the globals.
 local BASICS = {

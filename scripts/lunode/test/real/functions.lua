@@ -12,8 +12,8 @@ local scheduler = require "lunode.task.scheduler"
 local M = {}
 
 -- Without those of lunode.sim.code.PURE. Other modules would use the disk or the signals of the spec's process.
-local IN_PROCESS = fields.set("crypto etcd http logger process redis rpc secrets socket sorted task tcp_client "
-  .. "tcp_server udp wall_clock")
+local IN_PROCESS = fields.set("crypto etcd http logger process redis rpc socket sorted task tcp_client tcp_server "
+  .. "udp wall_clock")
 
 ---Returns the function's upvalues by index, and its arguments.
 ---@param fn function
