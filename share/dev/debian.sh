@@ -44,6 +44,8 @@ in_debian() {
 		git -C "$system/lunode" reset -q FETCH_HEAD
 	fi
 	cp -L /etc/resolv.conf /etc/hosts "$system/etc"
+	# The lists of a cache or a snapshot may have expired, which the host's apt is then configured to accept.
+	apt-config dump Acquire::Check-Valid-Until >"$system/etc/apt/apt.conf.d/host"
 	# npm needs the host's additional certificate authorities if it downloads through a proxy.
 	[ ! -d /usr/local/share/ca-certificates ] || cp -RL /usr/local/share/ca-certificates "$system/usr/local/share"
 	# shellcheck disable=SC2016 # the inner shells expand it
