@@ -5,7 +5,7 @@ local sorted = require "lunode.sorted"
 local tmp = require "lunode.test.tmp"
 
 -- The files in which `self` is the object. The constructor's initial values are no writes.
-local CLASSES = { node = "init.lua", session = "path/session.lua" }
+local CLASSES = { node = "kv.lua", session = "path/session.lua" }
 
 -- The dispatcher sets it when a command arrives, and the executor when one runs that has waited.
 local SHARED = { ["session.command"] = "path/dispatch.lua path/executor.lua" }
@@ -14,10 +14,10 @@ local SHARED = { ["session.command"] = "path/dispatch.lua path/executor.lua" }
 local ADMINISTRATIVE = { ["commands/info.lua"] = true, ["commands/server.lua"] = true, ["commands/trace.lua"] = true }
 
 local function read_sources()
-  local _, paths = process.run { "find", "scripts/lunode/kv", "-name", "*.lua" }
+  local _, paths = process.run { "find", "scripts/lunode/kv", "scripts/lunode/kv.lua", "-name", "*.lua" }
   local sources = {}
   for path in paths:gmatch "[^\n]+" do
-    sources[path:gsub("^scripts/lunode/kv/", "")] = assert(tmp.read(path)):gsub("%-%-[^\n]*", "")
+    sources[path:match "^scripts/lunode/kv/(.*)" or "kv.lua"] = assert(tmp.read(path)):gsub("%-%-[^\n]*", "")
   end
   return sources
 end

@@ -186,8 +186,8 @@ end
 
 -- The layers of bindings/. A folder may use itself, those that "+" joins it with, and the layers below.
 local C_LAYERS = {
-  "lunode embedded modules reclaim fuzz terminal", "kv service script sim", "store protocol", "io", "codec", "process+limits",
-  "common+lazy_finalizer heap",
+  "lunode embedded modules reclaim fuzz terminal", "kv service script sim", "store protocol", "io", "codec",
+  "process+limits", "common+lazy_finalizer heap",
 }
 
 describe("the folders of bindings/", function()

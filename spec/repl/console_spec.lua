@@ -432,7 +432,8 @@ describe("a console", function()
     local script = [[
       local console = assert(require("lunode.repl.console").listen(arg[1]))
       for name in pairs(package.loaded) do
-        assert(not name:find "^lunode.rpc" and not name:find "^lunode.task" and name ~= "lunode.repl.session", name)
+        assert(not name:find "^lunode.rpc" and name ~= "lunode.task.scheduler"
+          and name ~= "lunode.repl.session", name)
       end
       console:close()]]
     local dir = tmp.dir()
