@@ -14,6 +14,9 @@ enum { FIRST_OUTPUT = 1024, MAX_OUTPUT = 1 << 30, NUMBER_TEXT = 32, MAX_PRECISIO
 enum { FEW_KEYS = 16 }; /* that an object can have without an allocation for sorting them */
 enum { VALUE_INDEX = 1, OUTPUT_INDEX };
 
+/* Its address is `empty_array`. A table in its place would share what one caller puts into it. */
+static char empty_array;
+
 struct settings {
     const struct ln_msgpack_types *types;
     const void *array_mt, *empty_array_mt;
@@ -255,6 +258,8 @@ static void encode_value(struct encoder *e, int index, int depth) {
     } else if (type == LUA_TNIL || lua_touserdata(L, index) == e->settings->types->null ||
                ln_is_null_pointer(L, index) || luaL_testudata(L, index, LN_RESP_NULL_TYPE)) {
         put(e, "null", 4);
+    } else if (lua_touserdata(L, index) == &empty_array) {
+        put(e, "[]", 2);
     } else {
         refuse(e, index, "type not supported");
     }
@@ -316,5 +321,7 @@ static const luaL_Reg functions[] = {{"new", new_encoder}, {NULL, NULL}};
 int luaopen_lunode_cjson_encoder(lua_State *L) {
     luaL_requiref(L, "lunode.msgpack", luaopen_lunode_msgpack, 0); /* it makes the null */
     luaL_newlib(L, functions);
+    lua_pushlightuserdata(L, &empty_array);
+    lua_setfield(L, -2, "empty_array");
     return 1;
 }

@@ -15,6 +15,13 @@ describe("OpenResty's additions to cjson", function()
     assert.equal('[{},"\\/"]', cjson.new().encode { {}, "/" })
   end)
 
+  it("have an empty_array that no caller can fill, and that survives a copy of its table", function()
+    local cjson = cjsons.new(false)
+    assert.equal("userdata", type(cjson.empty_array))
+    assert.has_error(function() table.insert(cjson.empty_array, "a row") end)
+    assert.equal('{"rows":[]}', cjson.encode { rows = cjsons.new(true).empty_array })
+  end)
+
   it("keep all digits of an integer, and refuse a setting that they cannot follow", function()
     local cjson = cjsons.new(false)
     assert.equal("[9007199254740993]", cjson.encode(cjson.decode "[9007199254740993]"))

@@ -12,7 +12,6 @@ local MAX_DEPTH = 100 -- the limit of lunode.json
 local MAX_WHOLE = 1e14 -- LuaJIT prints larger numbers with an exponent, and as integers their products could overflow
 
 local ARRAY, EMPTY_ARRAY = {}, {} -- the metatables `array_mt` and `empty_array_mt`
-local empty_array = setmetatable({}, ARRAY)
 
 -- The settings of an instance, each with the defaults of its values.
 local SETTINGS = {
@@ -194,7 +193,7 @@ function M.new(is_safe)
   ---@type table<string, any>
   local instance = {
     _NAME = "cjson", _VERSION = "2.1.0.10",
-    null = null, empty_array = empty_array, array_mt = ARRAY, empty_array_mt = EMPTY_ARRAY,
+    null = null, empty_array = cjson_encoder.empty_array, array_mt = ARRAY, empty_array_mt = EMPTY_ARRAY,
   }
   local encode
   local function renew_encoder()
