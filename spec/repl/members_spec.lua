@@ -77,36 +77,28 @@ token  (redacted)  (redacted)
     assert.equal("0 of 2 paths differ on n1, n2\n", attach("-e", data, "-e", 'diff "data.same"'))
   end)
 
-  it("asks on a terminal before each member repeats a replicated write, and says so afterwards", function()
+  it("sends a replicated write from only one member, and says so", function()
     local nodes, init = {}, ("n1=127.0.0.1:%d,n2=127.0.0.1:%d"):format(ports.free(), ports.free())
     for id, address in init:gmatch "(n%d)=([^,]+)" do
       nodes[#nodes + 1] = lunode.kv { "--id", id, "--cluster-listen", address, "--cluster-init", init }
     end
     local client = nodes[1]:client()
     wait.till(function() return client:call("DEL", "n") == 0 end, 60, "a leader")
-    local t = terminal.start { lunode.bin, "attach", nodes[1].dir, nodes[2].dir, columns = 120 }
-    t:wait("cluster>", 60)
-    t:run 'command("INCR", "n")'
-    t:wait "on all 2 members? [y/N]"
-    t:run "n"
-    t:wait 'nothing was written; enter "n1" selects one member\nfailed on n1, n2'
-    t:run 'command("INCRBY", "n", 5)'
-    t:wait '5)\ndo this replicated write'
-    t:run "y"
-    t:wait "each of n1, n2 has sent this replicated write"
-    assert.equal("10", client:call("GET", "n"))
+    local code, out, err = lunode.run { "attach", nodes[1].dir, nodes[2].dir, "-e", 'command("INCRBY", "n", 5)' }
+    assert.equal(0, code, err)
+    assert.matches("^MEMBER  RESULT\nn%d +5\n$", out)
+    assert.matches("only n%d has sent this replicated write", err)
+    assert.equal("5", client:call("GET", "n"))
   end)
 
-  it("asks before a proposal with a callback, and fits wide tables into 80 columns", function()
+  it("sends a proposal with a callback once, and fits wide tables into 80 columns", function()
     local _, dir = start [[return require("lunode.node").define { name = "app", start = function(self)
       _G.raft = self:replicate { forward = true, apply = function() end, snapshot = function() return "" end,
         restore = function() end } end }]]
     local t = terminal.start { lunode.bin, "attach", dir .. "/a", dir .. "/b c", columns = 80 }
     t:wait("cluster>", 60)
     t:run 'raft:propose("x", function() end)'
-    t:wait "on all 2 members? [y/N]"
-    t:run "n"
-    t:wait "nothing was written"
+    t:wait "has sent this replicated write"
     t:run "connections()"
     t:wait(function(screen) return screen:find "\nn2 +FD .*\n +FD [^\n]*MEMBER\n" end)
   end)

@@ -23,7 +23,8 @@ local DELAY = 0.3 -- seconds that a line of a timeline waits for earlier ones fr
 ---@field private timeline { time: number, due: number, text: string }[]  not printed yet
 ---@field private printed table<string, true>  the help texts of this evaluation
 ---@field private paths table<string, string[]>  the output of this evaluation's diff(), by member
----@field private confirm fun(): boolean  whether this evaluation may write
+---@field private writer lunode.repl.member?  the only one on which this evaluation may write
+---@field private stopped table<lunode.repl.member, true?>  those on which it was refused a write
 ---@field private seconds number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.repl.members" }
@@ -64,12 +65,19 @@ local function find(self, id)
   end
 end
 
+-- A replicated write reaches all members by itself, so only the first member that asks may send it.
+local function may_write(self, member)
+  self.writer = self.writer or member
+  self.stopped[member] = self.writer ~= member or nil
+  return self.writer == member
+end
+
 -- A member that has restarted is attached again, with new globals.
 local function attach(self, member)
   local err
   if not member.remote or member.remote.gone then
     member.remote, err = remotes.open(member, self.seconds, function(...) on_print(self, member, ...) end,
-      function() return self.confirm() end)
+      function() return may_write(self, member) end)
   end
   local id = member.is_unnamed and member.remote and member.remote.member
   if id and not find(self, id) then
@@ -190,12 +198,7 @@ function methods:eval(code, format)
   if id then
     return enter(self, id)
   end
-  local answer ---@type lunode.task?
-  function self.confirm()
-    answer = answer or task.spawn(self.ask, ("do this replicated write on all %d members?"):format(#self.list))
-    return answer:join()
-  end
-  self.printed, self.paths = {}, {}
+  self.printed, self.paths, self.stopped, self.writer = {}, {}, {}, nil
   local one = find(self, code:match "^[%s#]*([%w_]+)%." or code:match "^%s*([%w_]+)%s*$") or self.entered
   local input, err = fetch_paths(self, code, one)
   if not input then
@@ -211,14 +214,16 @@ function methods:eval(code, format)
   local writers = {}
   local groups, by_error, width, failed, has_output = {}, {}, INDENT, {}, false
   for i, member in ipairs(self.list) do
-    local outcome = outcomes[i]
-    local key = outcome.status ~= "ok" and not format.json and outcome.text or i
-    local group = by_error[key] or { outcome = outcome }
-    groups[#groups + 1] = not group.ids and group or nil
-    by_error[key], group.ids = group, (group.ids and group.ids .. "," or "") .. member.id
-    writers[#writers + 1] = outcome.writes and member.id or nil
-    failed[#failed + 1] = (outcome.status ~= "ok" or outcome.has_failed) and member.id or nil
-    width, has_output, note = math.max(width, #group.ids + 2), has_output or outcome.text ~= "", note or outcome.note
+    if not self.stopped[member] then
+      local outcome = outcomes[i]
+      local key = outcome.status ~= "ok" and not format.json and outcome.text or i
+      local group = by_error[key] or { outcome = outcome }
+      groups[#groups + 1] = not group.ids and group or nil
+      by_error[key], group.ids = group, (group.ids and group.ids .. "," or "") .. member.id
+      failed[#failed + 1] = (outcome.status ~= "ok" or outcome.has_failed) and member.id or nil
+      writers[#writers + 1] = outcome.writes and member.id or nil
+      width, has_output, note = math.max(width, #group.ids + 2), has_output or outcome.text ~= "", note or outcome.note
+    end
   end
   local rows = { not format.json and "MEMBER" .. (" "):rep(width - #"MEMBER") .. "RESULT" or nil }
   for _, group in ipairs(groups) do
@@ -227,9 +232,11 @@ function methods:eval(code, format)
   if has_output then
     print(table.concat(rows, "\n"))
   end
-  if writers[2] then
+  if writers[2] then -- members of version 0.12.0 ask only if the client has a terminal
     note = ("each of %s has sent this replicated write; enter %q selects one member"):format(
       table.concat(writers, ", "), writers[1])
+  elseif self.writer and next(self.stopped) then
+    note = ("only %s has sent this replicated write; the other members stopped before it"):format(self.writer.id)
   elseif format.terminal and not (has_output or next(self.printed) or next(self.paths)) then
     note = note or ("this ran on each of the %d members"):format(#self.list)
   end
@@ -263,7 +270,7 @@ end
 ---@return string? err
 function M.open(list, seconds)
   local self = setmetatable({
-    list = list, seconds = seconds, name = "cluster", timeline = {}, printed = {}, paths = {},
+    list = list, seconds = seconds, name = "cluster", timeline = {}, printed = {}, paths = {}, stopped = {},
   }, metatable)
   local errors = on_each(self, list, function(...) return select(2, attach(...)) or "" end)
   if collections.set_of(errors)[""] then

@@ -18,7 +18,6 @@ local M = {}
 ---@class lunode.repl.backend
 ---@field name? string  replaces the prompt's name
 ---@field eval fun(self, code: string, format: lunode.repl.format): lunode.repl.outcome  in a task
----@field ask? fun(question: string): boolean  the prompt sets it if it has a terminal
 ---@field read_line? fun(): string?  likewise; it returns nil at Ctrl-D or Ctrl-C
 ---@field complete fun(self, before: string): lunode.repl.completion  in a task
 
@@ -357,10 +356,6 @@ local function open_screen(self, getenv)
     return
   end
   self.screen = screen
-  function self.backend.ask(question)
-    local answer = (ask(self, question .. " [y/N] ") or ""):lower()
-    return answer == "y" or answer == "yes"
-  end
   function self.backend.read_line()
     return ask(self, "> ")
   end
