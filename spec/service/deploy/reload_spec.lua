@@ -362,7 +362,8 @@ describe("a reload", function()
     cluster:call("n1", "put", "", "a", 5)
     world:kill "n3"
     world:run(3)
-    local report = cluster.install("version = 2, sharded = true, migrate = function() end"):dry_run "n1"
+    local report = cluster.install('version = 2, sharded = true, migrate = function(ctx) ctx.store:get "a" end')
+      :dry_run "n1"
     assert.same({ count = 1, { key = "a", before = 5 } }, report.migrate)
     assert.matches("the files of n3 were not checked", report.warnings[1])
   end)

@@ -7,7 +7,7 @@ local WRITE = [[write = { pay = function(ctx)
   return ctx.store:get "paid"
 end }]]
 local SHARDED = [[version = 2, sharded = true, keys = { pay = 1 },
-  migrate = function(ctx) ctx:at "ann":put("paid", 1) end,]] .. WRITE
+  migrate = function(ctx) ctx:at "ann":put("paid", ctx.store:get "paid") end,]] .. WRITE
 
 describe("an idempotency key from before the service was sharded", function()
   sim_it("follows the slot from group to group, and expires", { seeds = 1 }, function(world)

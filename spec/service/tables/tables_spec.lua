@@ -394,6 +394,24 @@ describe("a new index", function()
     assert.same({ 20 + 19 + 19, {} }, { people.entries(), people.problems() })
   end)
 
+  sim_it("is kept by a refusal if the migration to shards forgets its rows", { seeds = 1 }, function(world)
+    local people = start(world, ALL)
+    people.try("fill", "k", 20)
+    people.try("raw", "k", "put", "note", 1)
+    people.try("raw", "k", "put", "spare", 1)
+    people.try("raw", "k", "put", "expired", 1, 0.001)
+    local function shard(body)
+      return people.deploy(ALL, ("version = 2, sharded = true, migrate = function(ctx) %s end"):format(body))
+    end
+    local MOVE = 'for key, row in ctx.store:scan_prefix "people/" do ctx:at(row.team):put(key, row) end '
+    local NOTE = 'ctx:at "t1":put("note", ctx.store:get "note") '
+    assert.matches('21 rows that it has neither read nor deleted: "people/001", "people/002", .*"spare"', shard(NOTE))
+    assert.matches('1 row .*: "spare";', shard(MOVE .. NOTE))
+    assert.matches('1 row .*: "spare";', shard(MOVE .. NOTE .. 'ctx.store:put("spare", ctx.store:get "spare" + 1)'))
+    assert.equal("004", people.on("find", "email", "4@x").id)
+    assert.is_nil(shard(MOVE .. NOTE .. 'ctx.store:delete "spare"'))
+  end)
+
   sim_it("is filled again after the service is sharded", { seeds = 1 }, function(world)
     local people = start(world, ALL)
     people.try("fill", "k", 20)

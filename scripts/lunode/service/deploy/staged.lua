@@ -3,6 +3,7 @@
 -- whole if `migrate` fails, so nothing is kept for a rollback.
 
 local gaps = require "lunode.service.state.gaps"
+local rows = require "lunode.service.state.rows"
 local stores = require "lunode.store"
 
 local M = {}
@@ -15,6 +16,7 @@ local ROW_OVERHEAD = 96 -- bytes
 ---@field store lunode.store_handle  the committed rows
 ---@field own lunode.store_handle
 ---@field deleted lunode.service.gaps
+---@field seen lunode.store_handle?  after `track`: the unsharded rows that were read, and not written since
 ---@field max_bytes integer
 ---@field free integer  bytes
 local methods = {}
@@ -38,10 +40,22 @@ local function value_of(tagged)
   return tagged ~= DELETE and tagged ~= EARLIER_DELETE and tagged:sub(2) or nil
 end
 
----@param key string
----@return string? value
----@return string? err
-function methods:get(key)
+local function use_memory(self, bytes)
+  if bytes > self.free then
+    error({ code = "ELIMIT", message = ("it was aborted because it needed more than %d bytes of memory "
+      .. "(--operation-memory); migrate_row has no such limit"):format(self.max_bytes) })
+  end
+  self.free = self.free - bytes
+end
+
+local function note_seen(self, key)
+  if key:sub(1, 1) == rows.PREFIX and not self.seen:get(key) then
+    use_memory(self, #key + ROW_OVERHEAD)
+    self.seen:put(key, "")
+  end
+end
+
+local function get(self, key)
   local tagged = self.own:get(key)
   if tagged then
     return value_of(tagged)
@@ -50,16 +64,24 @@ function methods:get(key)
 end
 
 ---@param key string
+---@return string? value
+---@return string? err
+function methods:get(key)
+  if self.seen then
+    note_seen(self, key)
+  end
+  return get(self, key)
+end
+
+---@param key string
 ---@param value string?  nil deletes the row
 function methods:put(key, value)
   local own, tagged = self.own, value and PUT .. value or DELETE
   local before = own:get(key)
-  local free = self.free - #tagged + (before and #before or -#key - ROW_OVERHEAD)
-  if free < 0 then
-    error({ code = "ELIMIT", message = ("it was aborted because it needed more than %d bytes of memory "
-      .. "(--operation-memory); migrate_row has no such limit"):format(self.max_bytes) })
+  use_memory(self, #tagged - (before and #before or -#key - ROW_OVERHEAD))
+  if self.seen and key:sub(1, 1) == rows.PREFIX then
+    self.seen:delete(key)
   end
-  self.free = free
   if value and self.deleted[1] then
     self.deleted:fill(key)
   end
@@ -110,7 +132,41 @@ end
 ---@param options? table
 ---@return fun(): string?, string?
 function methods:scan(from, to, options)
-  return gaps.scan(self, merge, from, to, options)
+  local step = gaps.scan(self, merge, from, to, options)
+  if not self.seen then
+    return step
+  end
+  return function()
+    local key, value = step()
+    if key then
+      note_seen(self, key)
+    end
+    return key, value
+  end
+end
+
+---Records from now on which unsharded rows are read.
+function methods:track()
+  self.seen = assert(stores.open(nil, { engine = "memory", for_node = true }))
+end
+
+---Ends that, and calls `fn` for each unsharded row whose value was not read.
+---@param fn fun(row: string, bytes: string)
+function methods:each_unread(fn)
+  local seen = assert(self.seen)
+  for row, bytes in self.store:scan(rows.PREFIX, "e") do
+    if not (seen:get(row) or self.own:get(row)) then
+      fn(row, bytes)
+    end
+  end
+  for row, tagged in self.own:scan(rows.PREFIX, "e") do
+    local bytes = value_of(tagged)
+    if bytes and not seen:get(row) then
+      fn(row, bytes)
+    end
+  end
+  seen:close()
+  self.seen = nil
 end
 
 ---Walks the writes, and closes the store after the last one.
@@ -131,6 +187,9 @@ function methods:writes(stays_open)
 end
 
 function methods:close()
+  if self.seen then
+    self.seen:close()
+  end
   self.own:close()
 end
 

@@ -10,6 +10,7 @@ local migration = require "lunode.service.state.migration"
 local migrators = require "lunode.service.deploy.migrator"
 local rejections = require "lunode.service.state.rejections"
 local rows = require "lunode.service.state.rows"
+local secrets = require "lunode.util.secrets"
 local sessions = require "lunode.service.state.sessions"
 local staged = require "lunode.service.deploy.staged"
 local starts = require "lunode.service.jobs.starts"
@@ -21,6 +22,7 @@ local M = {}
 
 local FOR_MIGRATION = 10 -- times the limits of an operation
 local FOR_INSTRUCTIONS = 30 -- rewriting a row takes about 150, so that this limit, too, is at about ten million rows
+local NAMED, SHOWN = 5, 60 -- rows in a refusal, and bytes of each
 
 ---@class lunode.service.switch
 ---@field code lunode.service.code
@@ -68,6 +70,32 @@ local function plan(switch, machine, pending)
   return refusal, migrate, is_resharded, gives_up
 end
 
+-- The switch to shards deletes all unsharded rows, so `migrate` must have seen each of them.
+local function refusing_unread(view, op, migrate)
+  return function(...)
+    view:track()
+    local result, message, code = migrate(...)
+    if result == nil and message ~= nil then
+      return nil, message, code
+    end
+    local names, count = {}, 0
+    view:each_unread(function(row, bytes)
+      local key = migration.key_of(row)
+      if not indexes.is_entry(key) and (rows.expiry_of(bytes) or math.huge) > op.now then
+        count = count + 1
+        names[math.min(count, NAMED)] = ("%q"):format(secrets.shorten(key, SHOWN))
+      end
+    end)
+    if count > 0 then
+      if count > NAMED then
+        table.insert(names, NAMED, "…")
+      end
+      return nil, ("`migrate` would lose %d row%s that it has neither read nor deleted: %s; move each row to its key "
+        .. "with ctx:at(key), or delete it"):format(count, count > 1 and "s" or "", table.concat(names, ", "))
+    end
+  end
+end
+
 -- The old code serves reads between two time slices, so the new code's globals come and go.
 local function run_migrate(switch, executor, migrate)
   local globals, outer = switch.code.resources.globals, executor.globals
@@ -101,7 +129,7 @@ function M.run(switch, executor, pending)
     op.definition, op.filling, op.unmigrated = definition, filling, not is_resharded and pending or nil
     rows.enter(op)
     executor:scale(FOR_MIGRATION, FOR_INSTRUCTIONS)
-    migrate = is_resharded and deferred.resharding(op, migrate) or migrate
+    migrate = is_resharded and deferred.resharding(op, refusing_unread(switch.staged, op, migrate)) or migrate
     local err = run_migrate(switch, executor, migrate)
     executor:scale(1)
     op.rows, op.is_resharding, op.definition, op.filling, op.unmigrated = pending, false, nil, nil, nil
