@@ -89,6 +89,20 @@ function M.configured(file, vocabulary, password)
   return words, err, text
 end
 
+---The lines that define users, with single spaces. `default` has one in any case, because its absence is a rule too.
+---@param text string  of a valid file
+---@return table<string, string> lines  by user name
+function M.lines(text)
+  local lines = { default = "" }
+  for line in text:gmatch "[^\n]+" do
+    local name = line:match "^%s*user%s+(%S+)"
+    if name then
+      lines[name] = (" " .. line .. " "):gsub("%s+", " ")
+    end
+  end
+  return lines
+end
+
 ---@param user lunode.acl.user
 ---@return string
 function M.line(user)

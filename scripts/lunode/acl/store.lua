@@ -11,8 +11,8 @@
 -- A node has one password: its own `requirepass` while that is new, and otherwise the last recorded one. So a forgotten
 -- option does not open the data, and an outdated one does not bring a revoked password back.
 --
--- A *mark* is a row of the same form for each member. It has the digests of the password and the file of users that
--- the member last applied, so that a restart with the same ones does not undo later changes of users.
+-- A *mark* is a row of the same form for each member. It has the digests of the password, the file of users and each
+-- line that the member last applied, so that neither a restart nor an edit of other lines undoes changes of users.
 local logger = require "lunode.logger"
 local rules = require "lunode.acl.rules"
 local sorted = require "lunode.sorted"
@@ -339,10 +339,26 @@ function methods:with_record(users)
 end
 
 ---The change that leaves these users and no others, if one is needed.
----@param users string[]  (name, rules)…
+---@param given string[]  (name, rules)…
+---@param stays fun(name: string): boolean?  whether that user keeps its stored rules, or stays deleted
 ---@return string[]?
-function methods:words_of_replace(users)
-  users = self:with_record(users)
+function methods:words_of_replace(given, stays)
+  local all, users = self:with_record(given), {}
+  local function add(name, text)
+    if text then
+      users[#users + 1], users[#users + 2] = name, text
+    end
+  end
+  for i = 1, #all, 2 do
+    if not stays(all[i]) then
+      add(all[i], all[i + 1])
+    end
+  end
+  for _, name in ipairs(sorted.keys(self.rules)) do
+    if stays(name) then
+      add(name, self.rules[name])
+    end
+  end
   local is_same = #sorted.keys(self.rules) * 2 == #users
   for i = 1, #users, 2 do
     is_same = is_same and self.rules[users[i]] == users[i + 1]

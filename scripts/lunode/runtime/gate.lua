@@ -9,9 +9,11 @@
 -- changed. Each kind of node derives a class from it, which decides what happens to clients in the meantime.
 
 local core = require "lunode.raft.core"
+local files = require "lunode.acl.file"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local rules = require "lunode.acl.rules"
+local sorted = require "lunode.sorted"
 
 local M = {}
 
@@ -196,11 +198,24 @@ local function file_digest(text, password)
   return rules.sha256((password and "file with password " or "file ") .. text)
 end
 
+-- Returns the digest of each user's line, by name.
+local function line_digests(text, password)
+  local digests = {}
+  for name, line in pairs(text and files.lines(text) or {}) do -- into another table
+    digests[name] = file_digest("line" .. line, name == "default" and password or nil)
+  end
+  return digests
+end
+
 -- Submits the change of this member's mark, and returns whether none is left. REQUIRES: no change is pending.
 local function mark(self)
   if self.must_mark then
     local digests = { self.password and password_digest(self.password) }
     digests[#digests + 1] = self.file_text and file_digest(self.file_text, self.password)
+    local lines = line_digests(self.file_text, self.password)
+    for _, name in ipairs(sorted.keys(lines)) do
+      digests[#digests + 1] = lines[name]
+    end
     local words = self:users():words_of_mark(member_id(self), digests)
     self.must_mark = words ~= nil
     if words then
@@ -236,12 +251,19 @@ local function add_pending(self, words_of)
   end
 end
 
----These users, and no others, from now on.
+---These users, and no others, from now on. One whose line is unchanged stays as ACL commands have left it.
 ---@param users string[]  (name, rules)…
 ---@param text string  of their file
-function methods:replace_users(users, text)
+---@param has_new_password? boolean  `default` gets its rules from the file again, because they depend on the password
+function methods:replace_users(users, text, has_new_password)
+  local old, new = self.file_text and files.lines(self.file_text) or {}, files.lines(text)
+  if has_new_password then
+    new.default = nil
+  end
   add_pending(self, function()
-    return self:users():words_of_replace(users)
+    return self:users():words_of_replace(users, function(name)
+      return new[name] and new[name] == old[name]
+    end)
   end)
   self:note_file(text)
 end
@@ -282,10 +304,14 @@ function methods:apply_options(password, file_users, text)
       self.must_record = true
       mark_soon(self)
     end
-    local digest = file_digest(assert(text), password)
+    local digest, lines = file_digest(assert(text), password), line_digests(text, password)
+    local function was_applied(applied)
+      return applied ~= nil and users:has_mark(applied, not is_empty and member_id(self) or nil)
+    end
     add_pending(self, function()
-      return not users:has_mark(digest, not is_empty and member_id(self) or nil) and users:words_of_replace(file_users)
-        or nil
+      return not was_applied(digest) and users:words_of_replace(file_users, function(name)
+        return was_applied(lines[name])
+      end) or nil
     end)
   end
   if password then

@@ -86,6 +86,28 @@ for _, kind in ipairs(tier.sample({ table.unpack(nodes.kinds, 1, 4) }, "lunode k
       assert.equal("pw", accepted(node))
     end)
 
+    it("applies only the changed lines of its ACL file", function()
+      local users = "user app on >leaked +@all ~*\nuser old on >its +@all ~*\n"
+      local node = settled(assert(nodes.start(kind, { password = "pw", users = users })), "pw")
+      assert(call(node, "pw", "ACL", "DELUSER", "old"))
+      assert(call(node, "pw", "ACL", "SETUSER", "app", "resetpass", ">secret"))
+      assert(call(node, "pw", "ACL", "SETUSER", "default", "resetpass", ">new"))
+      local function assert_revoked(names)
+        wait.till(function() return table.concat(call(node, "new", "ACL", "USERS") or {}, " ") == names end, 60)
+        assert.equal("new", accepted(node))
+        assert.is_nil((call(node, nil, "AUTH", "app", "leaked")))
+      end
+      node = restart(kind, node, { password = "pw", users = users .. "user intern" })
+      assert_revoked "app default intern"
+      if kind.is_command then
+        tmp.write(node.dir .. "/users", users .. "user guest")
+        node.process:kill "HUP"
+        assert_revoked "app default guest"
+      end
+      node = restart(kind, settled(node, "new"), { password = "pw", users = users:gsub(">its", ">another") })
+      assert_revoked "app default old"
+    end)
+
     if kind.is_command then
       it("does not take its own ACL SAVE for an edit, and reloads a changed password file", function()
         local given = {

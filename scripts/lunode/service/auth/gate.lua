@@ -122,7 +122,7 @@ function methods:reconfigure(password, is_new)
     self:users():set_password(password, true)
   end
   if words and text and (text ~= self.file_text or not password or not self.password) then
-    self:replace_users(words, text) -- the users of the file get the password
+    self:replace_users(words, text, is_new) -- the users of the file get the password
     self:record_password()
   else
     self:password_changed()
