@@ -37,7 +37,7 @@ end
 ---@param handler lunode.http.handler
 ---@param rescue function
 ---@param server table
----@return lunode.http.handler
+---@return function handler
 local function wrap(list, handler, rescue, server)
   local function run(request, at)
     if not list[at] then
