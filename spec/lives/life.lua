@@ -23,7 +23,6 @@ local tmp = require "lunode.test.tmp"
 
 local M = {}
 
-local RELEASE = "828fdf7e"
 local REST = 0.25 -- seconds between the calls of a client
 local SHAPES = { '^%["', '^{"text":' }
 
@@ -206,7 +205,7 @@ end
 
 ---@param kind spec.lives.kind
 function M.describe(kind)
-  local bin = releases.build(RELEASE)
+  local bin = releases.build(releases.LAST)
   busted.it(kind.name .. " keeps its data and its code through a whole life", function()
     if not bin then
       return busted.pending "this checkout has no such history"

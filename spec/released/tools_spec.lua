@@ -8,8 +8,6 @@ local releases = require "spec.support.releases"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
-local RELEASE = "828fdf7e"
-
 local SCRIPTS = {
   service = [[return require("lunode.service").define { name = "app", read = { get = function() return %d end } }]],
   ["custom node"] = [[return require("lunode.node").define { name = "app", start = function(self)
@@ -45,7 +43,7 @@ end
 describe("the oldest accepted version", function()
   for _, kind in ipairs { "service", "custom node" } do
     it("and this one use each other's tools on a " .. kind, function()
-      local released = releases.build(RELEASE)
+      local released = releases.build(releases.LAST)
       if not released then
         return pending "this checkout has no such history"
       end

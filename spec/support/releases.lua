@@ -5,6 +5,8 @@ local process = require "lunode.test.process"
 
 local M = {}
 
+M.LAST = "967d04d15" -- the commit of the last release
+
 -- Spec files that run at the same time need the same release, so this runs under a lock of the directory.
 local BUILD = [[
 test -e "$2/build/bin/lunode" || {
