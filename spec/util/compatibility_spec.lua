@@ -1,7 +1,6 @@
 local compatibility = require "lunode.util.compatibility"
 local service = require "lunode.service"
 local tmp = require "lunode.test.tmp"
-local transport = require "lunode.raft.links.transport"
 local version = require "lunode.version"
 
 local function script(definition)
@@ -27,10 +26,6 @@ describe("the oldest version that is accepted", function()
       assert.matches("^lunode [%d.]+ has received no valid version", compatibility.refusal(theirs))
     end
     assert.not_matches("\27", compatibility.refusal "0.1.0\27[31m")
-  end)
-
-  it("is the only one whose handshake may lack a version", function()
-    assert.equal(compatibility.OLDEST == "0.11.0", transport.OLDEST == 3)
   end)
 end)
 

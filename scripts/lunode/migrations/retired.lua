@@ -54,13 +54,6 @@ M.NAMES = {
   ["member:figures"] = { step = "call `member:metrics`", meaning = "`member:metrics`", pattern = ":figures%s*%(" },
 }
 
----The upgrade step of each option that a command no longer has.
----@type table<string, string>
-M.OPTIONS = {
-  ["--drain-streams"] = "remove it: streams always get the whole --shutdown-grace",
-  ["--no-hold"] = "remove it, and give --force only if no member can apply its entries",
-}
-
 ---What a version of a script may still rely on.
 ---@class lunode.migrations.standing
 ---@field is_earlier boolean?

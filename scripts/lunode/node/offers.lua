@@ -299,19 +299,15 @@ local function agreed_tokens(self, offer)
 end
 
 local function reason_to_wait(self, offer)
-  local lacking, outdated = {}, {}
+  local lacking = {}
   for _, id in ipairs(connected(self)) do
     local fact = self.succession:fact_of(id)
-    if fact.current and not fact.generation then -- it makes no offers, whatever files it has
-      outdated[#outdated + 1] = id
-    elseif fact.current and stores.name_of(fact.offer) ~= offer.name then
+    if fact.current and stores.name_of(fact.offer) ~= offer.name then
       lacking[#lacking + 1] = id
     end
   end
   if offer.tried_by and not self.driver:is_connected(offer.tried_by) then
     return ("%s waits until its `start` returns on %s"):format(label(offer.name), offer.tried_by)
-  elseif outdated[1] then
-    return ("%s waits until lunode is upgraded on %s"):format(label(offer.name), table.concat(outdated, ", "))
   elseif lacking[1] and not self:is_on_trial() then
     return ("this member offers %s, which takes over once all running members have the same code; it is missing on %s")
       :format(label(offer.name), table.concat(lacking, ", "))

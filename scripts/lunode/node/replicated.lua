@@ -16,7 +16,6 @@ local membership = require "lunode.node.membership"
 local ownership = require "lunode.code.ownership"
 local places = require "lunode.runtime.member"
 local ports = require "lunode.code.ports"
-local releases = require "lunode.release"
 local replaced_machines = require "lunode.node.replaced_machine"
 local store_format = require "lunode.node.store_format"
 local stores = require "lunode.release.store"
@@ -226,12 +225,9 @@ local function release_after_restore(dir, has_entries, logged)
   return is_logged and { generation = store.generation, name = store.name, has_boundary = true } or nil
 end
 
--- A leader of the oldest accepted version would refuse the name of a release that its log lacks.
-local function origin_of_caller(self, member, set)
-  local name, driver = assert(ownership.find(set)).release_name, self.driver
-  local is_earlier = releases.is_earlier((member.code or member.starting).release)
-  local is_unnamed = not stores.is_named(driver:config().release) and (is_earlier or driver:is_started())
-  if self.unchecked[name] or is_unnamed then
+local function origin_of_caller(self, set)
+  local name = assert(ownership.find(set)).release_name
+  if self.unchecked[name] then
     return nil
   end
   return self.succession and self.succession:origin_of(name) or name
@@ -291,7 +287,7 @@ function M.open(member, script)
       may_apply = function(term) -- saving the state at a reload steps the driver, after the new machine has its copy
         return not self.reload and assert(self.succession):may_apply(term)
       end,
-      origin = function() return origin_of_caller(self, member, set) end,
+      origin = function() return origin_of_caller(self, set) end,
       accepts = function(origin) return assert(self.succession):accepts(origin) end,
       holds_proposals = function() return self.is_stopping or assert(self.succession):holds_proposals() end,
     },

@@ -25,7 +25,7 @@ local task = require "lunode.task"
 
 local M = {}
 
-local WORD = "lunode.code" -- members of the oldest accepted version read `current` in these facts
+local WORD = "lunode.code"
 local SKIPPED = "skipped release" -- the name of a note
 local PATIENCE = 4 -- seconds for which a member expects a snapshot again, and for which calls wait for new code
 local ASK_AGAIN = 0.5 -- seconds between two requests for a release or a snapshot
@@ -35,8 +35,8 @@ local is_named, label = stores.is_named, messages.label
 
 ---What a member tells the others.
 ---@class lunode.node.custom.fact
----@field current { id: string, version: integer }  of the code and of the machine
----@field generation integer?  of the release that it runs; nil: the member has an earlier version of lunode
+---@field current { version: integer }  of the machine
+---@field generation integer  of the release that it runs
 ---@field name string?  of that release
 ---@field previous string?  the name of what that release has replaced
 ---@field has_history boolean?  it has entries from before the log named releases
@@ -172,7 +172,7 @@ function methods:awaits_first_release()
     return false
   end
   for _, fact in pairs(self.facts.told) do -- in any order
-    if fact.has_history or not fact.generation then
+    if fact.has_history then
       return false
     end
   end
@@ -418,7 +418,7 @@ function methods:fact_of(id)
   end
   local store, halt, offer = self.member.store, self.halt, self.offers:current()
   local fact = {
-    current = { id = self.node.code_id, version = self.driver:own_format() },
+    current = { version = self.driver:own_format() },
     generation = self.member:running() == store.name and store.generation or 0, name = store.name,
     previous = store.previous, has_history = self.notes.unnamed ~= nil, failure = self.switches.failure,
     skipped = self.skipped, trial = self.offers.trial,

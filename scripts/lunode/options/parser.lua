@@ -3,7 +3,6 @@
 
 local collections = require "lunode.util.collections"
 local config = require "lunode.options.config"
-local retired = require "lunode.migrations.retired"
 local suggest = require "lunode.errors.suggest"
 local values = require "lunode.options.values"
 
@@ -160,9 +159,6 @@ local function spelling(option)
 end
 
 local function refuse_unknown(list, word)
-  if retired.OPTIONS[word] then
-    refuse(M.EXIT_USAGE, "the option %s is gone; %s", word, retired.OPTIONS[word])
-  end
   local names, advice = {}, list.if_unknown and "; " .. list.if_unknown or ""
   for _, option in ipairs(list) do
     names[#names + 1] = not option.hidden and spelling(option) or nil

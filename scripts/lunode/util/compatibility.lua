@@ -6,7 +6,7 @@ local version = require "lunode.version"
 
 local M = {}
 
-M.OLDEST = "0.11.0"
+M.OLDEST = "0.12.0"
 
 ---Returns a number by which versions compare, and the version without any suffix.
 ---@param text any

@@ -14,8 +14,7 @@
 -- network between them has to be theirs.
 --
 -- `version` is the newest that both know; `format` the newest of entries' payloads that one knows. `group` is the
--- cluster's number, "" where a member does not know it yet. `lunode` is the sender's version of lunode. It counts, and
--- is part of the MACs, only if `version` is at least 4.
+-- cluster's number, "" where a member does not know it yet. `lunode` is the sender's version of lunode.
 --
 -- In a cluster with a name, the welcome of a visit (`to` is "") has two more fields: the member's advertised address,
 -- and the local address at which the connection has arrived. They differ from the dialed one behind a load balancer.
@@ -34,7 +33,6 @@ M.GUEST = "(unknown: it is starting, and asks for the release)" -- as a cluster'
 M.NAMED = "name " -- starts the `group` of a cluster that has a name instead of a number
 M.MIN_SECRET = 16 -- bytes
 local MAX_TEXT = 300 -- bytes of a field
-local WITH_LUNODE = 4 -- the first version of the protocol that has the field `lunode`
 
 ---@class lunode.raft.credentials
 ---@field cluster string
@@ -131,8 +129,8 @@ local function format_fault(known, theirs)
   end
 end
 
-local function lunode_fault(protocol, theirs)
-  local refusal = protocol >= WITH_LUNODE and compatibility.refusal(theirs)
+local function lunode_fault(theirs)
+  local refusal = compatibility.refusal(theirs)
   if refusal then
     return refusal .. ": upgrade the cluster one version at a time, or stop all members and upgrade them"
   end
@@ -140,8 +138,7 @@ end
 
 -- The fields of the hello and the challenge that both sides know, and so include in their MACs.
 local function transcript(hello, challenge)
-  local added = challenge[2] >= WITH_LUNODE and 1 or 0
-  return table.move(hello, 1, 13 + added, 1, {}), table.move(challenge, 1, 8 + added, 1, {})
+  return table.move(hello, 1, 14, 1, {}), table.move(challenge, 1, 9, 1, {})
 end
 
 local WRONG_SECRET = "it does not know the secret of this cluster: give every member the same secret"
@@ -187,7 +184,7 @@ local function challenge_fault(self, frame)
     return ("it is %s, and not %s"):format(frame[4], self.to)
   end
   return group_fault(known.group, frame[3]) or secret_fault(known.secret ~= nil, frame[7] == true)
-    or lunode_fault(frame[2], frame[9]) or format_fault(known, frame[8])
+    or lunode_fault(frame[9]) or format_fault(known, frame[8])
 end
 
 function initiator:step(frame)
@@ -257,7 +254,7 @@ local function hello_fault(self, frame)
     return ("it has the id %s, the same as this member: give every member a unique id"):format(frame[7])
   end
   return group_fault(known.group, frame[6]) or secret_fault(known.secret ~= nil, frame[12] == true)
-    or lunode_fault(math.min(frame[3], known.newest), frame[14]) or format_fault(known, frame[13])
+    or lunode_fault(frame[14]) or format_fault(known, frame[13])
 end
 
 function responder:step(frame)

@@ -1,9 +1,7 @@
 -- Chooses the release that a process starts with: that of its data directory, or a newer one of its cluster. This comes
 -- before the script is loaded, because the script decides which settings, ACL rules and state machine the node has.
 --
---   {"release", name, true}   {"release", the file `releases` with the current and previous one; empty: nothing new}
---
--- Without `true`, a member of the oldest accepted version would omit the previous release.
+--   {"release", name}   {"release", the file `releases` with the current and previous one; empty: nothing new}
 
 local file_io = require "lunode.file_io"
 local logger = require "lunode.logger"
@@ -108,7 +106,7 @@ local function ask_cluster(store, deployer, settings)
   end
   local answer = guest.ask {
     dir = dir, id = settings.id, addresses = addresses, secret = cluster.secret, tls = cluster.tls, timeout = TIMEOUT,
-    secret_optional = cluster.secret_optional, question = { "release", store.name, true },
+    secret_optional = cluster.secret_optional, question = { "release", store.name },
     max_answer = 3 * releases.MAX_BYTES,
     is_final = function(frame) return store.kind or is_founder or frame[2] ~= "" end, -- another joiner may answer first
   }

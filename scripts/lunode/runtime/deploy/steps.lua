@@ -72,7 +72,6 @@ function M.status_of(member)
     has_unfinished = member:has_unfinished(), discovers = discovery ~= nil,
     suspicion = discovery and discovery:suspicion(),
     takes_offers = member.succession ~= nil,
-    can_confirm = true, checks_proposals = true, -- the tools of the oldest accepted version still read these
     lacks_leader = (member.log or member.succession) and not runtime.driver:leader(),
   }
 end
@@ -131,6 +130,7 @@ local function find_previous(member, name, has_release)
   return stores.replaced_by(member.store, name, last)
 end
 
+-- The argument after `needs` is unused, but the oldest accepted version expects the others at these positions.
 -- `has_release`: one of the members that the command has reached has committed one.
 -- `previous`: what another member has recorded for the deploy that this one repeats.
 function steps.prepare(member, own, needs, _, is_rollback, has_release, previous)
@@ -198,6 +198,7 @@ function steps.offer(member, own, release_name, is_forced, is_strict)
   return err, { name = name }
 end
 
+-- A command that sends no version passes the console's check. It must not switch a machine without the log.
 function steps.try(member, own, generation)
   local err = own.bytes and member.succession and OLD_COMMAND or write_next(member, own, generation)
   if err then
