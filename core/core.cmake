@@ -2,6 +2,7 @@
 
 set(CORE_SOURCES
     core/buffer.c
+    core/folder.c
     core/memory_limit.c
     core/pages.c
     core/codec/batch.c

@@ -103,6 +103,7 @@ end
 ---@type bench.features.group[]
 return {
   group("static", "a static file of 1 MB", NGINX, servers.repeated(1, CONNECTIONS, get "/large", has_body(LARGE))),
+  group("static1k", "a static file of 1 KB", NGINX, servers.repeated(20, CONNECTIONS, get "/small", has_body(SMALL))),
   group("forward", "a request for 1 KB through the HTTP client, as a reverse proxy", NGINX,
     servers.repeated(20, CONNECTIONS, get "/proxy", has_body(SMALL))),
   group("short", "an HTTP connection with one request", NGINX, connect_briefly),

@@ -1,18 +1,14 @@
 -- web_lunode.lua ADDRESS DIR UPSTREAM: the routes that `bench/run features` measures.
 
-local file = require "lunode.file"
 local http = require "lunode.http"
 
-local large = arg[2] .. "/large"
 local upstream = http.client("http://" .. arg[3], { max_connections = 64 })
 
 local routes = {
   ["GET /hello"] = function()
     return "hello\n"
   end,
-  ["GET /large"] = function()
-    return assert(file.open(large)), 200, { ["Content-Type"] = "text/plain" }
-  end,
+  ["GET /*path"] = http.files(arg[2]),
   ["GET /proxy"] = function()
     local response = assert(upstream:get "/small")
     return response.body, response.status, { ["Content-Type"] = response.headers["content-type"] }

@@ -2,6 +2,7 @@
 #include "file_io.h"
 
 #include "blocking.h"
+#include "folder.h"
 #include "whole_file.h"
 
 #include <errno.h>
@@ -12,17 +13,19 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
-enum operation { READ, WRITE, APPEND, OPEN, READ_AT, CACHE };
+enum operation { READ, WRITE, APPEND, OPEN, OPEN_INSIDE, READ_AT, CACHE };
 
 struct job {
     struct ln_blocking base;
     enum operation operation;
     mode_t mode;
-    size_t max;   /* after CACHE, the bytes that are cached */
-    int fd;       /* the result of OPEN, or the file of READ_AT and CACHE */
-    bool has_fd;  /* the job owns fd */
-    off_t offset; /* where those read; after OPEN, the size of the file */
-    struct ln_buffer data;
+    size_t max;            /* after CACHE, the bytes that are cached */
+    int fd;                /* the result of OPEN, or the file of READ_AT and CACHE */
+    bool has_fd;           /* the job owns fd */
+    off_t offset;          /* where those read; after OPEN, the size of the file */
+    struct stat status;    /* after OPEN_INSIDE */
+    bool is_local;         /* likewise */
+    struct ln_buffer data; /* for OPEN_INSIDE, the folder's path */
     int rc;
     char path[];
 };
@@ -30,6 +33,13 @@ struct job {
 static int run_open(struct job *job) {
     job->fd = ln_whole_file_open(job->path, &job->offset);
     job->has_fd = job->fd >= 0;
+    return job->has_fd ? LN_OK : job->fd;
+}
+
+static int run_open_inside(struct job *job) {
+    job->fd = ln_folder_open(ln_buffer_data(&job->data), job->path, &job->status);
+    job->has_fd = job->fd >= 0;
+    job->is_local = job->has_fd && ln_folder_is_local(job->fd);
     return job->has_fd ? LN_OK : job->fd;
 }
 
@@ -49,6 +59,9 @@ static void run_job(struct ln_work *work) {
         break;
     case OPEN:
         job->rc = run_open(job);
+        break;
+    case OPEN_INSIDE:
+        job->rc = run_open_inside(job);
         break;
     case READ_AT:
         if (job->has_fd)
@@ -75,22 +88,42 @@ static int push_failure(lua_State *L, struct job *job) {
     return ln_push_failure(L, job->rc, &detail);
 }
 
-/* Pushes the handle, which takes the job's descriptor, and the size of the file. */
-static int push_handle(lua_State *L, struct job *job) {
+static int *push_closed_handle(lua_State *L) {
     int *handle = lua_newuserdatauv(L, sizeof *handle, 0);
     *handle = -1;
     luaL_setmetatable(L, LN_FILE_HANDLE_TYPE);
+    return handle;
+}
+
+/* Pushes the size, the version and the time of the last modification. The version is the inode's
+ * change time, because copies and reproducible builds give different contents the same mtime. */
+static int push_status(lua_State *L, const struct stat *st) {
+    lua_pushinteger(L, st->st_size);
+    lua_Unsigned seconds = (lua_Unsigned)st->st_ctim.tv_sec;
+    lua_pushinteger(L, (lua_Integer)(seconds * 1000000000 + (lua_Unsigned)st->st_ctim.tv_nsec));
+    lua_pushinteger(L, st->st_mtim.tv_sec);
+    return 3;
+}
+
+/* Pushes the handle, which takes the job's descriptor, and what is known of the file. */
+static int push_handle(lua_State *L, struct job *job) {
+    int *handle = push_closed_handle(L);
     *handle = job->fd;
     job->has_fd = false;
-    lua_pushinteger(L, job->offset);
-    return 2;
+    if (job->operation == OPEN) {
+        lua_pushinteger(L, job->offset);
+        return 2;
+    }
+    int count = push_status(L, &job->status);
+    lua_pushboolean(L, job->is_local);
+    return count + 2;
 }
 
 static int push_results(lua_State *L, struct ln_blocking *base) {
     struct job *job = (struct job *)base;
     if (job->rc != LN_OK)
         return push_failure(L, job);
-    if (job->operation == OPEN)
+    if (job->operation == OPEN || job->operation == OPEN_INSIDE)
         return push_handle(L, job);
     if (job->operation == WRITE || job->operation == APPEND)
         lua_pushboolean(L, 1);
@@ -201,16 +234,36 @@ static int file_open(lua_State *L) {
     return submit(L, (struct job){.operation = OPEN}, "", 0);
 }
 
-/* Pushes the bytes that the page cache has at the offset, and returns whether it has any. That
- * takes a fraction of the time of a job. Errors and the end of the file are left to a job. */
-static bool push_cached(lua_State *L, int fd, off_t offset, size_t max) {
-    int top = lua_gettop(L);
+static int file_open_inside(lua_State *L) {
+    size_t len = 0;
+    check_path(L);
+    const char *dir = luaL_checklstring(L, 2, &len);
+    luaL_checktype(L, 3, LUA_TFUNCTION);
+    lua_settop(L, 3);
+    return submit(L, (struct job){.operation = OPEN_INSIDE}, dir, len + 1);
+}
+
+static int file_open_cached(lua_State *L) {
+    struct stat st;
+    check_path(L);
+    int *handle = push_closed_handle(L);
+    int fd = ln_folder_open_cached(lua_tostring(L, 1), &st);
+    if (fd < 0)
+        return 0;
+    *handle = fd;
+    return 1 + push_status(L, &st);
+}
+
+/* This takes a fraction of the time of a job. Errors and the end of the file are left to a job. */
+static int file_read_cached(lua_State *L) {
+    const int *handle = luaL_checkudata(L, 1, LN_FILE_HANDLE_TYPE);
+    lua_Integer offset = luaL_checkinteger(L, 2);
+    lua_Integer max = luaL_checkinteger(L, 3);
+    luaL_argcheck(L, max > 0, 3, "a positive number of bytes expected");
     luaL_Buffer buffer;
-    struct iovec space = {.iov_base = luaL_buffinitsize(L, &buffer, max), .iov_len = max};
-    ssize_t count = preadv2(fd, &space, 1, offset, RWF_NOWAIT);
+    struct iovec space = {luaL_buffinitsize(L, &buffer, (size_t)max), (size_t)max};
+    ssize_t count = preadv2(*handle, &space, 1, offset, RWF_NOWAIT);
     luaL_pushresultsize(&buffer, count > 0 ? (size_t)count : 0);
-    if (count <= 0)
-        lua_settop(L, top);
     return count > 0;
 }
 
@@ -222,8 +275,6 @@ static int submit_part(lua_State *L, enum operation operation) {
     luaL_argcheck(L, max > 0, 4, "a positive number of bytes expected");
     luaL_checktype(L, 5, LUA_TFUNCTION);
     lua_settop(L, 5);
-    if (operation == READ_AT && push_cached(L, *handle, offset, (size_t)max))
-        return 1;
     return submit(
         L,
         (struct job){.operation = operation, .fd = *handle, .offset = offset, .max = (size_t)max},
@@ -248,10 +299,18 @@ static int handle_close(lua_State *L) {
 
 static const luaL_Reg handle_methods[] = {{"close", handle_close}, {NULL, NULL}};
 
-static const luaL_Reg functions[] = {
-    {"read", file_read},       {"read_now", file_read_now}, {"resolve", file_resolve},
-    {"write", file_write},     {"append", file_append},     {"open", file_open},
-    {"read_at", file_read_at}, {"cache", file_cache},       {NULL, NULL}};
+static const luaL_Reg functions[] = {{"read", file_read},
+                                     {"read_now", file_read_now},
+                                     {"resolve", file_resolve},
+                                     {"write", file_write},
+                                     {"append", file_append},
+                                     {"open", file_open},
+                                     {"open_inside", file_open_inside},
+                                     {"open_cached", file_open_cached},
+                                     {"read_cached", file_read_cached},
+                                     {"read_at", file_read_at},
+                                     {"cache", file_cache},
+                                     {NULL, NULL}};
 
 int luaopen_lunode_file_io(lua_State *L) {
     ln_new_type(L, LN_FILE_HANDLE_TYPE, handle_methods, handle_close);

@@ -212,6 +212,34 @@ for _, kind in ipairs(tier.sample({ "custom node", "service", "kv" }, "custom no
   end)
 end
 
+it("http.files serves the folder of the running release, and a deploy warns if it leaves one behind", function()
+  local server, laptop, address = tmp.dir(), tmp.dir(), "127.0.0.1:" .. ports.free()
+  local app = ([[local http = require "lunode.http"
+    return require("lunode.node").define { name = "app", start = function(self)
+      self:serve {}
+      assert(http.listen(%q, { ["GET /*path"] = http.files "public" }))
+    end }]]):format(address)
+  write(server, "app.lua", app)
+  write(laptop, "app.lua", app)
+  local run = start("custom node", server)
+  local function deploy(text, ...)
+    write(laptop, "public/docs/index.html", text)
+    return run(laptop, "deploy", "app.lua", server .. "/data", ...)
+  end
+  local function get(path, headers)
+    return assert(require("lunode.http").get("http://" .. address .. path, { headers = headers }))
+  end
+  assert.matches("names public/docs/index.html, which is not in the release", deploy("one", "--dry-run"))
+  assert.matches("^0 ", deploy("one", "--include", "public"))
+  local first = get "/docs/"
+  assert.same({ "one", 301, 404 }, { first.body, get("/docs").status, get("/missing").status })
+  assert.matches("^0 ", deploy("two", "--include", "public"))
+  assert.equal("two", get("/docs/", { ["If-None-Match"] = first.headers.etag }).body)
+  assert.equal("wo", get("/docs/", { Range = "bytes=1-" }).body)
+  assert.matches("^0 ", run(server, "deploy", "--rollback", "data"))
+  assert.equal(304, get("/docs/", { ["If-None-Match"] = first.headers.etag }).status)
+end)
+
 describe("a project with bin/, lib/ and plugins", function()
   local APP = [[package.path = "lib/?.lua;" .. package.path
     local file, inherits = require "lunode.file", { __index = _G }

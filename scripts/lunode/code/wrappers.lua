@@ -228,6 +228,14 @@ local function open_shipped(shipped, open)
   end
 end
 
+local function serve_shipped(shipped)
+  return function(dir)
+    return require("lunode.http.files").new(dir, function(path)
+      return shipped.files[release_files.find(shipped, path)]
+    end)
+  end
+end
+
 local function list_shipped(shipped, list)
   return function(path)
     if type(path) ~= "string" or path == "" then -- it raises the error
@@ -443,6 +451,8 @@ function M.require(script, name)
     own.open = open_shipped(script.release, own.open)
     own.write = write_unshipped(script.release, own.write)
     own.append = write_unshipped(script.release, own.append, true)
+  elseif name == "lunode.http" and script.release and not script.release.is_own then
+    own.files = serve_shipped(script.release)
   elseif name == "lunode.file" and script.listings then
     own.list = list_kept(script, own.list)
     own.read = script.kept_files and read_own(script, own.read) or own.read

@@ -1,24 +1,32 @@
 -- The open file that `file.open` returns, and what the HTTP server needs to send one.
 
 local file_io = require "lunode.file_io"
+local loop = require "lunode.loop"
 local task = require "lunode.task"
 
 local M = {}
 
 local CHUNK = 64 << 10 -- bytes
+local WARM_SECONDS = 1 -- for which the page cache is trusted to keep what a thread has just read
 
----@param start fun(callback: function): string?  returns the result if it has that at once
----@return any ...  that result, or the arguments of the callback
+---@param start fun(callback: function)
+---@return any ...  the arguments of the callback
 local function await(start)
   local done = task.completion()
-  local result = start(function(...)
+  start(function(...)
     done:resolve(...)
   end)
-  if result then
-    task.yield() -- a loop over a large file must not block other tasks
-    return result
-  end
   return done:wait()
+end
+
+---The beginning of a file that is known to be in the page cache. The readers of one version of the file share it.
+---@class lunode.file.warmth
+---@field bytes integer
+---@field expires number  by `loop.clock`
+
+---@return lunode.file.warmth
+function M.new_warmth()
+  return { bytes = 0, expires = 0 }
 end
 
 ---An open file, as `file.open` returns it. It keeps its contents if `file.write` replaces the path.
@@ -27,15 +35,17 @@ end
 ---@field package path string
 ---@field package source lunode.file_io.handle|string|false  an open file, or the contents; false once it is closed
 ---@field package offset integer
+---@field package warmth lunode.file.warmth?
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.file.reader" }
 
 ---@param path string
 ---@param source lunode.file_io.handle|string  the contents are those of a file in a deployed release
 ---@param size integer
+---@param warmth? lunode.file.warmth
 ---@return lunode.file.reader
-function M.new(path, source, size)
-  return setmetatable({ size = size, path = path, source = source, offset = 0 }, metatable)
+function M.new(path, source, size, warmth)
+  return setmetatable({ size = size, path = path, source = source, offset = 0, warmth = warmth }, metatable)
 end
 
 ---Reads the next chunk, of at most 64 KiB.
@@ -50,9 +60,14 @@ function methods:read()
   if type(source) == "string" then
     chunk = source:sub(offset + 1, offset + CHUNK)
   else
-    chunk, err, code = await(function(callback)
-      return file_io.read_at(self.path, source, offset, CHUNK, callback)
-    end)
+    chunk = file_io.read_cached(source, offset, CHUNK)
+    if chunk then
+      task.yield() -- a loop over a large file must not block other tasks
+    else
+      chunk, err, code = await(function(callback)
+        file_io.read_at(self.path, source, offset, CHUNK, callback)
+      end)
+    end
   end
   if not chunk then
     return nil, err, code
@@ -78,6 +93,47 @@ function M.remaining(reader)
   return math.max(reader.size - reader.offset, 0)
 end
 
+---@param reader lunode.file.reader
+---@param count integer  bytes
+function M.skip(reader, count)
+  reader.offset = reader.offset + count
+end
+
+---Returns the next bytes of an open file if all of them are in memory. It does not wait, and they do not count as read.
+---@param reader lunode.file.reader
+---@param count integer  at least 1
+---@return string?
+function M.peek(reader, count)
+  local source, offset, bytes = reader.source, reader.offset, nil
+  if type(source) == "string" then
+    bytes = source:sub(offset + 1, offset + count)
+  elseif source then
+    bytes = file_io.read_cached(source, offset, count)
+  end
+  return bytes and #bytes == count and bytes or nil
+end
+
+---@param reader lunode.file.reader
+---@param handle lunode.file_io.handle
+---@param offset integer
+---@param max integer
+---@return integer? count  of the bytes at the offset that are now in the page cache
+local function cache(reader, handle, offset, max)
+  local warmth, now = reader.warmth or M.new_warmth(), loop.clock()
+  if now >= warmth.expires then
+    warmth.bytes, warmth.expires = 0, now + WARM_SECONDS
+  elseif offset + max <= warmth.bytes then
+    return max
+  end
+  local count = await(function(callback)
+    file_io.cache(reader.path, handle, offset, max, callback)
+  end)
+  if count and offset <= warmth.bytes then
+    warmth.bytes = math.max(warmth.bytes, offset + count)
+  end
+  return count
+end
+
 ---Brings the next part of a file into the page cache, and offers it to `take`. If that returns true, it counts as read.
 ---@param reader lunode.file.reader
 ---@param max integer  bytes
@@ -89,9 +145,7 @@ function M.pass_cached(reader, max, take)
     return nil
   end
   ---@cast source lunode.file_io.handle
-  local count = await(function(callback)
-    file_io.cache(reader.path, source, offset, max, callback)
-  end)
+  local count = cache(reader, source, offset, max)
   if not count or count == 0 or not take(source, offset, count) then
     return nil
   end

@@ -25,6 +25,7 @@ local ZEROS = 0.5 -- the share of the writes that a power cut tears, whose file 
 ---@field journals table<string, lunode.sim.journal>
 ---@field history lunode.sim.file_history
 ---@field faults table[]  active ones: { kind, seconds, effect }
+---@field stamps table<string, {version: integer, modified: integer}>?  of the files that were served over HTTP
 ---@field flipped integer  bits that have flipped, and that no read has met yet
 ---@field unsynced table<string, {old: string?, safe_at: number, safe_size: integer}>  changes of plain files
 ---@field writing {path: string, text: string, is_append: boolean, place: string?, began_at: number}?  of `lunode.file`

@@ -5,6 +5,7 @@
 local collections = require "lunode.util.collections"
 local file_histories = require "lunode.sim.file_history"
 local fs = require "lunode.util.fs"
+local hash = require "lunode.hash"
 local posix = require "lunode.posix"
 local sorted = require "lunode.sorted"
 
@@ -14,7 +15,8 @@ local MAX_QUEUED = 1024 -- operations behind the running one, as in the real thr
 local TAIL = 20 -- bytes at the end of a file that a report shows, because a torn record would be there
 
 local MESSAGES = { ENOENT = "No such file or directory", EMSGSIZE = "the file is too long",
-  ENOSPC = "No space left on device", EIO = "Input/output error", ENOTDIR = "Not a directory" }
+  ENOSPC = "No space left on device", EIO = "Input/output error", ENOTDIR = "Not a directory",
+  EISDIR = "Is a directory" }
 
 ---Whether a relative path names a real file.
 ---@param path string
@@ -60,6 +62,26 @@ end
 
 local function as_directory(path)
   return (((path .. "/"):gsub("//+", "/")):gsub("^%./", ""))
+end
+
+local function is_directory(files, path)
+  local prefix = as_directory(path)
+  for file in pairs(files) do -- the order does not show
+    if as_directory(file):sub(1, #prefix) == prefix then
+      return true
+    end
+  end
+  return false
+end
+
+-- A file has no time of its own, so it counts as modified when its contents are first seen.
+local function stamp_of(node, path, text)
+  node.disk.stamps = node.disk.stamps or {}
+  local stamps, version = node.disk.stamps, hash.of(0, text)
+  if not stamps[path] or stamps[path].version ~= version then
+    stamps[path] = { version = version, modified = math.floor(node:wall_clock(node.loop:time())) }
+  end
+  return stamps[path]
 end
 
 ---@param node lunode.sim.node
@@ -191,6 +213,23 @@ function M.module(node)
         return read(path, math.maxinteger)
       end)
     end,
+    open_inside = function(path, _, callback) -- there are no links
+      path = files[path] and path or path:gsub("^%./", "")
+      local function on_read(text, err, code)
+        if not text then
+          return callback(nil, err, code)
+        end
+        local stamp = stamp_of(node, path, text)
+        callback({ text = text, close = function() end }, #text, stamp.version, stamp.modified, false)
+      end
+      enqueue_read(path, noting(path, on_read), function()
+        if not files[path] and is_directory(files, path) then
+          return nil, "EISDIR"
+        end
+        return read(path, math.maxinteger)
+      end)
+    end,
+    read_cached = function() end, -- every read meets the disk's delays and faults
     read_at = function(path, handle, offset, max, callback)
       enqueue_read(path, callback, function()
         local code = disk:read()
