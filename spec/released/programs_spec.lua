@@ -29,9 +29,9 @@ local SPECS = [[
   examples/line_store_real
 ]]
 
-programs.describe {
-  commit = releases.LAST, files = tier.is_full and PROGRAMS .. SPECS or PROGRAMS, exceptions = {}, steps = {},
-}
+programs.describe { commit = releases.LAST, files = tier.is_full and PROGRAMS .. SPECS or PROGRAMS, exceptions = {
+  ["tutorial-server.md quotes the template and the example"] = "the template now closes a connection that sends HTTP",
+}, steps = {} }
 
 describe("a project that the last release's `lunode new` has created passes its spec:", function()
   local bin = releases.build(releases.LAST)
