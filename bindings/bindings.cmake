@@ -105,6 +105,7 @@ set(BINDING_SOURCES
     bindings/store/store_group_commit.c
     bindings/store/store_keys.c
     bindings/store/store_many.c
+    bindings/store/store_refusal.c
     bindings/store/store_reply.c
     bindings/store/store_script.c
     bindings/store/store_simulator.c

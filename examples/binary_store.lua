@@ -21,6 +21,10 @@ return node.define {
         end
         conn:close() -- the client has sent a reply
       end,
+      on_error = function(conn, err)
+        if not err.code then error(err, 0) end -- a bug
+        conn:close() -- the disk is full or damaged, and the protocol has no reply for that
+      end,
     }
   end,
 }

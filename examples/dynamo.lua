@@ -57,7 +57,10 @@ local function start(self)
       return record
     end,
     put = function(_, key, record)
-      if is_newer(record, self.store:get(key) or NONE) then self.store:put(key, record) end
+      if is_newer(record, self.store:get(key) or NONE) then
+        local ok, err = pcall(self.store.put, self.store, key, record)
+        if not ok then return nil, tostring(err), err.code end -- a member with a full disk still answers `get`
+      end
       return true -- sent after the write is on disk
     end,
   }

@@ -99,7 +99,8 @@ function handlers.GET(_, key)
 end
 
 function handlers.SET(_, _, line)
-  append(own_epoch, line)
+  local ok, err = pcall(append, own_epoch, line)
+  if not ok then return "ERR " .. tostring(err) end -- the disk is full
   return "OK", true
 end
 

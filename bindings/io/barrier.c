@@ -63,10 +63,22 @@ static int barrier_is_holding(lua_State *L) {
     return 1;
 }
 
+static int barrier_next_handler(lua_State *L) {
+    ln_process_of(L)->handlers++;
+    return 0;
+}
+
+static int barrier_note_uncaught(lua_State *L) {
+    ln_note_uncaught(L, 1);
+    return 0;
+}
+
 int luaopen_lunode_barrier(lua_State *L) {
     static const luaL_Reg functions[] = {{"after_iteration", barrier_after_iteration},
                                          {"hold", barrier_hold},
                                          {"is_holding", barrier_is_holding},
+                                         {"next_handler", barrier_next_handler},
+                                         {"note_uncaught", barrier_note_uncaught},
                                          {"release", barrier_release},
                                          {NULL, NULL}};
     static const luaL_Reg no_methods[] = {{NULL, NULL}};

@@ -414,7 +414,8 @@ static int log_free_bytes_at(lua_State *L) {
     if (ln_process_of(L)->simulated || statvfs(dir, &v) != 0 || v.f_blocks == 0)
         return 0;
     lua_pushnumber(L, (lua_Number)v.f_bavail * (lua_Number)v.f_frsize);
-    return 1;
+    lua_pushnumber(L, (lua_Number)v.f_blocks * (lua_Number)v.f_frsize);
+    return 2;
 }
 
 /* ---- checking */

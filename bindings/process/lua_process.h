@@ -42,6 +42,8 @@ struct ln_process {
     struct ln_udp_queue datagrams;
     int due_stores;
     int transactions; /* that are running: the loop must not run inside one */
+    /* Counts the callbacks, messages and requests that have begun: see store_refusal.h. */
+    uint64_t handlers;
 };
 
 static inline bool ln_process_holds_datagrams(const struct ln_process *p) {
@@ -79,6 +81,10 @@ void ln_process_unpin(lua_State *L, struct ln_process *p, int *ref);
 void ln_process_push_pinned(lua_State *L, struct ln_process *p, int ref);
 bool ln_process_call(struct ln_process *p, lua_CFunction fn, void *arg, int nargs);
 void ln_process_report(lua_State *L, struct ln_process *p, bool is_request);
+
+/* The script has not caught the error at this index. If that is one which a process must not
+ * outlive, its metamethod `__uncaught` ends the process. */
+void ln_note_uncaught(lua_State *L, int index);
 
 /* Tells the function of loop.on_open that a script opens the object at one index, with the callback
  * or the list of callbacks at another. That value is replaced by the function's result. An index is

@@ -9,6 +9,8 @@ static int write_result(lua_State *L) {
     const struct ln_msgpack_types *types = lua_touserdata(L, lua_upvalueindex(1));
     const struct ln_conn *conn = ln_conn_test(L, 1);
     struct ln_buffer *out = conn && conn->stream ? ln_stream_out(conn->stream) : NULL;
+    if (conn) /* the caller continues with the next request, and saves a call of next_handler */
+        conn->process->handlers++;
     if (!out || !ln_msgpack_encode_response(L, types, out, id, 3, (size_t)max))
         return 0;
     return ln_conn_push_written(L, ln_stream_wrote(conn->stream));

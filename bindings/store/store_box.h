@@ -4,6 +4,8 @@
 
 #include "store_group_commit.h"
 #include "store_methods.h"
+#include "store_refusal.h"
+#include "store_sim.h"
 
 struct store_box {
     const void *tag;
@@ -18,6 +20,7 @@ struct store_box {
     bool has_group_condition; /* each write asks a function whether to start the group commit */
     struct ln_uncommitted uncommitted;
     struct ln_group_commit group;
+    struct ln_refusals refusals;
 };
 
 /* The box at index 1. Raises if its store is closed. */
@@ -37,6 +40,10 @@ void ln_store_check_manual(lua_State *L, const struct store_box *box, const char
                            const char *remedy);
 
 struct ln_process *ln_store_process(lua_State *L, const struct store_box *box);
+
+/* Ends the process with code 1, and drops its queued output and the writes that no commit has yet.
+ * Returns only in a simulation. */
+void ln_store_exit(lua_State *L, struct store_box *box, const char *text);
 
 /* The methods of store_script.c. */
 extern const luaL_Reg ln_store_script_methods[];

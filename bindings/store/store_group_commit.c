@@ -4,10 +4,8 @@
 #include "store_box.h"
 #include "store_files.h"
 #include "store_guard.h"
-#include "store_simulator.h"
 
 #include <lauxlib.h>
-#include <stdlib.h>
 
 static bool is_due(const struct ln_group_commit *g) {
     return g->process && !g->process->dead && (g->is_due || ln_store_has_new_writes(g->store));
@@ -16,14 +14,7 @@ static bool is_due(const struct ln_group_commit *g) {
 /* Only a restart shows what the disk holds. Exiting also drops the replies that are queued. */
 void ln_group_commit_fail(lua_State *L, struct ln_group_commit *g, const char *cause) {
     const char *text = lua_pushfstring(L, "exiting, because a group commit has failed: %s", cause);
-    (void)ln_uncommitted_end(g->uncommitted);
-    if (g->sim) {
-        ln_simulator_exit(L, g->sim, text);
-        return;
-    }
-    ln_log_error(L, lua_gettop(L), false);
-    ln_uncommitted_note_failure();
-    exit(EXIT_FAILURE);
+    ln_store_exit(L, LN_OWNER(struct store_box, group, g), text);
 }
 
 static void end_batch(struct ln_group_commit *g) {

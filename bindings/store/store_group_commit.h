@@ -4,14 +4,12 @@
 #define LUNODE_BINDINGS_STORE_GROUP_COMMIT_H
 
 #include "lua_process.h"
-#include "store_sim.h"
 #include "store_uncommitted.h"
 
 /* Zeroed, it commits nothing. It borrows what its pointers refer to. */
 struct ln_group_commit {
     struct ln_process *process; /* NULL: off */
     struct ln_store *store;
-    struct ln_store_sim *sim;
     struct ln_uncommitted *uncommitted;
     bool is_due; /* the store cannot tell, because a snapshot or a flush takes its pending writes */
     bool allows_savepoints; /* for earlier code: see migrations/retired.lua */

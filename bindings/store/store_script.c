@@ -5,6 +5,9 @@
 #include "store_guard.h"
 #include "store_simulator.h"
 
+#include <stdlib.h>
+#include <string.h>
+
 #define USE_TRANSACTION "use store:transaction(function() … end)"
 
 struct ln_process *ln_store_process(lua_State *L, const struct store_box *box) {
@@ -27,31 +30,39 @@ void ln_store_check_manual(lua_State *L, const struct store_box *box, const char
                    remedy);
 }
 
-/* ---- refusing */
-
-static void admit(lua_State *L, const struct store_box *box, size_t bytes) {
-    struct ln_detail detail;
-    int rc = ln_store_admit(box->store, bytes, &detail);
-    if (rc != LN_OK)
-        ln_store_raise(L, ln_status_name(rc), detail.text);
+void ln_store_exit(lua_State *L, struct store_box *box, const char *text) {
+    (void)ln_uncommitted_end(&box->uncommitted);
+    if (box->sim) {
+        ln_simulator_exit(L, box->sim, text);
+        return;
+    }
+    lua_pushstring(L, text);
+    ln_log_error(L, lua_gettop(L), false);
+    ln_uncommitted_note_failure();
+    exit(EXIT_FAILURE);
 }
+
+/* ---- refusing */
 
 /* A store under a log refuses nothing, because an entry that is in the log has to be applied. */
 void ln_store_before_write(lua_State *L, struct store_box *box, size_t bytes) {
     if (ln_store_applied(box->store) == 0)
-        admit(L, box, bytes);
+        ln_refusal_admit(L, box, bytes);
     else if (box->group.process)
         luaL_error(L, "this store was written under a log; open it with { group_commit = false }");
     ln_group_commit_request(&box->group);
 }
 
 static int store_admit(lua_State *L) {
-    admit(L, ln_store_check_box(L), (size_t)luaL_checkinteger(L, 2));
+    ln_refusal_admit(L, ln_store_check_box(L), (size_t)luaL_checkinteger(L, 2));
     return 0;
 }
 
 static int store_raise(lua_State *L) {
-    return ln_store_raise(L, luaL_checkstring(L, 3), luaL_checkstring(L, 2));
+    const char *message = luaL_checkstring(L, 2), *code = luaL_checkstring(L, 3);
+    if (strcmp(code, "ENOSPC") == 0 || strcmp(code, "EDQUOT") == 0)
+        return ln_refusal_raise(L, ln_store_check_box(L), code, message);
+    return ln_store_raise(L, code, message);
 }
 
 static int store_raise_failures(lua_State *L) {
@@ -75,6 +86,7 @@ static int store_begin(lua_State *L) {
         ln_store_check_manual(L, box, "begin", USE_TRANSACTION);
     box->group.has_savepoint = box->group.allows_savepoints;
     ln_group_commit_request(&box->group); /* the commit ends the savepoint */
+    ln_refusal_begin(L, box);
     ln_store_begin(box->store);
     return 0;
 }
@@ -84,6 +96,7 @@ static int store_rollback(lua_State *L) {
     if (!box->group.has_savepoint)
         ln_store_check_manual(L, box, "rollback", USE_TRANSACTION);
     ln_store_rollback(box->store);
+    ln_refusal_rollback(&box->refusals);
     return 0;
 }
 
@@ -97,17 +110,19 @@ static int store_transaction(lua_State *L) {
     struct store_box *box = ln_store_check_idle(L, "transaction");
     ln_check_callback(L, 2);
     struct ln_process *process = ln_store_process(L, box);
+    ln_refusal_begin(L, box);
     ln_store_begin(box->store);
     box->uncommitted.is_in_transaction = true;
     process->transactions++;
     bool ok = lua_pcall(L, lua_gettop(L) - 2, LUA_MULTRET, 0) == LUA_OK;
     process->transactions--;
     box->uncommitted.is_in_transaction = false;
-    if (ok)
-        return lua_gettop(L) - 1;
-    if (box->store) /* a simulated process that has ended has closed it */
+    if (!ok && box->store) { /* a simulated process that has ended has closed it */
         ln_store_rollback(box->store);
-    return lua_error(L);
+        ln_refusal_rollback(&box->refusals);
+    }
+    ln_refusal_keep(L, box);
+    return ok ? lua_gettop(L) - 1 : lua_error(L);
 }
 
 /* ---- storing */
@@ -120,6 +135,7 @@ static int commit_by_hand(struct store_box *box, bool sync, struct ln_detail *de
 static int commit(lua_State *L, struct store_box *box, bool sync) {
     struct ln_detail detail;
     detail.text[0] = '\0';
+    ln_refusal_keep(L, box);
     int rc = commit_by_hand(box, sync, &detail);
     box->uncommitted.has_failed = rc != LN_OK;
     if (rc == LN_OK) {

@@ -37,20 +37,29 @@ void ln_uncommitted_watch(lua_State *L, struct ln_uncommitted *u, struct ln_stor
     lua_pop(L, 1);
 }
 
-void ln_uncommitted_name_script(lua_State *L, struct ln_uncommitted *u) {
-    if (!u->is_listed)
-        return;
+void ln_push_script_position(lua_State *L) {
     int top = lua_gettop(L);
+    luaL_where(L, 1);
     lua_getglobal(L, "require");
     lua_pushliteral(L, "lunode.util.own_files");
     if (lua_pcall(L, 1, 1, 0) == LUA_OK) {
         lua_getfield(L, -1, "script_position");
         lua_pushinteger(L, 1);
         lua_call(L, 1, 1);
-        if (lua_isstring(L, -1))
-            (void)snprintf(u->where, sizeof u->where, "%s: ", lua_tostring(L, -1));
+        if (lua_isstring(L, -1)) {
+            lua_pushfstring(L, "%s: ", lua_tostring(L, -1));
+            lua_replace(L, top + 1);
+        }
     }
-    lua_settop(L, top);
+    lua_settop(L, top + 1);
+}
+
+void ln_uncommitted_name_script(lua_State *L, struct ln_uncommitted *u) {
+    if (!u->is_listed)
+        return;
+    ln_push_script_position(L);
+    (void)snprintf(u->where, sizeof u->where, "%s", lua_tostring(L, -1));
+    lua_pop(L, 1);
 }
 
 bool ln_uncommitted_end(struct ln_uncommitted *u) {

@@ -27,6 +27,9 @@ struct ln_uncommitted {
 void ln_uncommitted_watch(lua_State *L, struct ln_uncommitted *u, struct ln_store *store,
                           bool at_exit);
 
+/* As luaL_where, for the innermost function that is not lunode's own. */
+void ln_push_script_position(lua_State *L);
+
 /* Has the warning name the script's line, instead of the function of lunode that it has called. */
 void ln_uncommitted_name_script(lua_State *L, struct ln_uncommitted *u);
 

@@ -54,7 +54,15 @@ int ln_store_check_directory(struct ln_store *s, struct ln_detail *detail) {
     return ln_disk_is_deleted(&s->disk) ? fail_deleted(s, detail) : LN_OK;
 }
 
-int ln_store_admit(struct ln_store *s, size_t bytes, struct ln_detail *detail) {
+bool ln_store_is_refusing(const struct ln_store *s) {
+    return is_full(s->disk.guard.status);
+}
+
+bool ln_store_is_in_batch(const struct ln_store *s) {
+    return s->writer.dirty;
+}
+
+int ln_store_admit(struct ln_store *s, size_t bytes, bool may_borrow, struct ln_detail *detail) {
     const struct ln_guard *g = &s->disk.guard;
     if (!s->writer.dirty && g->is_on && is_look_due(s))
         look(s);
@@ -64,9 +72,8 @@ int ln_store_admit(struct ln_store *s, size_t bytes, struct ln_detail *detail) {
         return fail_deleted(s, detail);
     if (bytes == 0)
         return LN_OK;
-    /* Otherwise a script that moves a row would lose it between its delete and its put. */
-    if (s->writer.dirty && s->borrowed + bytes <= MAX_BORROWED &&
-        s->disk.reserve > LN_RESERVE_SLACK) {
+    /* A deletion often needs a put beside it, such as that of a counter. */
+    if (may_borrow && s->borrowed + bytes <= MAX_BORROWED && s->disk.reserve > LN_RESERVE_SLACK) {
         s->borrowed += bytes + ROW_BYTES;
         return LN_OK;
     }

@@ -10,12 +10,14 @@ local backoff = require "lunode.util.backoff"
 local channels = require "lunode.kv.node.channels"
 local client_memory = require "lunode.net.client_memory"
 local cluster = require "lunode.kv.cluster"
+local collections = require "lunode.util.collections"
 local command = require "lunode.kv.command"
 local context = require "lunode.kv.node.context"
 local custom = require "lunode.kv.custom"
 local database = require "lunode.kv.data.db"
 local dispatch = require "lunode.kv.path.dispatch"
 local gate = require "lunode.kv.node.gate"
+local guarded_log = require "lunode.raft.guarded_log" --[[@as lunode.raft.guarded_log]]
 local key_use = require "lunode.kv.node.key_use"
 local keys = require "lunode.kv.keys"
 local limits = require "lunode.kv.node.limits"
@@ -398,6 +400,21 @@ local function accept_rows(rows, dir, accept_standalone)
   return guard, err, code, reason
 end
 
+-- The log releases a segment only after it has begun the next one. On a disk below SMALL_DISK bytes, two segments of
+-- the usual size would leave the store no room, or not fit at all.
+local SMALL_DISK, SMALL_SEGMENT = 96 << 20, 2 << 20
+
+local function fit_to_disk(options)
+  local _, size = guarded_log.free_bytes(options.dir)
+  if not size then -- the first start creates the directory
+    _, size = guarded_log.free_bytes(options.dir:match "^(.*/)[^/]" or ".")
+  end
+  if options.segment or not size or size >= SMALL_DISK then
+    return options
+  end
+  return collections.merge({ segment = SMALL_SEGMENT }, options)
+end
+
 local open_data
 
 -- Opens the data of a node by itself, and makes them those of a cluster's first member.
@@ -526,7 +543,7 @@ function M.start(options)
     end
   end
   local node = new_node(options)
-  local start_log, err, code, reason = open_data(node, options)
+  local start_log, err, code, reason = open_data(node, fit_to_disk(options))
   if not start_log then
     return nil, err, code, reason
   end

@@ -230,12 +230,12 @@ describe("a custom node's store", function()
     assert.same({ 1, "." }, { world:get "n1".exit_code, got.text })
   end)
 
-  it("refuses a put on disk_enospc, which is no error of the script", function()
+  it("exits if disk_enospc refuses a put, which is no error of the script", function()
     local world = start(PUT)
     world:fault { kind = "disk_enospc", nodes = { "n1" }, duration = 1000 }
     local got = client(world, "go\n")
     world:run(1)
-    assert.same({ "up", ".", {} }, { world:get "n1".state, got.text, world.failures })
+    assert.same({ 1, ".", {} }, { world:get "n1".exit_code, got.text, world.failures })
   end)
 
   for _, kind in ipairs { "disk_enospc", "disk_eio" } do

@@ -30,6 +30,7 @@ local SPECS = [[
 ]]
 
 programs.describe { commit = releases.LAST, files = tier.is_full and PROGRAMS .. SPECS or PROGRAMS, exceptions = {
+  ["refuses a put on disk_enospc, which is no error of the script"] = "an uncaught refusal ends the process",
   ["tutorial-server.md quotes the template and the example"] = "the template now closes a connection that sends HTTP",
 }, steps = {} }
 

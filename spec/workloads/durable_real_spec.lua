@@ -78,8 +78,16 @@ end
 -- The disk fills up in the middle of the puts, so that only the reserve can pay for the last ones.
 function faults.full_disk(self)
   local ballast = fill(self)
-  await(self, function() return self.process:stderr():find "No space left on device.*; free some" end)
+  self.run.refusals = nil
+  if self.env.CATCHES then
+    await(self, function() return self.run.refusals end)
+    assert(os.remove(ballast))
+    return
+  end
+  assert.equal(1, self.process:wait(PATIENCE))
+  assert.matches("exiting, .*free some space", self.process:stderr())
   assert(os.remove(ballast))
+  start(self)
 end
 
 function faults.deletions_on_a_full_disk(self)
@@ -101,6 +109,7 @@ local function workload(kind, protocol, names, never_sync)
   local self = { kind = kind, image = image }
   disks.failing(self)
   self.env.PROTOCOL, self.env.NEVER_SYNC = protocol, never_sync
+  self.env.CATCHES = (SEED + #kind + #protocol) % 2 == 0 and "1" or nil
   self.run = { seed = SEED, protocol = protocol, host = "127.0.0.1", port = ports.free(), answered = { 0, 0, 0, 0 } }
   local random, tasks = prng.new(SEED + #kind + protocol:byte()), clients.start(self.run)
   start(self)

@@ -24,6 +24,22 @@ local function advance(world, run, count)
   assert(world:run_until(clients.progress(run, count), 30), "the clients get no replies")
 end
 
+-- The disk stays full until it refuses a write. Only a server that does not catch that may exit.
+local function refuse(world, run, server, operations, catches)
+  run.operations = operations
+  advance(world, run, 2)
+  run.refusals = nil
+  local full = world:fault { kind = "disk_enospc", nodes = { server } }
+  assert(world:run_until(function() return run.refusals or server.exit_code end, 30), "no write is refused")
+  world:run(0.2)
+  assert.equal(not catches and 1 or nil, server.exit_code)
+  full:stop()
+  if not catches then
+    world:restart(server)
+  end
+  advance(world, run, 2)
+end
+
 local function workload(world, kind, env)
   local server = servers[kind](world, env)
   local run = { seed = world.seed, protocol = env.PROTOCOL, host = server.address, port = 7000, answered = { 0, 0, 0 } }
@@ -41,6 +57,9 @@ local function workload(world, kind, env)
   world:crash(server)
   slow:stop()
   world:restart(server)
+
+  refuse(world, run, server, { "move" }, env.CATCHES)
+  refuse(world, run, server, { "put" }, env.CATCHES)
 
   run.operations = { "get", "delete", "clear" }
   advance(world, run, 2)
@@ -61,6 +80,10 @@ for _, protocol in ipairs(PROTOCOLS) do
     for _, kind in ipairs { "plain", "node" } do
       sim_it(kind .. ".lua loses no acknowledged write", common.options(2, 100), function(world)
         workload(world, kind, { PROTOCOL = protocol })
+      end)
+
+      sim_it(kind .. ".lua loses none if it catches refusals", common.options(1, 100), function(world)
+        workload(world, kind, { PROTOCOL = protocol, CATCHES = "1" })
       end)
     end
 

@@ -4,6 +4,7 @@
 -- A set ends in three steps. It is retired: its listeners, timers and background tasks stop. It drains, as
 -- code/draining describes. It is closed: whatever its code still starts is stopped at once.
 
+local barrier = require "lunode.barrier"
 local collections = require "lunode.util.collections"
 local draining = require "lunode.code.draining"
 local failures = require "lunode.errors.failures"
@@ -308,6 +309,7 @@ local function wait_for_tasks(self)
       if not ok and one:status() ~= "failed" then
         error(err, 0) -- the grace period is over
       elseif not ok then
+        barrier.note_uncaught(err)
         M.log_failure(tostring(err))
       end
     end
@@ -501,7 +503,9 @@ end
 ---@param argument any
 function methods:run_stop(hook, argument)
   local one = self:adopt(scheduler.spawn(hook, argument), cancel)
-  if not pcall(one.join, one, grace.DEFAULT) then
+  local ok, err = pcall(one.join, one, grace.DEFAULT)
+  if not ok then
+    barrier.note_uncaught(err)
     M.log_failure("stop failed: " .. scheduler.failure_text(one))
   elseif is_running(one) then
     logger.warn("stop did not return within %d seconds, and was cancelled", grace.DEFAULT)

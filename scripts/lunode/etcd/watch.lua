@@ -61,7 +61,7 @@ local function tell(self, name, ...)
   if not ok and task.is_interrupt(err) then
     error(err, 0)
   elseif not ok then
-    loop.report(tostring(err))
+    loop.report(tostring(err), err)
   end
 end
 

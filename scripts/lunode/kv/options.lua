@@ -26,7 +26,7 @@ local M = {}
 ---@field overlay? integer  bytes of writes in memory that trigger a flush to the engine (default 32 MiB, and more in
 ---  memory that the caches do not use, unless this or `limit` is given)
 ---@field limit? integer  bytes of unflushed writes above which writes wait (default 96 MiB, or more as for `overlay`)
----@field segment? integer  size of a log segment in bytes (default 32 MiB)
+---@field segment? integer  size of a log segment in bytes (default 32 MiB, or 2 MiB on a small disk)
 ---@field tls? lunode.kv.tls_options  TLS options for clients
 ---@field id? string  this member's id in the cluster
 ---@field cluster? lunode.kv.cluster_options  makes the node a cluster member; see kv.cluster

@@ -2,6 +2,7 @@
 -- runs in a process (kind.lua) and in a simulation (sim/cluster).
 
 local admission = require "lunode.net.admission"
+local barrier = require "lunode.barrier"
 local blame = require "lunode.errors.blame"
 local codes = require "lunode.node.code"
 local collections = require "lunode.util.collections"
@@ -439,6 +440,9 @@ end
 local function call_start(self, code, limit)
   local _ <close> = self.code and code.resources.globals:watch(code, self.self.state)
   return scripts.call(limit, code.start, function(err)
+    if not self.code then -- a reload that fails leaves the old code running
+      barrier.note_uncaught(err)
+    end
     local is_of_store = type(err) == "userdata" and (getmetatable(err) or {}).__name == "lunode.store_error"
     code.store_code = is_of_store and err.code or nil
     local text = scripts.explain(code, blame.text(err), debug.traceback())

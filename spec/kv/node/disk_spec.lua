@@ -119,6 +119,23 @@ describe("a full disk", function()
     client:close()
   end
 
+  for _, kind in ipairs { "node", "member" } do
+    it(("of 64 MiB lets a %s take writes again after FLUSHALL"):format(kind), function()
+      local address = "127.0.0.1:" .. require("lunode.test.ports").free()
+      local options = kind == "node" and {}
+        or { "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address }
+      options.dir = small_disk("64m") .. "/data"
+      local client, random <close> = lunode.kv(options):client(), assert(io.open "/dev/urandom")
+      local count = 0
+      repeat
+        count = count + 1
+      until client:call("SET", "k" .. count, random:read(500000)).err
+      assert.is_true(count > 20)
+      assert.same({ ok = "OK" }, client:call "FLUSHALL")
+      wait.till(function() return not client:call("SET", "a", "1").err end, 30, "a write to be accepted")
+    end)
+  end
+
   for _, sync in ipairs { "always", "no" } do
     it("refuses writes with MISCONF, serves reads, and goes on when there is space, --sync " .. sync, function()
       local disk = small_disk("100m")

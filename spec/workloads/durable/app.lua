@@ -1,4 +1,7 @@
--- The server of the durability workload, on any store and with any protocol. It catches no error of the store.
+-- The server of the durability workload, on any store and with any protocol.
+--
+-- By default it counts a write in memory before it stores it, uses no transaction, and catches no error of the store.
+-- With the variable CATCHES, it is written for a full disk, and answers "FULL" there.
 --
 -- A request is "ID CLIENT NUMBER OPERATION A B". Each client numbers its writes, so a repeated one changes nothing. The
 -- reply is the ID and all that is stored for that client.
@@ -7,6 +10,10 @@ local http = require "lunode.http"
 
 local M = {}
 
+local CATCHES = os.getenv "CATCHES"
+local PADDING = ("x"):rep(100000) -- so that the third move on a full disk exceeds what the reserve lends
+
+local numbers = {} -- by client: that of its last write
 local operations = {}
 
 function operations.put(db, prefix, key, value)
@@ -20,6 +27,7 @@ end
 function operations.move(db, prefix, from, to)
   local value = db:get(prefix .. from)
   db:delete(prefix .. from)
+  db:put("padding", PADDING)
   db:put(prefix .. to, value or "none")
 end
 
@@ -33,16 +41,26 @@ local function abort(db, prefix, key)
   error "aborted"
 end
 
+local function write(db, client, number, name, a, b)
+  operations[name](db, client .. "/", a, b)
+  db:put(client, number)
+end
+
 local function execute(db, request)
   local id, client, number, name, a, b = request:match "^(%S+) (%S+) (%d+) (%S+) (%S+) (%S+)$"
   local prefix = client .. "/"
+  numbers[client] = numbers[client] or tonumber(db:get(client) or "0")
+  local is_new = name ~= "get" and tonumber(number) == numbers[client] + 1
   if name == "abort" then
     pcall(db.transaction, db, abort, db, prefix, a)
-  elseif name ~= "get" and tonumber(number) == tonumber(db:get(client) or "0") + 1 then
-    db:transaction(function()
-      operations[name](db, prefix, a, b)
-      db:put(client, number)
-    end)
+  elseif is_new and not CATCHES then
+    numbers[client] = numbers[client] + 1
+    write(db, client, number, name, a, b)
+  elseif is_new then
+    if not pcall(db.transaction, db, write, db, client, number, name, a, b) then
+      return id .. " FULL"
+    end
+    numbers[client] = numbers[client] + 1
   end
   local words = { id, db:get(client) or "0" }
   for key, value in db:scan_prefix(prefix) do

@@ -92,6 +92,9 @@ local function work(run, client)
     while not (reply or run.is_over) do
       task.sleep(random:int(0, 10) * PAUSE)
       reply = send(request)
+      if reply == id .. " FULL" then
+        reply, run.refusals = nil, (run.refusals or 0) + 1
+      end
     end
     local expected = describe(id, number, rows)
     if reply and reply ~= expected then
@@ -103,7 +106,8 @@ local function work(run, client)
 end
 
 ---Starts the clients, which stop at `run.is_over`. `run.operations` restricts their next requests.
----@param run table  seed, protocol, host, port and answered, a zero for each client; gets the field `violation`
+---@param run table  seed, protocol, host, port and answered, a zero for each client; gets the fields `violation`
+---  and `refusals`
 ---@return lunode.task[]
 function M.start(run)
   local tasks = {}

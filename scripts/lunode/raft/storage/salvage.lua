@@ -15,7 +15,7 @@ local M = {}
 ---bindings/io/log.c. `open` is that of lunode.log, with a guard of core/log/log_mark.h.
 ---@class lunode.raft.guarded_log
 ---@field open fun(dir: string, options: lunode.log_options, guard: string): lunode.log_handle?, string?, lunode.code?
----@field free_bytes fun(dir: string): number?  of its disk, before a log is opened
+---@field free_bytes fun(dir: string): number?, number?  of its disk, and the size of that, before a log is opened
 
 ---@class lunode.raft.salvage
 ---@field entries lunode.log_finding[]  those after the base

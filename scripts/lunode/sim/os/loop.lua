@@ -139,7 +139,12 @@ end
 ---@param cause? any  the value that was raised, if `err` only describes it
 function methods:report(err, cause)
   local text, handler = errors.describe(err), debug.getuservalue(self.process, 1)
-  if handler then
+  if errors.is_store_error(cause or err) then -- a refusal ends the node, as ln_note_uncaught ends a real process
+    getmetatable(cause or err).__uncaught(cause or err)
+  end
+  if self.dead then
+    return
+  elseif handler then
     local ok, second = self:try(handler, text)
     if not ok and not self.dead then
       text = ("%s\nand on_error failed: %s"):format(text, tostring(second))
