@@ -27,6 +27,9 @@ function M.write(cluster, version, dir)
   data.sh("cp -r --no-preserve=mode %s/. %s/. %s", PROGRAMS .. "common", PROGRAMS .. cluster.kind.family, dir)
   M.edit(dir .. "/lib/edition.lua", "%b{}", ("{ name = %q, shape = %d }"):format(version.name, version.shape))
   M.edit(dir .. "/limits.json", "%d+", version.max_text)
+  if cluster.bin then -- the first deploy lacks --directory, so it cannot ship modules that a computed path finds
+    data.sh([[cd %s && sed -Ei 's/require "(edition|policy|records)"/require "lib.\1"/' map.lua lib/*]], dir)
+  end
   return dir
 end
 
