@@ -111,7 +111,13 @@ set(BINDING_SOURCES
     bindings/store/store_simulator.c
     bindings/store/store_thread.c
     bindings/store/store_track.c
-    bindings/store/store_uncommitted.c)
+    bindings/store/store_uncommitted.c
+    bindings/task/channel.c
+    bindings/task/native.c
+    bindings/task/run.c
+    bindings/task/task_record.c
+    bindings/task/wait.c
+    bindings/task/wake.c)
 set(BINDING_FOLDERS bindings bindings/codec bindings/io bindings/kv bindings/limits bindings/process
                     bindings/store)
 

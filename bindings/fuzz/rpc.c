@@ -14,6 +14,7 @@ static const luaL_Reg modules[] = {
     {"lunode.loop", luaopen_lunode_loop},
     {"lunode.msgpack", luaopen_lunode_msgpack},
     {"lunode.rpc.result", luaopen_lunode_rpc_result},
+    {"lunode.task.native", luaopen_lunode_task_native},
     {"lunode.tcp_client", luaopen_lunode_tcp_client},
     {"lunode.tcp_server", luaopen_lunode_tcp_server},
     {"lunode.watchdog", luaopen_lunode_watchdog},

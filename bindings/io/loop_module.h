@@ -13,4 +13,8 @@ int ln_hide_signal(lua_State *L);
 /* lunode.probe's timer_origin. */
 int ln_timer_origin(lua_State *L);
 
+/* `timer:again` and `timer:close`, for a value that is known to be a timer. */
+void ln_timer_box_again(lua_State *L, int index, int seconds);
+void ln_timer_box_close(lua_State *L, int index);
+
 #endif

@@ -7,6 +7,8 @@
  * timer which Lua threads run. Code inside of a C function (a pattern that backtracks without end)
  * never comes to a hook: after GRACE times the budget the process ends, with one line that says
  * where. */
+#include "watchdog.h"
+
 #include "common.h"
 #include "probe.h"
 #include "stall.h"
@@ -256,6 +258,21 @@ static lua_State *check_thread(lua_State *L) {
     return thread;
 }
 
+int ln_watchdog_resume(lua_State *L, lua_State *thread, int arguments, int *results) {
+    if (ln_probe_mask)
+        ln_probe_attach(thread);
+    if (dog.calls > 0) /* only the end of a call removes a thread that a runner has suspended */
+        enter(L, thread);
+    lua_State *outer = ln_running.thread;
+    ln_running.thread = thread;
+    int status = lua_resume(thread, L, arguments, results);
+    ln_running.thread = outer;
+    leave(thread);
+    if (ln_probe_mask)
+        ln_probe_detach(thread);
+    return status;
+}
+
 /* Resumes with the arguments on top of L's stack. How many results there are, or -1 and the error.
  */
 static int resume(lua_State *L, lua_State *thread, int arguments) {
@@ -265,17 +282,7 @@ static int resume(lua_State *L, lua_State *thread, int arguments) {
         return -1;
     }
     lua_xmove(L, thread, arguments);
-    if (ln_probe_mask)
-        ln_probe_attach(thread);
-    if (dog.calls > 0) /* only the end of a call removes a thread that a runner has suspended */
-        enter(L, thread);
-    lua_State *outer = ln_running.thread;
-    ln_running.thread = thread;
-    int status = lua_resume(thread, L, arguments, &results);
-    ln_running.thread = outer;
-    leave(thread);
-    if (ln_probe_mask)
-        ln_probe_detach(thread);
+    int status = ln_watchdog_resume(L, thread, arguments, &results);
     if (status != LUA_OK && status != LUA_YIELD) {
         lua_xmove(thread, L, 1);
         return -1;
@@ -361,22 +368,10 @@ static int watchdog_close(lua_State *L) {
     return 2;
 }
 
-static int watchdog_running(lua_State *L) {
-    lua_Debug ar;
-    lua_pushthread(L);
-    if (!lua_getstack(L, 2, &ar))
-        return 1;
-    (void)lua_getinfo(L, "fl", &ar);
-    lua_pushinteger(L, ar.currentline);
-    return 3;
-}
-
 static const luaL_Reg watchdog_functions[] = {
-    {"start", watchdog_start},     {"stop", watchdog_stop},
-    {"call", watchdog_call},       {"cancel", watchdog_cancel},
-    {"resume", watchdog_resume},   {"wrap", watchdog_wrap},
-    {"close", watchdog_close},     {"ending", watchdog_ending},
-    {"running", watchdog_running}, {NULL, NULL},
+    {"start", watchdog_start},   {"stop", watchdog_stop},     {"call", watchdog_call},
+    {"cancel", watchdog_cancel}, {"resume", watchdog_resume}, {"wrap", watchdog_wrap},
+    {"close", watchdog_close},   {"ending", watchdog_ending}, {NULL, NULL},
 };
 
 int luaopen_lunode_watchdog(lua_State *L) {

@@ -45,6 +45,9 @@ end
 
 local function methods(name) -- REQUIRES: its module is loaded
   local meta = debug.getregistry()[name]
+  if name == "lunode.task.channel" then -- each simulated node has its own, so it is not in the registry
+    meta = getmetatable(require("lunode.task").channel())
+  end
   assert.is_table(meta, "there is no type " .. name)
   local index = meta.__index
   if type(index) == "function" then -- of connections: the methods are what it looks into
@@ -153,6 +156,7 @@ describe("lunode.meta.lua", function()
     watcher = "lunode.watcher",
     log_handle = "lunode.log_handle",
     names = "lunode.resp.names",
+    channel = "lunode.task.channel",
   }
 
   it("is a Lua file that returns the modules by name", function()

@@ -288,7 +288,7 @@ describe_both("HTTP", function(world)
       local url = serve {
         ["GET /echo/:text"] = function(request)
           task.yield()
-          threads[#threads + 1] = task.current().thread
+          threads[#threads + 1] = world:require("lunode.task.scheduler").thread_of(task.current())
           return ("<%s>"):format(request.params.text)
         end,
       }

@@ -186,7 +186,7 @@ end
 
 -- The layers of bindings/. A folder may use itself, those that "+" joins it with, and the layers below.
 local C_LAYERS = {
-  "lunode embedded modules reclaim fuzz terminal", "kv service script sim", "store protocol", "io", "codec",
+  "lunode embedded modules reclaim fuzz terminal", "kv service script sim", "task", "store protocol", "io", "codec",
   "process+limits", "common+lazy_finalizer heap",
 }
 

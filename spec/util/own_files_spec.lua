@@ -2,7 +2,7 @@ local lunode = require "spec.support.lunode"
 local own_files = require "lunode.util.own_files"
 local tmp = require "lunode.test.tmp"
 
-local OWN = debug.getinfo(require("lunode.task.scheduler").park, "S").source:sub(2)
+local OWN = debug.getinfo(require("lunode.task.scheduler").runner, "S").source:sub(2)
 
 describe("lunode.util.own_files", function()
   it("knows a file by the directory that lunode was loaded from", function()

@@ -46,7 +46,7 @@ end
 ---@return lunode.node.handlers
 function M.watch(set)
   local requests = {}
-  for one in next, scheduler.live do -- the order does not show
+  for one in next, scheduler.live() do -- the order does not show
     local ctx = rpc_handlers.context_of(one)
     if ctx and set.served[ctx.conn.methods] then
       requests[#requests + 1], owners[ctx] = ctx, owners[ctx] or set

@@ -33,7 +33,7 @@ end
 ---@param world lunode.sim.world
 function M.keep_tasks(world)
   install(world, { ["lunode.task.scheduler"] = function(_, module)
-    setmetatable(module.live, nil)
+    setmetatable(module.records, nil)
   end })
 end
 

@@ -178,7 +178,7 @@ end
 
 -- A shield outlasts its group, and may wait for the timers that it has set.
 local function has_ended(owner, shielded)
-  if shielded and shielded.thread and scheduler.is_shielded(shielded) then
+  if shielded and scheduler.thread_of(shielded) and scheduler.is_shielded(shielded) then
     return false
   end
   return owner.group and owner.group:has_ended()

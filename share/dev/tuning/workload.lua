@@ -9,7 +9,7 @@ local service = require "lunode.service"
 local sim = require "lunode.sim"
 local task = require "lunode.task"
 
-local DIR, PART = assert(arg[1], "usage: workload.lua DIR [service|rpc|kv|http|sim]"), arg[2]
+local DIR, PART = assert(arg[1], "usage: workload.lua DIR [service|rpc|kv|tasks|http|sim]"), arg[2]
 local SERVICE = arg[0]:gsub("workload%.lua$", "service.lua")
 local TIMEOUT = 120 -- seconds; the machine is busy with the rest of the build
 
@@ -108,6 +108,21 @@ function parts.kv()
   node:close()
 end
 
+function parts.tasks()
+  for capacity = 0, 1 do
+    local channel = task.channel(capacity)
+    local sender <close> = task.spawn(function() -- luacheck: ignore 211
+      for i = 1, math.maxinteger do
+        channel:send(i, i % 4 == 0 and TIMEOUT or nil)
+      end
+    end)
+    for _ = 1, 10000 do
+      task.spawn(type, channel:receive()):join()
+      channel:receive()
+    end
+  end
+end
+
 function parts.http()
   local server = assert(http.listen("127.0.0.1:0", {
     ["GET /hello/:name"] = function(request) return "hello, " .. request.params.name end,
@@ -144,7 +159,7 @@ function parts.sim()
 end
 
 -- The simulation is last because it changes the allocator's policy.
-for _, name in ipairs(PART and { PART } or { "service", "rpc", "kv", "http", "sim" }) do
+for _, name in ipairs(PART and { PART } or { "service", "rpc", "kv", "tasks", "http", "sim" }) do
   local start = os.clock()
   if name == "sim" then
     parts.sim()

@@ -57,6 +57,15 @@ local function describe_wait(module, thread, level, info)
   return ("%s:%s()%s"):format(kind, name, peer and " with " .. peer or "")
 end
 
+-- The methods of channels are in C, so they have no frame in lunode.task.
+local function describe_channel_wait(native, fn)
+  if fn == native.send then
+    return "channel:send()"
+  elseif fn == native.receive or fn == native.next_value then
+    return "channel:receive()"
+  end
+end
+
 -- An RPC call, or a call of a custom node's `peers` with the members that have not answered.
 local function describe_call(call)
   local ids, has_ended = {}, {}
@@ -81,16 +90,19 @@ local function is_library_only(stack)
 end
 
 local function describe_task(load, one, id, with_locals)
-  local module, entry = load "lunode.task", nil
-  local thread, stack, locals, wait = one.thread, {}, {}, nil
+  local module, scheduler, entry = load "lunode.task", load "lunode.task.scheduler", nil
+  local thread, stack, locals, wait = scheduler.thread_of(one), {}, {}, nil
+  local state = one:status()
   for level = 0, MAX_FRAMES do
     local info = debug.getinfo(thread, level, "Slnf")
     if not info then
       break
     elseif info.source:sub(1, #TASK_MODULES) == TASK_MODULES then
-      wait = not stack[1] and one.state == "waiting" and not info.source:find "scheduler%.lua$"
+      wait = not stack[1] and state == "waiting" and not info.source:find "scheduler%.lua$"
         and describe_wait(module, thread, level, info) or wait
-    elseif info.what ~= "C" then
+    elseif info.what == "C" then
+      wait = level == 0 and state == "waiting" and describe_channel_wait(scheduler.native, info.func) or wait
+    else
       local source = info.source:match "^@(.*)" or info.short_src
       entry = not stack[1] and (own_files.path(info.source) or ""):match "^[%w_]+" or entry
       stack[#stack + 1] = ("%s:%d%s"):format(listing.short_path(source), info.currentline,
@@ -103,16 +115,17 @@ local function describe_task(load, one, id, with_locals)
   local call = not wait and type(one.object) == "table" and one.object
   local is_call = call and (M.is(call, "lunode.rpc.call") or call.on_end and call.to) and true
   local ctx = load("lunode.rpc.handlers").context_of(one)
-  local is_resting = thread == load("lunode.task.scheduler").RESTING
-  if is_resting and one.state == "waiting" then -- an idle HTTP connection, which has its server's idle_timeout
+  local is_resting = thread == scheduler.RESTING
+  if is_resting and state == "waiting" then -- an idle HTTP connection, which has its server's idle_timeout
     wait = "a request from " .. (address(one.object:peer()) or "a client")
   end
   wait = is_call and describe_call(call) or wait or entry and "lunode." .. entry or "a callback"
   return {
-    id = id, state = one.state, waits_for = one.state == "waiting" and wait or nil, stack = stack,
-    has_timeout = is_call or is_resting or one.timed or one.scope ~= false, locals = with_locals and locals or nil,
+    id = id, state = state, waits_for = state == "waiting" and wait or nil, stack = stack,
+    has_timeout = is_call or is_resting or select(2, scheduler.wait_of(one)) or one.scope and true or false,
+    locals = with_locals and locals or nil,
     handles = ctx and ("%s from %s"):format(ctx.name, ctx.peer) or nil,
-    is_own = one.state == "waiting" and not (ctx or is_call) and (is_resting or is_library_only(stack)) or nil,
+    is_own = state == "waiting" and not (ctx or is_call) and (is_resting or is_library_only(stack)) or nil,
   }
 end
 
@@ -220,14 +233,15 @@ end
 function M.tasks(load, shows_all)
   local is_simulated = load ~= nil -- the locals of a real node may be secrets
   load = load or require
-  local by_id, ids, tasks, live, taken, semaphores = {}, {}, {}, load("lunode.task.scheduler").live, {}, {}
+  local scheduler = load "lunode.task.scheduler"
+  local by_id, ids, tasks, live, taken, semaphores = {}, {}, {}, scheduler.live(), {}, {}
   for one, id in next, live do
     by_id[id], ids[#ids + 1] = one, id
   end
   table.sort(ids)
   for i, id in ipairs(ids) do
     local one = by_id[id]
-    local record = one.thread and one ~= task.current() and describe_task(load, one, id, is_simulated)
+    local record = scheduler.thread_of(one) and one ~= task.current() and describe_task(load, one, id, is_simulated)
     if record and not (record.stack[1] or ""):find "^lunode/repl/" then
       tasks[#tasks + 1] = record
     end
@@ -298,19 +312,46 @@ end
 
 -- ---------------------------------------------------------------- timers
 
--- A task has one timer for all its waits. A timer that no line of a script has started is named by its callback.
-local function timer_place(timer, file, line)
-  local callback = debug.getuservalue(timer, 1)
-  local info = debug.getinfo(callback, "S")
-  local _, waiter = debug.getupvalue(callback, 2)
-  for level = 0, info.source:find "task/scheduler%.lua$" and M.is(waiter, "lunode.task") and MAX_FRAMES or -1 do
-    local frame = debug.getinfo(waiter.thread, level, "Sl")
-    local place = frame and script_locals.place(frame.source, frame.currentline)
+local function is_frame_of(thread, level, scope)
+  for i = 1, math.maxinteger do
+    local name, value = debug.getlocal(thread, level, i)
+    if not name or rawequal(value, scope) then
+      return name ~= nil
+    end
+  end
+end
+
+-- The innermost line of a script on a task's stack. With a scope, the line that has entered that scope.
+local function task_place(one, scope)
+  local thread, is_outside = require("lunode.task.scheduler").thread_of(one), not scope
+  if not thread then
+    return nil
+  end
+  for level = 0, MAX_FRAMES do
+    local frame = debug.getinfo(thread, level, "Sl")
+    is_outside = is_outside or frame and is_frame_of(thread, level, scope)
+    local place = frame and is_outside and script_locals.place(frame.source, frame.currentline)
     if place then
       return place
     end
   end
-  return ("%s:%d"):format(file or listing.short_path(info.source:sub(2)), file and line or info.linedefined)
+end
+
+-- The timers of waits and deadlines are reused, so their origin is that of an earlier use, and the task's stack has the
+-- present one. A timer that no line of a script has started is named by its callback.
+local function timer_place(timer, file, line)
+  local callback = debug.getuservalue(timer, 1)
+  local info = debug.getinfo(callback, "S")
+  local path, user = own_files.path(info.source), select(2, debug.getupvalue(callback, 2))
+  local place
+  if path == "task/scheduler.lua" then
+    place = task_place(require("lunode.task.scheduler").native.task_of(user))
+  elseif path == "task/scope.lua" then
+    place = task_place(user.scope.task, user.scope)
+  elseif file then
+    place = ("%s:%d"):format(file, line)
+  end
+  return place or ("%s:%d"):format(listing.short_path(info.source:sub(2)), info.linedefined)
 end
 
 ---The active timers, by the line that has started them.

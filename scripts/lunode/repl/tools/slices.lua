@@ -1,6 +1,7 @@
 -- Lets long work at the prompt give the loop its turns.
 
 local loop = require "lunode.loop"
+local scheduler = require "lunode.task.scheduler"
 local task = require "lunode.task"
 
 local M = {}
@@ -15,7 +16,7 @@ function M.new(rest)
   return function()
     local is_over = math.abs(loop.time() - began) >= SLICE -- the wall clock can be set back
     local current = is_over and task.current() --[[@as table]]
-    if current and current.thread == coroutine.running() and coroutine.isyieldable() then
+    if current and scheduler.thread_of(current) == coroutine.running() and coroutine.isyieldable() then
       task.sleep(rest or 0)
       began = loop.time()
     end

@@ -153,13 +153,13 @@ end
 -- ---------------------------------------------------------------- waiting
 
 ---Whether a task is waiting within a function of the spec.
----@param tasks table<table, any>  the `live` of a scheduler
+---@param scheduler table  lunode.task.scheduler, as the task's process has loaded it
 ---@param source string  of that function
 ---@return boolean
-function M.has_waiting_task(tasks, source)
-  for task in next, tasks do
-    for level = 0, task.state == "waiting" and math.maxinteger or -1 do
-      local frame = debug.getinfo(task.thread, level, "S")
+function M.has_waiting_task(scheduler, source)
+  for task in next, scheduler.live() do
+    for level = 0, task:status() == "waiting" and math.maxinteger or -1 do
+      local frame = debug.getinfo(scheduler.thread_of(task), level, "S")
       if not frame then
         break
       elseif frame.source == source then
@@ -184,7 +184,7 @@ local function is_waiting(self, node)
     end
   end
   local scheduler = node.env.package.loaded["lunode.task.scheduler"]
-  return scheduler and M.has_waiting_task(scheduler.live, debug.getinfo(node.source, "S").source)
+  return scheduler and M.has_waiting_task(scheduler, debug.getinfo(node.source, "S").source)
 end
 
 ---@param world lunode.sim.world

@@ -78,7 +78,7 @@ local function is_ignored(value)
   if class == "" then
     return value == _G
   end
-  return class:find "^lunode%.sim%." ~= nil or class == "lunode.task" and not rawget(value, "thread")
+  return class:find "^lunode%.sim%." ~= nil or class == "lunode.task" and type(rawget(value, "state")) == "string"
 end
 
 -- Each calls visit(value, step, key) for what an object refers to. A step is a variable's name, or begins with "[". For

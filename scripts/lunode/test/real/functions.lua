@@ -61,7 +61,7 @@ local function report_progress(fn)
   local agent, source = require "lunode.test.real.agent", debug.getinfo(fn, "S").source
   local was_waiting, has_asserted = false, false
   loop.before_sleep(function()
-    local is_waiting = not has_asserted and clients.has_waiting_task(scheduler.live, source)
+    local is_waiting = not has_asserted and clients.has_waiting_task(scheduler, source)
     if is_waiting ~= was_waiting then
       was_waiting = is_waiting
       agent.emit { kind = "waiting", is_true = is_waiting }

@@ -353,7 +353,7 @@ function methods:is_waiting()
   if has_listener(self) then
     return false
   elseif self.runs_here then
-    return clients.has_waiting_task(scheduler.live, debug.getinfo(self.source --[[@as function]], "S").source)
+    return clients.has_waiting_task(scheduler, debug.getinfo(self.source --[[@as function]], "S").source)
   end
   local event = self.program and self.program.seen.waiting
   return event ~= nil and event.is_true

@@ -542,7 +542,7 @@ function methods:close()
   end
   local log = self.log
   self.log = traces.new(0) -- the clients' calls end now, which is no part of the test
-  for task in pairs(collections.merge({}, scheduler.live)) do
+  for task in pairs(scheduler.live()) do
     if not self.tasks[task] then
       task:cancel()
     end
@@ -571,7 +571,7 @@ function M.new(options, seed_count, may_skip)
   self.deadline = patience.now() + TIMEOUTS * body.timeout
   self.start_limit, self.dropped = START, network.dropped()
   self.logs, self.log_files = tmp.dir(), {}
-  self.tasks = collections.merge({}, scheduler.live)
+  self.tasks = scheduler.live()
   self.on_error = loop.on_error(function(text)
     self:take_failure({ name = "in the spec's process" }, { kind = "error", text = text }, true)
   end)
