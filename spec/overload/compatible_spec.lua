@@ -171,7 +171,7 @@ it("a pool keeps the order of a burst after cancellations that are long past", f
   end, WITH_WORKERS))
 end)
 
-it("an overloaded lock behind HTTP runs every handler, and those of clients that have left last", function()
+it("an overloaded lock behind HTTP runs every handler in order, also those whose clients have left", function()
   local order = {}
   world:node("n1", function()
     local lock = require("lunode.task").semaphore(1)
@@ -189,8 +189,9 @@ it("an overloaded lock behind HTTP runs every handler, and those of clients that
     end
   end)
   assert.equal(40, #order)
-  assert.same({ 1, 2, 3, 4, 5, 6, 7, 8 }, table.move(order, 1, 8, 1, {}))
-  assert.is_true(order[40] < 40)
+  for i, number in ipairs(order) do
+    assert.equal(i, number)
+  end
 end)
 
 describe("a pool of workers behind HTTP, whose clients leave after a second,", function()

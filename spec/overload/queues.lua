@@ -132,8 +132,7 @@ local function computing_service(world, case, section, members)
 end
 
 -- `trips`: the round trips that a call needs at most. `max_trip`: seconds that the members' elections tolerate.
--- `overhead`: seconds of each call's work that are not its handler's. `stores`: its memory grows with successes, or
--- with postponed handlers.
+-- `overhead`: seconds of each call's work that are not its handler's. `stores`: its memory grows with successes.
 M.KINDS = {
   { name = "workers", trips = 0, overhead = PIPES, client = with_workers, open = function(_, case)
     return function()
@@ -228,16 +227,6 @@ M.KINDS = {
         local socket = ngx.socket.tcp()
         return socket:connect("n2", 6379, { pool_size = case.slots, backlog = 1000 })
           and socket:send(name .. "\n") and socket:receive() and socket:setkeepalive()
-      end
-    end)
-    return http_client(case, 1000)
-  end },
-  { name = "a semaphore behind HTTP", trips = 2, stores = true, open = function(world, case)
-    behind_http(world, case, function(require)
-      local permits, handlers = require("lunode.task").semaphore(case.slots), sleepers(case)
-      return function(name)
-        local _ <close> = assert(permits:acquire())
-        return handlers[name]()
       end
     end)
     return http_client(case, 1000)

@@ -6,8 +6,8 @@
 -- refusal is a result and no interrupt, so the handler continues. A request that has already had a turn at the queue is
 -- never refused, because it may be between two writes.
 --
--- A script's semaphore refuses nobody, because its callers do not check the result. It postpones those waiters until no
--- other one is left.
+-- Only lunode's own queues use this. A script's semaphore keeps its order, because a later holder may overwrite what an
+-- earlier one writes.
 
 local list = require "lunode.task.list"
 local loop = require "lunode.loop"
@@ -31,7 +31,6 @@ local requests = setmetatable({}, WEAK_KEYS) ---@type table<table, lunode.task.s
 ---@field private missed_at number
 ---@field private misses_until number  they count for as long as the last such call has waited
 ---@field private served table<lunode.task.shedding.request, true>  the requests that have had a turn
----@field private postponed table?  a lunode.task.list of the waiters that it would otherwise have refused
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.task.shedding" }
 
@@ -40,14 +39,6 @@ function M.new()
   return setmetatable({
     misses = 0, missed_at = -math.huge, misses_until = -math.huge, served = setmetatable({}, WEAK_KEYS),
   }, metatable)
-end
-
----As `new`, for a script's semaphore.
----@return lunode.task.shedding
-function M.postponing()
-  local self = M.new()
-  self.postponed = {}
-  return self
 end
 
 local function forget(request)
@@ -99,7 +90,7 @@ end
 ---@return boolean is_refused
 function methods:choose(queue)
   local oldest = task_of(queue.first)
-  if oldest.left and requests[oldest] then -- a semaphore does not enter a request that does unowned work
+  if oldest.left and requests[oldest] then
     self:note_departure(oldest)
   end
   if self.misses < MAX_MISSES or loop.now() >= self.misses_until then
@@ -134,7 +125,6 @@ end
 ---Moves the waiter that gets the next permit to the head of a semaphore's queue.
 ---@param semaphore table  a lunode.task.semaphore
 function methods:reorder(semaphore)
-  local postponed = self.postponed
   while semaphore.first do
     local task, is_refused = self:choose(semaphore)
     if not is_refused then
@@ -145,14 +135,7 @@ function methods:reorder(semaphore)
       return
     end
     list.remove(task)
-    if postponed then
-      list.append(postponed, task)
-    else
-      scheduler.wake(task, scheduler.TIMED_OUT)
-    end
-  end
-  if postponed and postponed.first then
-    list.append(semaphore, list.take(postponed))
+    scheduler.wake(task, scheduler.TIMED_OUT)
   end
 end
 
