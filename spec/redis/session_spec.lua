@@ -256,12 +256,52 @@ describe("lunode.redis", function()
     assert.same({ 1 }, task.spawn(r.pipeline, r, { { "MULTI" }, { "INCR", "n" }, { "EXEC" } }):join()[3])
   end)
 
-  it("names UNWATCH when another task's WATCH holds a transaction up", function()
-    local r = connect(server, { timeout = 0.2 })
-    wait.till(function() return r:watch "n" end)
-    assert.matches("UNWATCH", (select(2, task.spawn(r.pipeline, r, { { "MULTI" }, { "EXEC" } }):join())))
-    assert.matches("UNWATCH", (select(2, task.spawn(pcall, r.multi, r):join())))
-  end)
+  for _, cluster in ipairs { false, true } do
+    describe("with a WATCH that outlasts the timeout" .. (cluster and ", in cluster mode," or ""), function()
+      local INCREMENT = { { "MULTI" }, { "INCR", "n" }, { "EXEC" } }
+      local r
+
+      -- On a busy machine, a call may miss the short timeout. These can be repeated.
+      local function watch()
+        wait.till(function() return r:watch "n" end)
+      end
+
+      local function take_over()
+        wait.till(function() return task.spawn(r.pipeline, r, { { "MULTI" }, { "GET", "n" }, { "EXEC" } }):join() end)
+      end
+
+      before_each(function()
+        r = connect(server, { cluster = cluster, timeout = 1 })
+      end)
+
+      it("lets other transactions run, and fails only its own next one", function()
+        watch()
+        take_over()
+        watch() -- this does not make up for the time in which the key was not watched
+        assert.same({ 1 }, task.spawn(r.pipeline, r, INCREMENT):join()[3])
+        r:multi()
+        r:incr "n"
+        assert.is_nil((r:exec()))
+        assert.same({ 2 }, r:pipeline(INCREMENT)[3])
+      end)
+
+      it("fails no transaction after UNWATCH", function()
+        watch()
+        take_over()
+        r:unwatch()
+        assert.same({ 1 }, r:pipeline(INCREMENT)[3])
+      end)
+
+      it("fails the next transaction if its task returns, because that may use what the task has read", function()
+        task.spawn(function()
+          watch()
+          take_over()
+        end):join()
+        assert.equal(resp.null, r:pipeline(INCREMENT)[3])
+        assert.same({ 1 }, r:pipeline(INCREMENT)[3])
+      end)
+    end)
+  end
 
   describe("with a blocking command", function()
     -- A client with a short timeout, which is connected however busy the machine is.

@@ -1,8 +1,12 @@
 -- Keeps a transaction to its caller when tasks share a Redis client. From WATCH on, other callers' transactions wait;
 -- from MULTI on, all their commands do. Callers get their turns in the order of their calls.
+--
+-- A WATCH that has lasted for the client's timeout is revoked when another transaction waits. The EXEC of its caller
+-- then returns nil, as if a watched key had changed.
 
 local list = require "lunode.task.list"
 local loop = require "lunode.loop"
+local resp = require "lunode.resp"
 local scheduler = require "lunode.task.scheduler"
 local sessions = require "lunode.redis.session"
 local task = require "lunode.task"
@@ -11,6 +15,9 @@ local M = {}
 
 local OPENS = { MULTI = true, WATCH = true, EXEC = false, DISCARD = false, RESET = false }
 
+-- Stands for the callers of a task that has returned with a revoked WATCH: see `end_with_owner`.
+local ANY_CALLER = {}
+
 local REMEDY = "a task must end its MULTI or WATCH soon, with EXEC, DISCARD or UNWATCH, or have a client of its own"
 local NOT_SENT = "not sent, because the transaction of another task occupies the connection; " .. REMEDY
 
@@ -18,6 +25,9 @@ local NOT_SENT = "not sent, because the transaction of another task occupies the
 ---@field private server lunode.redis.link|lunode.redis.cluster
 ---@field private timeout number
 ---@field private owner table?  the caller whose transaction is open, or about to be
+---@field private is_owner_task boolean
+---@field private yields_at number  from when the owner's WATCH can be revoked
+---@field private revoked table<table, table>  the callers whose next EXEC must fail, each with its cleanup
 ---@field private is_exclusive boolean  the commands of other callers would be queued by the server
 ---@field private own_calls integer  the owner's calls in progress
 ---@field private other_calls integer  all other calls in progress
@@ -46,8 +56,12 @@ local function try_to_enter(self, call)
     return false
   end
   if call.opens then
-    if not self.owner and call.is_task then
-      scheduler.add_cleanup(call.caller, self.cleanup)
+    if not self.owner then
+      self.yields_at = self.revoked[call.caller] and -math.huge or loop.clock() + self.timeout
+      self.is_owner_task = call.is_task
+      if call.is_task then
+        scheduler.add_cleanup(call.caller, self.cleanup)
+      end
     end
     self.owner, self.is_exclusive = call.caller, true
   end
@@ -56,8 +70,28 @@ local function try_to_enter(self, call)
   return true
 end
 
+local function revoke(self)
+  local owner = self.owner
+  self.server:abort_transaction()
+  if self.revoked[owner] then
+    return
+  end
+  self.revoked[owner] = { close = function()
+    self.revoked[owner] = nil
+    if owner:status() == "done" then
+      self.revoked[ANY_CALLER] = {}
+    end
+  end }
+  if self.is_owner_task then
+    scheduler.add_cleanup(owner, self.revoked[owner])
+  end
+end
+
 -- Follows the state of the connection, and admits the calls that no longer have to wait.
 local function settle(self)
+  if self.owner and self.waiting.first and self.server:transaction() == "watch" and loop.clock() >= self.yields_at then
+    revoke(self)
+  end
   local state = self.server:transaction()
   self.is_exclusive = state == "multi"
   if not state then
@@ -91,14 +125,26 @@ local call_metatable = {
   end,
 }
 
+local function await_admission(self, call, give_up)
+  call.admitted = task.completion()
+  list.append(self.waiting, call)
+  local yields_at = self.yields_at -- never after `give_up`, because the owner came first
+  if call.admitted:wait(math.max(0, yields_at - loop.clock())) then
+    return true
+  end
+  if self.yields_at == yields_at then
+    self.yields_at = -math.huge -- the clock may be a rounding error behind the timer
+    if self.own_calls == 0 then -- otherwise the end of the owner's call settles
+      settle(self)
+    end
+  end
+  return call.admitted:wait(math.max(0, give_up - loop.clock()))
+end
+
 local function await_turn(self, call)
   local give_up = loop.clock() + self.timeout
-  if not try_to_enter(self, call) then
-    call.admitted = task.completion()
-    list.append(self.waiting, call)
-    if not call.admitted:wait(self.timeout) then
-      return false
-    end
+  if not try_to_enter(self, call) and not await_admission(self, call, give_up) then
+    return false
   end
   -- An earlier call may still wait for the connection, and would then be sent after MULTI.
   if call.counter == "own_calls" and self.is_exclusive and self.other_calls > 0 then
@@ -106,6 +152,36 @@ local function await_turn(self, call)
     return self.drained:wait(math.max(0, give_up - loop.clock()))
   end
   return true
+end
+
+-- Returns the position of the first command that ends a WATCH.
+local function find_end_of_watch(commands, is_in_multi)
+  for i, command in ipairs(commands) do
+    local name = sessions.keyword(command)
+    if name == "RESET" or name == "UNWATCH" and not is_in_multi or OPENS[name] == false and is_in_multi then
+      return i
+    end
+    is_in_multi = is_in_multi or name == "MULTI"
+  end
+end
+
+-- As `server:ask`, but the transaction that follows a revoked WATCH is discarded.
+local function ask_revoked(self, commands, caller)
+  local at = find_end_of_watch(commands, self.server:transaction() == "multi")
+  local is_exec = at and sessions.keyword(commands[at]) == "EXEC"
+  if is_exec then
+    commands = table.move(commands, 1, #commands, 1, {})
+    commands[at] = { "DISCARD" }
+  end
+  local replies, err, code = self.server:ask(commands)
+  if replies and at then
+    list.remove(self.revoked[caller] or {})
+    self.revoked[caller] = nil
+    if is_exec then
+      replies[at] = resp.null
+    end
+  end
+  return replies, err, code
 end
 
 ---Sends commands when it is their caller's turn, and waits for their replies.
@@ -126,6 +202,10 @@ function methods:ask(commands, caller)
       error("the transaction cannot begin, because other tasks occupy the connection; " .. REMEDY, 0)
     end
     return nil, NOT_SENT, "ETIMEDOUT"
+  end
+  local revoked = self.revoked[call.caller] and call.caller or self.revoked[ANY_CALLER] and ANY_CALLER
+  if revoked and is_transaction then
+    return ask_revoked(self, commands, revoked)
   end
   local replies, err, code = self.server:ask(commands)
   return replies, err, code
@@ -153,7 +233,8 @@ end
 function M.new(server, timeout)
   local self = setmetatable({
     server = server, timeout = timeout, owner = nil, is_exclusive = false, own_calls = 0, other_calls = 0,
-    drained = nil, waiting = {}, cleanup = {},
+    drained = nil, waiting = {}, cleanup = {}, is_owner_task = false, yields_at = 0,
+    revoked = setmetatable({}, { __mode = "k" }),
   }, metatable)
   function self.cleanup.close()
     end_with_owner(self)
