@@ -107,6 +107,22 @@ for kind, script in pairs {
   end)
 end
 
+it("a plain script without a listener becomes ready inside task.run, unless it has a hold", function()
+  local function told_within(seconds, prefix)
+    world, told = sim.new(), ""
+    cli.start(world, "a", { "run", "./app.lua" }, {
+      files = { ["./app.lua"] = HEAD .. prefix .. " task.run(task.sleep, 60)" },
+      env = { NOTIFY_SOCKET = "/notify" },
+      notify = notify,
+    })
+    world:run(seconds)
+    return told
+  end
+  assert.equal("", told_within(4, ""))
+  assert.equal("READY=1;", told_within(6, ""))
+  assert.not_matches("READY", told_within(30, 'local hold = readiness.hold "loading"'))
+end)
+
 it("a plain script is ready while it serves inside task.run, but not if its listen fails in a task", function()
   start(HEAD .. "task.run(function() listen() task.sleep(60) end)")
   assert.equal("READY=1;", told)
