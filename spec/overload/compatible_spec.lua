@@ -194,6 +194,39 @@ it("an overloaded lock behind HTTP runs every handler in order, also those whose
   end
 end)
 
+it("a hung HTTP route stops no other, refuses new requests, and finishes those that have started", function()
+  local counts = { started = 0, finished = 0 }
+  world:node("n1", function()
+    local task = require "lunode.task"
+    local upstream = task.spawn(task.sleep, 10)
+    require("lunode.http").listen("0.0.0.0:80", {
+      ["GET /hung"] = function()
+        counts.started = counts.started + 1
+        upstream:join()
+        counts.finished = counts.finished + 1
+        return "done"
+      end,
+      ["GET /health"] = function() return sleep(0.01) end,
+    }, { max_connections = 20 })
+  end)
+  local statuses = run(world, 20, function(require)
+    local http, task = require "lunode.http", require "lunode.task"
+    local function status_of(path)
+      local response = http.get("http://n1" .. path, { timeout = 0.05 })
+      return response and response.status or "none"
+    end
+    for _ = 1, 120 do
+      status_of "/hung"
+    end
+    local statuses = { status_of "/hung", status_of "/health" }
+    task.sleep(10)
+    return ("%s %s %s"):format(statuses[1], statuses[2], status_of "/hung")
+  end)
+  assert.equal("503 200 200", statuses)
+  assert.same({ started = 101, finished = 101 }, counts)
+  assert.matches("the route GET /hung refuses requests", world:get("n1"):output "log")
+end)
+
 describe("a pool of workers behind HTTP, whose clients leave after a second,", function()
   -- Sends 40 requests, of which the pool serves five a second. Returns the numbers of its calls that ran and that
   -- were refused.
