@@ -69,6 +69,20 @@ describe("tasks and connections", function()
     assert.matches("127.0.0.1:" .. port .. " +127.0.0.1:%d+ +open +no +0 +0 +0", out)
   end)
 
+  it("name a reused timer by the line of its present use", function()
+    local script = tmp.write(tmp.dir() .. "/app.lua", [[local task = require "lunode.task"
+      task.spawn(function() task.with_timeout(9, task.sleep, 0) end):join()
+      task.spawn(function()
+        task.with_timeout(9, function()
+          task.channel():receive(8)
+        end)
+      end)
+      task.yield()]])
+    local out = repl(("dofile(%q) for _, row in ipairs(timers()) do print(row.place) end os.exit(0)"):format(script))
+    assert.matches("app.lua:4\n.*app.lua:5\n", out)
+    assert.not_matches("app.lua:2", out)
+  end)
+
   it("return tables for code", function()
     local out = repl "task.spawn(function() task.sleep(9) end) task.yield() print(tasks()[1].waits_for) os.exit(0)"
     assert.equal("task.sleep(9)\n", out)
