@@ -4,6 +4,7 @@ local logger = require "lunode.logger"
 local msgpack = require "lunode.msgpack"
 local store = require "lunode.store"
 local task = require "lunode.task"
+local tcp_server = require "lunode.tcp_server"
 
 ---@param count integer
 ---@param operation fun(i: integer)
@@ -37,9 +38,57 @@ function cases.channel()
   return 100 * time(count, function() channel:receive() end)
 end
 
+function cases.pingpong()
+  local there, back, count = task.channel(), task.channel(), 100000
+  task.spawn(function()
+    for _ = 1, count do
+      back:send((there:receive()))
+    end
+  end)
+  return 100 * time(count, function(i)
+    there:send(i)
+    back:receive()
+  end)
+end
+
+function cases.timed_channel()
+  local channel, count = task.channel(), 100000
+  task.spawn(function()
+    for i = 1, count do
+      channel:send(i, 10)
+    end
+  end)
+  return 100 * time(count, function() channel:receive(10) end)
+end
+
 function cases.spawn()
   local function body() end
   return 100 * time(50000, function() task.spawn(body):join() end)
+end
+
+-- The client shares the process. It pipelines its requests, so that it costs little beside the server.
+---@param on_message fun(conn: lunode.conn, line: string)
+---@return number
+local function serve_lines(on_message)
+  local depth = 50
+  local requests = (("x"):rep(63) .. "\n"):rep(depth)
+  local server = assert(tcp_server.listen("127.0.0.1", 0, { decoder = "line", on_message = on_message }))
+  local client = assert(task.connect("127.0.0.1", (select(2, server:sock()))))
+  local seconds = time(4000, function()
+    client:write(requests)
+    assert(client:read_exactly(#requests) == requests)
+  end)
+  client:close()
+  server:close()
+  return seconds / depth
+end
+
+function cases.handler()
+  return serve_lines(task.handler(function(_, line) return line end))
+end
+
+function cases.callback()
+  return serve_lines(function(conn, line) conn:send(line) end)
 end
 
 function cases.log()

@@ -33,6 +33,29 @@ function cases.channel()
   return 100 * time(count, function() channel:get() end)
 end
 
+function cases.pingpong()
+  local there, back, count = fiber.channel(), fiber.channel(), 100000
+  fiber.create(function()
+    for _ = 1, count do
+      back:put((there:get()))
+    end
+  end)
+  return 100 * time(count, function(i)
+    there:put(i)
+    back:get()
+  end)
+end
+
+function cases.timed_channel()
+  local channel, count = fiber.channel(), 100000
+  fiber.create(function()
+    for i = 1, count do
+      channel:put(i, 10)
+    end
+  end)
+  return 100 * time(count, function() channel:get(10) end)
+end
+
 function cases.spawn()
   local function body() end
   return 100 * time(50000, function()

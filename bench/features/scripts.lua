@@ -49,7 +49,12 @@ end
 return {
   beside_tarantool("floats", "decoding 1,000 MessagePack floats"),
   beside_tarantool("channel", "100 values through a channel"),
+  beside_tarantool("pingpong", "100 round trips between two tasks"),
+  beside_tarantool("timed_channel", "100 values through a channel, with time limits"),
   beside_tarantool("spawn", "spawning and joining 100 tasks"),
+  group("handler", "a `task.handler` request, with its client", "a plain callback", function(program)
+    return { program, "run", script "cases_lunode", "callback" }
+  end),
   beside_tarantool("log", "a log message"),
   group("scan", "100 rows of a scan of a reopened store", "Lua on bare LevelDB", function()
     return { "lua5.4", script "scan_leveldb", fs.absolute(servers.TOOLS) }
