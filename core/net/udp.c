@@ -2,6 +2,7 @@
 
 #include "system.h"
 #include "udp_queue.h"
+#include "udp_source.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -21,11 +22,19 @@ struct ln_udp {
     bool is_closed; /* the descriptor stays open while datagrams are held */
     size_t held;    /* datagrams in a queue */
     sa_family_t family;
+    struct ln_udp_sources *sources; /* NULL: it has only one local address */
     ln_udp_fn on_message;
     void *arg;
     struct ln_udp_stats stats;
     struct ln_job close_job;
 };
+
+static ssize_t receive(struct ln_udp *udp, char *space, struct ln_addr *from) {
+    if (udp->sources)
+        return ln_udp_sources_receive(udp->sources, udp->fd, space, LN_LOOP_READ, from);
+    return LN_SYS(recvfrom, udp->fd, space, LN_LOOP_READ, 0, (struct sockaddr *)&from->ss,
+                  &from->len);
+}
 
 /* The batch is limited so that a flood cannot starve timers and other sockets. */
 static void on_io(struct ln_io *io, uint32_t events) {
@@ -34,8 +43,7 @@ static void on_io(struct ln_io *io, uint32_t events) {
     (void)events;
     for (int i = 0; i < LN_UDP_BATCH && !udp->is_closed; i++) {
         struct ln_addr from = {.len = sizeof from.ss};
-        ssize_t len = LN_SYS(recvfrom, udp->fd, space, LN_LOOP_READ, 0, (struct sockaddr *)&from.ss,
-                             &from.len);
+        ssize_t len = receive(udp, space, &from);
         /* An unconnected socket receives no ICMP errors, so every failure is transient. The loop
          * calls again if a datagram is still waiting. */
         if (len < 0)
@@ -66,11 +74,14 @@ int ln_udp_bind(struct ln_loop *loop, const struct ln_addr *addr, ln_udp_fn on_m
     udp->fd = LN_SYS_IN(ln_loop_process(loop), socket, family,
                         SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     int rc = udp->fd < 0 ? -errno : bind_socket(udp->fd, addr);
+    if (rc == LN_OK && !ln_is_simulated(udp->fd))
+        rc = ln_udp_sources_open(udp->fd, addr, &udp->sources);
     if (rc == LN_OK)
         rc = ln_io_start(loop, &udp->io, udp->fd, EPOLLIN, on_io);
     if (rc != LN_OK) {
         if (udp->fd >= 0)
             LN_SYS(close, udp->fd);
+        free(udp->sources);
         free(udp);
         return rc;
     }
@@ -93,8 +104,11 @@ static int refuse(struct ln_udp *udp, int status) {
     return status;
 }
 
-static int transmit(struct ln_udp *udp, const struct ln_addr *to, const char *data, size_t len) {
-    if (LN_SYS(sendto, udp->fd, data, len, 0, (const struct sockaddr *)&to->ss, to->len) < 0)
+/* The kernel chooses the source if it refuses ours, as after a floating address has moved away. */
+static int transmit(struct ln_udp *udp, const union ln_udp_source *source, const struct ln_addr *to,
+                    const char *data, size_t len) {
+    if (!ln_udp_send_from(udp->fd, source, to, data, len) &&
+        LN_SYS(sendto, udp->fd, data, len, 0, (const struct sockaddr *)&to->ss, to->len) < 0)
         return refuse(udp, -errno);
     udp->stats.sent++;
     return LN_OK;
@@ -104,7 +118,10 @@ int ln_udp_send(struct ln_udp *udp, const struct ln_addr *to, size_t count, cons
                 size_t len) {
     assert(!udp->is_closed);
     int chosen = choose(udp, to, count, len);
-    return chosen < 0 ? refuse(udp, chosen) : transmit(udp, &to[chosen], data, len);
+    if (chosen < 0)
+        return refuse(udp, chosen);
+    union ln_udp_source source = ln_udp_sources_find(udp->sources, &to[chosen]);
+    return transmit(udp, &source, &to[chosen], data, len);
 }
 
 int ln_udp_sock(const struct ln_udp *udp, struct ln_addr *out) {
@@ -131,6 +148,7 @@ static void finish_close(struct ln_udp *udp) {
     if (!udp->is_closed || udp->held > 0)
         return;
     LN_SYS(close, udp->fd);
+    free(udp->sources);
     ln_loop_closing(udp->loop, &udp->close_job, on_closing);
 }
 
@@ -147,6 +165,7 @@ struct ln_udp_held {
     struct ln_udp_held *next;
     struct ln_udp *udp;
     uint64_t mark;
+    union ln_udp_source source;
     struct ln_addr to;
     size_t len;
     char data[];
@@ -165,6 +184,7 @@ int ln_udp_enqueue(struct ln_udp_queue *queue, uint64_t mark, struct ln_udp *udp
     if (!held)
         return refuse(udp, -ENOMEM);
     *held = (struct ln_udp_held){.udp = udp, .mark = mark, .to = to[chosen], .len = len};
+    held->source = ln_udp_sources_find(udp->sources, &held->to);
     memcpy(held->data, data, len);
     if (queue->first)
         queue->last->next = held;
@@ -188,7 +208,7 @@ static void drop_first(struct ln_udp_queue *queue) {
 void ln_udp_release(struct ln_udp_queue *queue, uint64_t mark) {
     while (queue->first && queue->first->mark <= mark) {
         const struct ln_udp_held *held = queue->first;
-        (void)transmit(held->udp, &held->to, held->data, held->len);
+        (void)transmit(held->udp, &held->source, &held->to, held->data, held->len);
         drop_first(queue);
     }
 }
