@@ -156,6 +156,8 @@ static int take_files(SSL_CTX *ctx, const struct ln_tls_options *o, struct ln_de
         return rc;
     if (o->verify == LN_TLS_TRUST_ALL)
         return LN_OK;
+    /* As in curl, a chain may end at any trusted certificate, also at one that is not a root. */
+    X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(ctx), X509_V_FLAG_PARTIAL_CHAIN);
     if (!o->ca)
         return SSL_CTX_set_default_verify_paths(ctx) == 1 ? LN_OK : -ENOMEM;
     struct stat st;
