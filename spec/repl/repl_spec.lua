@@ -88,6 +88,15 @@ describe("lunode repl", function()
     assert.equal(0, (run("-e", "loop.timer(1000, print); task.spawn(task.sleep, 1000); nothing = 1")))
   end)
 
+  it("ends at the first output that nobody reads, also if the script watches SIGTERM", function()
+    for _, setup in ipairs { "nothing = 1", 'loop.signal("TERM", function() os.exit(0) end)' } do
+      assert.equal(0, (process.run {
+        "sh", "-c", [["$1" repl -e "$2" -e 'repeat print(1) task.sleep(0.001) until false' | head -1]], "sh",
+        lunode.bin, setup,
+      }))
+    end
+  end)
+
   it("fails if its output cannot be written", function()
     local code, _, err = process.run { "sh", "-c", '"$1" repl -e "print(1)" >/dev/full', "sh", lunode.bin }
     assert.same({ 1, "lunode: cannot write all of the output\n" }, { code, err })
