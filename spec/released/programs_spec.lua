@@ -30,6 +30,8 @@ local SPECS = [[
 ]]
 
 programs.describe { commit = releases.LAST, files = tier.is_full and PROGRAMS .. SPECS or PROGRAMS, exceptions = {
+  ["whose reply would go to the next caller"] = "LuaSocket's `send` passes the request to the kernel at once",
+  ["drops the unread input of an interrupted call"] = "`send` no longer waits for bytes that the kernel can take",
   ["refuses a put on disk_enospc, which is no error of the script"] = "an uncaught refusal ends the process",
   ["tutorial-server.md quotes the template and the example"] = "the template now closes a connection that sends HTTP",
 }, steps = {} }

@@ -94,6 +94,7 @@ describe_both("a lunode.socket TCP object", function(world)
     client:send "request\n"
     assert.error_matches(function() client:receive() end, "another task is already in this call")
     assert.same({ nil, "closed", "" }, { receiver:join() })
+    stream:read_line() -- the request has left already
     assert.is_nil(stream:read_line())
   end)
 
@@ -101,7 +102,7 @@ describe_both("a lunode.socket TCP object", function(world)
     local client, stream = pair()
     stream:write "first\nsecond\n"
     assert.equal("first", client:receive())
-    task.with_timeout(0, client.send, client, repeated("x", 4 << 20))
+    task.with_timeout(0, client.send, client, repeated("x", 20 << 20))
     assert.same({ nil, "closed", "" }, { client:receive() })
   end)
 
@@ -278,5 +279,35 @@ describe("a real process", function()
       end)]]):format(wrapped))
       assert.matches("the garbage collector has closed a connection", err)
     end
+  end)
+end)
+
+describe("the bytes of a send that `os.exit` follows", function()
+  local function delivered(before, code)
+    local tmp, heard, is_closed = require "lunode.test.tmp", "", false
+    local server <close> = assert(require("lunode.tcp_server").listen("127.0.0.1", 0, {
+      on_read = function(_, bytes) heard = heard .. bytes end, on_close = function() is_closed = true end,
+    }))
+    local dir = tmp.dir()
+    tmp.write(dir .. "/job.lua", ([[require("lunode.task").run(function()
+      local client = require("lunode.socket").tcp()
+      assert(client:connect("127.0.0.1", arg[1]))
+      %s
+      assert(client:send "done" and client:close())
+      os.exit(%d)
+    end)]]):format(before, code))
+    local _, port = server:sock()
+    local exit_code, _, err = require("spec.support.lunode").run { "run", "job.lua", port, cwd = dir }
+    assert.equal(code, exit_code, err)
+    require("lunode.test.wait").till(function() return is_closed end)
+    return heard
+  end
+
+  it("arrive, whatever the exit code", function()
+    assert.same({ "done", "done" }, { delivered("", 0), delivered("", 3) })
+  end)
+
+  it("do not overtake a write to a store", function()
+    assert.equal("", delivered([[local db = require("lunode.store").open "data" db:put("a", "1")]], 3))
   end)
 end)
