@@ -232,7 +232,7 @@ function methods:eval(code, format)
   if has_output then
     print(table.concat(rows, "\n"))
   end
-  if writers[2] then -- members of version 0.12.0 ask only if the client has a terminal
+  if writers[2] then -- members of the oldest accepted version ask only if the client has a terminal
     note = ("each of %s has sent this replicated write; enter %q selects one member"):format(
       table.concat(writers, ", "), writers[1])
   elseif self.writer and next(self.stopped) then
