@@ -10,6 +10,7 @@ local release_store = require "lunode.release.store"
 local replica = require "lunode.replica"
 local store = require "lunode.store"
 local tmp = require "lunode.test.tmp"
+local wait = require "lunode.test.wait"
 
 local NOON = 1798200000 -- 2026-12-25T12:00:00Z; the times below are seconds after it
 
@@ -159,6 +160,29 @@ describe("lunode restore --to", function()
       refused("covers nothing before", "1", from)
       refused("covers nothing after", "2099-02-03 04:05", from)
       assert.equal(2, (restore("2", from)))
+    end
+  end)
+end)
+
+describe("a restore that is killed before it has copied anything", function()
+  it("leaves a directory from which no kind of node starts", function()
+    local dir = tmp.dir()
+    data.sh("mkdir -p %s/backup/store && mkfifo %s/backup/store/FORMAT", dir, dir) -- the command hangs at this file
+    local restore = lunode.start { "restore", "backup", "data", cwd = dir }
+    wait.till(function() return data.exists(dir .. "/data/unfinished-restore") end, 60)
+    restore:kill "KILL"
+    restore:wait(60)
+    tmp.write(dir .. "/service.lua", 'return require("lunode.service").define { name = "s", read = { get = print } }')
+    tmp.write(dir .. "/node.lua", 'return require("lunode.node").define { name = "n", start = print }')
+    tmp.write(dir .. "/script.lua", 'assert(require("lunode.store").open "data")')
+    for _, words in ipairs {
+      { "kv", "--listen", "127.0.0.1:0" }, { "run", "service.lua", "--listen", "127.0.0.1:0" }, { "run", "node.lua" },
+      { "run", "script.lua" }, { "up", "--data", "data" },
+    } do
+      words.cwd = dir
+      local code, _, err = lunode.run(words)
+      assert.equal(1, code)
+      assert.matches("data was not restored completely", err)
     end
   end)
 end)

@@ -130,7 +130,31 @@ describe("the own store of a self:replicate member", function()
       assert.matches(command == words and "move %S*data/store away" or "log in data/store is missing", out .. err)
     end
     assert(os.rename(dir .. "/data/store", dir .. "/away"))
+    local code, _, err = lunode.run(words)
+    assert.equal(1, code)
+    assert.matches("data/store is missing or empty, .* delete %S*data/EDITION", err)
+    assert(os.remove(dir .. "/data/EDITION"))
     stop(start())
+  end)
+end)
+
+describe("the own store of a node without a machine", function()
+  it("is not created again after it was emptied or deleted", function()
+    local dir = tmp.dir()
+    local words = { "run", "n.lua", "--listen", "127.0.0.1:0", cwd = dir }
+    tmp.write(dir .. "/n.lua", [[return require("lunode.node").define { name = "test", start = function(self)
+      self:serve {}
+    end }]])
+    local member = lunode.start(words)
+    lunode.port_of(member)
+    member:kill "TERM"
+    assert.equal(0, member:wait(60))
+    for _, command in ipairs { "rm -r %s/data/store/*", "rmdir %s/data/store" } do
+      data.sh(command, dir)
+      local code, _, err = lunode.run(words)
+      assert.equal(1, code)
+      assert.matches("data/store is missing or empty", err)
+    end
   end)
 end)
 

@@ -187,6 +187,10 @@ static int check_engine(struct dir *d, const char *wanted) {
 
 /* LN_OK: nothing is there but what an unfinished open leaves. */
 static int check_unfinished(struct dir *d) {
+    if (faccessat(d->fd, "unfinished-restore", F_OK, 0) == 0)
+        return ln_detail_set(
+            d->detail, LN_EFOREIGN,
+            "%s was not restored completely; delete it and restore the backup again", d->path);
     if (faccessat(d->fd, "store/FORMAT", F_OK, 0) == 0)
         return ln_detail_set(d->detail, LN_EFOREIGN,
                              "directory %s belongs to a custom node (it holds store/FORMAT), which "

@@ -49,7 +49,10 @@ end
 function M.create(dir)
   must(fs.make_directory(dir, fs.PRIVATE))
   for _, name in ipairs(must(fs.names(dir))) do
-    must(name == "lost+found", dir .. " already contains data; give an empty or a new directory")
+    if name ~= "lost+found" then
+      local state = M.has_data(dir) and "already contains data" or "is not empty"
+      error(("%s %s; give an empty or a new directory"):format(dir, state), 0)
+    end
   end
   return dir .. "/store"
 end

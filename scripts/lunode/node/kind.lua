@@ -8,6 +8,7 @@ local kinds = require "lunode.options.kinds"
 local launch = require "lunode.node.launch"
 local loaders = require "lunode.code.loader"
 local logger = require "lunode.logger"
+local marks = require "lunode.runtime.marks"
 local node_options = require "lunode.runtime.process.options"
 local options = require "lunode.options.parser"
 local peer_status = require "lunode.node.peer_status"
@@ -18,6 +19,8 @@ local releases = require "lunode.release"
 local settings = require "lunode.code.settings"
 local sorted = require "lunode.sorted"
 local startup = require "lunode.runtime.deploy.startup"
+local storage = require "lunode.node.storage"
+local stores = require "lunode.store"
 local supervisor = require "lunode.supervisor"
 
 local M = { deployer = deployer }
@@ -126,6 +129,18 @@ local function restart()
   on_failure("cannot start the process again: " .. select(2, supervisor.restart()))
 end
 
+-- Why the directory must not get a new, empty store. Each member that has started has left the file EDITION.
+local function find_missing_data(dir)
+  if fs.kind(dir .. marks.RESTORING) then
+    return marks.NOT_RESTORED:format(dir)
+  end
+  local has_store = stores.inspect(dir .. "/store") or (fs.names(dir .. "/store") or {})[1] -- or a damaged one
+  if not has_store and fs.kind(dir .. "/EDITION") and not storage.was_empty(dir) then
+    return ("%s/store is missing or empty, although this member has run before; put it back, or restore a backup. "
+      .. "To continue with an empty store, delete %s/EDITION"):format(dir, dir)
+  end
+end
+
 ---@class lunode.node.custom.loaded
 ---@field code lunode.node.custom.code?  the stored release, or else the files
 ---@field err string?  why there is none
@@ -160,6 +175,10 @@ function M.new(loaded, file, words)
       local _, fault = fs.make_directory(given.data, fs.PRIVATE)
       if fault then
         return nil, fault .. " (--data DIR)"
+      end
+      fault = find_missing_data(given.data)
+      if fault then
+        return nil, fault
       end
       source:load(given.data)
       local exit_code

@@ -31,7 +31,8 @@ local TICK, IDLE_TICK, POLL = 0.1, 1, 0.002 -- seconds
 local DAMAGE = { ECORRUPT = true, EIO = true, ENOENT = true }
 local UNRECOGNIZED = { EFOREIGN = true, EVERSION = true, EINVAL = true, ENOSYS = true } -- as after a flip in FORMAT
 local FULL = { ENOSPC = true, EDQUOT = true }
-local REMEDY = "self.store has no second copy: to continue with an empty one, move %s away and restart the member"
+local REMEDY = "self.store has no second copy: to continue with an empty one, move %s away, delete the file EDITION "
+  .. "beside it, and restart the member"
 
 ---@class lunode.node.custom.storage
 ---@field runtime lunode.node.runtime
@@ -274,7 +275,7 @@ local function accept(self, rows)
   local owner, dir, id = format.identity(rows), self.options.dir, self.options.id
   rows:get(format.MEMBERS)
   if rows:get(marks.FORMAT_ROW) == marks.UNFINISHED then
-    return nil, ("%s was not restored completely; delete it and restore the backup again"):format(dir)
+    return nil, marks.NOT_RESTORED:format(dir)
   elseif rows:failures() > 0 then
     return nil, select(2, rows:failures())
   elseif owner and owner[1] > format.WITH_LOG or not owner and rows:get(format.IDENTITY) then
@@ -364,6 +365,13 @@ function methods:join(health)
     self.usage = "empty"
     write_usage(self, "empty", function() end) -- without the file, damage is only reported
   end
+end
+
+---Whether the file USAGE says that the script has no rows in the store.
+---@param dir string
+---@return boolean
+function M.was_empty(dir)
+  return (file_io.read_now(dir .. "/USAGE", 4096) or ""):find "^1 empty " ~= nil
 end
 
 ---@param options lunode.node.custom.options

@@ -6,6 +6,8 @@ M.UNFINISHED = "unfinished" -- the value of FORMAT_ROW until a backup is complet
 M.SAVED_ROW = "\xFFsaved" -- when the backup was made
 M.SHARD_ENTRY = 4 -- the type of the log entries in the backup of a kv shard; Raft has the types 1 to 3
 M.KIND_FILE = "/KIND" -- of a plain script's directory; in a backup, it takes the place of SAVED_ROW
+M.RESTORING = "/unfinished-restore" -- the directory in which a restore gathers the data; store_dir.c knows it too
+M.NOT_RESTORED = "%s was not restored completely; delete it and restore the backup again"
 
 ---@param milliseconds integer  since the epoch: when the backup was made
 ---@return string text  of KIND_FILE
