@@ -2,8 +2,10 @@
 local lunode = require "spec.support.lunode"
 local msgpack = require "lunode.msgpack"
 local ports = require "lunode.test.ports"
+local release_stores = require "lunode.release.store"
 local rpc = require "lunode.rpc"
 local store = require "lunode.store"
+local tcp_server = require "lunode.tcp_server"
 local tmp = require "lunode.test.tmp"
 local wait = require "lunode.test.wait"
 
@@ -311,6 +313,33 @@ describe("the data of a custom node", function()
       "--id", "n1", "--cluster-listen", "127.0.0.1:" .. ports.free())
     says(0, '"a2"', "attach", "data", "-e", "self.state.s .. getmetatable(self.state.raft).driver:applied_version()")
     stop(member)
+  end)
+
+  it("serves the newest release of a machine of 0.6.0 whose third member has missed a deploy", function()
+    assert(os.execute(("tar -xzf spec/formats/custom/machine/missed-deploy/members.tar.gz -C %q"):format(dir)))
+    for port = 26791, 26793 do -- the members have recorded these ports
+      wait.till(function() return tcp_server.listen("127.0.0.1", port, {}) end, 120):close()
+    end
+    local expected
+    for _ = 1, 2 do -- the second time after a crash
+      local members = {}
+      for i = 1, 3 do
+        members[i] = lunode.start { "run", "deployed-node.lua", "--id", "n" .. i, "--data", "deployed-node/n" .. i,
+          "--listen", "127.0.0.1:0", "--cluster-listen", "127.0.0.1:" .. 26790 + i, cwd = dir,
+          env = { LUNODE_CLUSTER_SECRET = "the members of the sample share this line" } }
+      end
+      for _, member in ipairs(members) do
+        local address = "127.0.0.1:" .. lunode.port_of(member)
+        local notes = wait.till(function() return call(address, "notes") end, 60)
+        expected = expected or { notes, call(address, "edition") }
+        assert.same(expected, { notes, call(address, "edition") })
+      end
+      for i, member in ipairs(members) do
+        member:kill "KILL"
+        member:wait(60)
+        assert.equal("18b45ce641cb", release_stores.read(dir .. "/deployed-node/n" .. i).name)
+      end
+    end
   end)
 
   describe("with the records of its releases, in format 1,", function()

@@ -133,6 +133,45 @@ local function offer_of_files(self, fields)
   return new_offer(release, fields)
 end
 
+---The release that an earlier version has deployed to this member, while the log names none.
+---@return lunode.node.stored_offer?
+function methods:inherited()
+  local stored = self.succession.notes.offer
+  if stored and stored.generation and not is_named(self.driver:config().release) then
+    return stored
+  end
+end
+
+-- Such a deploy was not logged, so the highest generation tells which one the cluster runs.
+local function find_missed(self)
+  local inherited = self:inherited()
+  local newest = inherited --[[@as lunode.raft.release?]]
+  for _, fact in pairs(inherited and self.succession.facts.told or {}) do -- the result does not depend on the order
+    newest = stores.newest(newest, fact)
+  end
+  if inherited and newest and newest.name ~= inherited.name then
+    return newest
+  end
+end
+
+---A member that has missed a deploy of an earlier version cannot tell which code its next entries need. It applies none
+---of them, and gets a snapshot.
+function methods:check_inherited()
+  if find_missed(self) then
+    self.succession.notes.unnamed = releases.FILES
+  end
+end
+
+-- Such a member offers the release of the others, once they have sent it.
+local function offer_missed(self)
+  local succession, missed = self.succession, find_missed(self)
+  local release = missed and stores.find(succession.member.store, missed.name)
+  if missed and release then
+    succession.notes.offer = { name = missed.name, generation = missed.generation }
+    self.deployed = new_offer(release, { is_kept = true })
+  end
+end
+
 ---Offers the member's files, unless a release is deployed.
 ---@return string name  of the release that the member wants to run
 ---@return string? err
@@ -524,6 +563,7 @@ end
 
 ---In a task with the member's lock.
 function methods:step()
+  offer_missed(self)
   if self.driver:is_leader() then
     lead(self)
   end
@@ -552,7 +592,10 @@ function M.new(succession)
   if store.current and not (store.notes or store.is_unsaved) then -- an earlier version may not have logged it yet
     notes.offer = { name = store.name, generation = store.generation, is_rollback = not store.is_forward }
   end
-  local release, stored = launch.find_deployed(node.options, store, notes, node.start_failure ~= nil)
+  if self:inherited() and node.replicated.has_history and not store.has_boundary then -- it has applied that history
+    notes.unnamed = store.name
+  end
+  local release, stored = launch.find_deployed(node.options, store, notes, node.start_failure ~= nil, node.code)
   if release then
     self.deployed = new_offer(release, { is_rollback = stored.is_rollback, is_forced = stored.is_forced })
   end

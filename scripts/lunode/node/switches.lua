@@ -137,6 +137,10 @@ end
 ---@return string? err
 function methods:record_running(wanted)
   local code, values = assert(self.node.code), assert(self.node.values)
+  local inherited = self.succession.offers:inherited()
+  if inherited and inherited.name == wanted.name then -- the other members compare its generation with theirs
+    wanted = { name = wanted.name, generation = inherited.generation or 0 }
+  end
   local err = record(self, assert(code.release), wanted, launch.settings_to_record(code.settings, values))
   if not err then
     self.recorded = values
