@@ -315,6 +315,41 @@ describe("the data of a custom node", function()
     stop(member)
   end)
 
+  it("applies its log again with the data file that its top level had read", function()
+    local bus = "127.0.0.1:" .. ports.free()
+    tmp.write(dir .. "/fees.lua", [[local file = require "lunode.file"
+      local fee = tonumber(file.read "fee.txt")
+      return require("lunode.node").define { name = "fees", start = function(self)
+        local account = { balance = 0 }
+        local raft = self:replicate { state = account, forward = true, apply = function(state, amount)
+          state.balance = state.balance + amount - fee
+          return state.balance
+        end }
+        self:serve {
+          deposit = function(_, amount) return raft:propose(amount) end,
+          save = function() return select(2, pcall(file.write, "fee.txt", "0")) end,
+        }
+      end }]])
+    local function run(fee)
+      tmp.write(dir .. "/fee.txt", fee)
+      local member = lunode.start { "run", "fees.lua", "--listen", "127.0.0.1:0", "--id", "n1", "--cluster-listen", bus,
+        "--cluster-init", "n1=" .. bus, cwd = dir }
+      return member, "127.0.0.1:" .. lunode.port_of(member)
+    end
+    local member, address = run "1"
+    assert.equal(99, call(address, "deposit", 100))
+    assert.matches("fee.txt is a part of the code", call(address, "save"))
+    member:kill "KILL"
+    member:wait(60)
+    member, address = run "10"
+    says(0, "", "reload", "data")
+    assert.equal(99 + 90, call(address, "deposit", 100))
+    tmp.write(dir .. "/fee.txt", "20")
+    says(0, "", "reload", "data")
+    assert.equal(99 + 90 + 80, call(address, "deposit", 100))
+    stop(member)
+  end)
+
   it("serves the newest release of a machine of 0.6.0 whose third member has missed a deploy", function()
     assert(os.execute(("tar -xzf spec/formats/custom/machine/missed-deploy/members.tar.gz -C %q"):format(dir)))
     for port = 26791, 26793 do -- the members have recorded these ports

@@ -13,7 +13,8 @@ local function pack(text)
     tmp.write(dir .. "/" .. path, path == "a.lua" and 'return require "b"' or "return 1")
   end
   local path = tmp.write(dir .. "/node.lua", text)
-  local release = assert(plain_files.pack(path, text_file.script(path)))
+  local _, find = text_file.script(path)
+  local release = assert(plain_files.pack(path, text, find, function() return {} end))
   return table.concat(sorted.keys(release.modules), " ") .. "; " .. table.concat(sorted.keys(release.files), " "),
     release.name
 end

@@ -294,6 +294,34 @@ local function write_unshipped(shipped, write, appends)
   end
 end
 
+-- What the top level of a machine reads belongs to its code, also if that is the member's own files.
+local function read_at_top_level(script, read)
+  return function(path, options)
+    local key = script.data_files and release_files.own_key(path)
+    if key and script.release and script.release.files[key] then
+      return read_shipped(script.release, read)(key, options)
+    elseif not key or options and options.callback then
+      return read(path, options)
+    end
+    local text, err, code = read(path, options)
+    script.data_files[key] = text
+    return text, err, code
+  end
+end
+
+-- Each member would then offer other code at its next start, and read the old contents until all agree.
+local function write_outside_code(script, write, appends)
+  return function(path, text, ...)
+    local key = script.release and release_files.own_key(path)
+    local kept = key and not key:find "%.lua$" and script.release.files[key]
+    if kept and (appends or kept ~= text) then
+      error(("%s is a part of the code, because the top level of the script reads it; to change it at run time, read "
+        .. "it in `start`"):format(path), 2)
+    end
+    return write(path, text, ...)
+  end
+end
+
 -- Workers run the code of their version and end with it, even if an effect has started them.
 local function start_workers(script, module, options)
   local of_code = script.resources
@@ -456,6 +484,10 @@ function M.require(script, name)
   elseif name == "lunode.file" and script.listings then
     own.list = list_kept(script, own.list)
     own.read = script.kept_files and read_own(script, own.read) or own.read
+  elseif name == "lunode.file" then
+    own.read = read_at_top_level(script, own.read)
+    own.write = write_outside_code(script, own.write)
+    own.append = write_outside_code(script, own.append, true)
   end
   local call = name == "socket.unix" and function() return own.stream() end or nil
   return setmetatable(own, { __index = module, __newindex = module, __call = call, __pairs = function()

@@ -22,6 +22,7 @@ local M = {}
 ---@field settings lunode.node.setting[]
 ---@field start fun(self: lunode.node.self)
 ---@field start_position string  "FILE:LINE" of the script's function
+---@field top_level_data table<string, string>  its `data_files`, once the top level has returned
 ---@field is_return boolean?  it has run before the code that it replaces
 ---@field stop? fun(self: lunode.node.self)
 ---@field store_code lunode.code?  of the store error that its `start` has raised
@@ -62,7 +63,7 @@ local function load(path, read, running, limit, may_be_discarded)
   local code = {
     file = releases.is_deployed(release) and release.file or path, resources = opened, modules = {}, texts = {},
     digest = hash.of(0, text), sources = { text }, late = collections.merge({}, known), find = find, read = read_module,
-    release = release,
+    release = release, data_files = {},
   }
   opened.release_name = release and release.name or releases.FILES
   local ok, result
@@ -73,6 +74,7 @@ local function load(path, read, running, limit, may_be_discarded)
       return tostring(err)
     end, code, text)
   end
+  code.top_level_data, code.data_files = code.data_files, nil
   if ok and M.is_definition(result) then
     code.name, code.settings, code.stop = result.name, result.settings, result.stop
     code.start, code.start_position = ownership.bind(opened, result.start), blame.definition(result.start)
@@ -97,12 +99,14 @@ function M.load(path, read, running, limit)
   return load(path, read or M.reader(releases.selected), running, limit, running ~= nil)
 end
 
----Runs the top level before any other code of the process, and leaves no trace of it.
+---Runs the top level, and leaves no trace of it.
 ---@param path string
 ---@param read lunode.node.custom.reader
+---@param running? lunode.node.custom.code  nil: no other code of the process has run yet
+---@param limit? number|boolean
 ---@return lunode.node.custom.code?  nil if it does not load
-function M.inspect(path, read)
-  local code = load(path, read, nil, nil, true)
+function M.inspect(path, read, running, limit)
+  local code = load(path, read, running, limit, true)
   if code then
     code.resources:discard()
   end
@@ -121,7 +125,7 @@ function M.adopt(code, is_earlier)
       return module.text
     end
     return find(name, paths)
-  end)
+  end, function() return code.top_level_data end)
   if not release then
     return err
   end

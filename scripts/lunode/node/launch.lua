@@ -17,11 +17,12 @@ local M = {}
 -- Ports belong to the host, and secrets are not stored.
 local UNRECORDED = { port = true, secret = true }
 
----@param options { file: string, read: lunode.node.custom.reader? }
+---@param options table  `file`, and optionally `read` and `reload_limit`
+---@param running lunode.node.custom.code?
 ---@return lunode.node.release?  of the member's own files
 ---@return string? err
-function M.pack_files(options)
-  local text, find = (options.read or text_file.script)(options.file)
+function M.pack_files(options, running)
+  local text, find = (options.read or text_file.script)(options.file) ---@type string?, any
   if not text then
     return nil, find
   end
@@ -29,7 +30,10 @@ function M.pack_files(options)
   if err then
     return nil, err
   end
-  return require("lunode.release.plain_files").pack(options.file, text, find)
+  return require("lunode.release.plain_files").pack(options.file, text, find, function()
+    local code = codes.inspect(options.file, codes.reader(nil, options), running, running and options.reload_limit)
+    return code and code.top_level_data or {} -- the trial reports why it does not load
+  end)
 end
 
 ---The offer of a deploy to the stopped member. A release that has never started gives way to the one before it.
@@ -37,15 +41,16 @@ end
 ---@param store lunode.node.release_store
 ---@param notes lunode.node.machine_notes
 ---@param has_failed boolean  the stored release does not start
+---@param running lunode.node.custom.code?
 ---@return lunode.node.release?
 ---@return lunode.node.stored_offer
-function M.find_deployed(options, store, notes, has_failed)
+function M.find_deployed(options, store, notes, has_failed, running)
   local offer = notes.offer or {}
   if has_failed and notes.is_untried and not notes.offer then
     offer = { name = store.previous, is_rollback = true }
   end
   if offer.name == releases.FILES then
-    return (M.pack_files(options)), offer
+    return (M.pack_files(options, running)), offer
   end
   return stores.find(store, offer.name), offer
 end

@@ -122,7 +122,7 @@ end
 
 local function offer_of_files(self, fields)
   local node = self.succession.node
-  local release, err = launch.pack_files(node.options)
+  local release, err = launch.pack_files(node.options, node.code)
   if not release then
     return nil, err
   end

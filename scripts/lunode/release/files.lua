@@ -224,6 +224,17 @@ function M.is_library(path)
   return path ~= nil and path:find "/share/lua/[%d.]+/" ~= nil
 end
 
+---@param path any  that the code gives to lunode.file
+---@return string? key  in a release of a member's own files; nil: it is outside of the project
+function M.own_key(path)
+  if type(path) ~= "string" then
+    return nil
+  elseif path:find "^/" then -- a script that was started by an absolute path finds its files by such paths
+    return M.below(script_directory() or ".", path)
+  end
+  return M.normalize(path)
+end
+
 ---Why a machine must not run a file: it belongs to the project, but not to the release, so an edit of it would change
 ---how entries are applied again.
 ---@param script lunode.node.script  of a release

@@ -146,12 +146,15 @@ function M.is_earlier(release)
   return (release.edition or 0) < retired.EDITION
 end
 
----The same files as earlier code.
+---The same files as earlier code, which takes its data files from the member's disk.
 ---@param release lunode.node.release  of a member's own files
 ---@return lunode.node.release
 function M.as_earlier(release)
   local parts = collections.merge({}, release)
-  parts.edition = UPGRADED
+  parts.edition, parts.files = UPGRADED, {}
+  for path, text in pairs(release.files) do -- into another table
+    parts.files[path] = path:find "%.lua$" and text or nil
+  end
   return decode(M.encode(parts))
 end
 

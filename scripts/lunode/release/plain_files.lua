@@ -1,7 +1,7 @@
--- Packs a member's own script and its Lua files into a release, without running them. Data files stay on the member's
--- disk, because they may be secret or differ among members. So do installed libraries, like modules in C.
+-- Packs a member's own script, its Lua files and the data that its top level reads into a release. Other data files
+-- stay on the member's disk, because they may be secret or differ among members. So do installed libraries.
 --
--- The text of the code names the files. Where it computes a name, each of its strings counts as one.
+-- The text of the code names the Lua files. Where it computes a name, each of its strings counts as one.
 
 local file_io = require "lunode.file_io"
 local modules = require "lunode.release.modules"
@@ -13,12 +13,14 @@ local sorted = require "lunode.sorted"
 
 local M = {}
 
-local TOO_LARGE = ("the script and its modules have more than %d MiB"):format(releases.MAX_BYTES >> 20)
+local TOO_LARGE = ("the script, its modules and the files that its top level reads have more than %d MiB; read large "
+  .. "files in `start`"):format(releases.MAX_BYTES >> 20)
 
 ---@class lunode.node.plain_files: lunode.node.release_parts
 ---@field dir string  of the script, with a final "/"
 ---@field find lunode.node.finder
 ---@field names table<string, true>  of the modules that were looked for
+---@field reads_files boolean?  the code names lunode.file
 ---@field templates table<string, true>  that the code may add to package.path
 
 local scan
@@ -113,6 +115,7 @@ local function add_possible_files(self, literal)
 end
 
 function scan(self, text, module)
+  self.reads_files = self.reads_files or text:find("lunode.file", 1, true) ~= nil
   local computes_modules = computes_argument(text, "require")
   local computes_files = computes_argument(text, "dofile") or computes_argument(text, "loadfile")
   script_source.literals(text, function(literal, before)
@@ -133,15 +136,21 @@ end
 ---@param path string  of the script
 ---@param text string
 ---@param find lunode.node.finder  of the member's disk
+---@param read_data fun(): table<string, string>  the files that the top level reads; called only if there may be any
 ---@return lunode.node.release?
 ---@return string? err
-function M.pack(path, text, find)
+function M.pack(path, text, find, read_data)
   ---@type lunode.node.plain_files
   local self = {
     file = "", text = text, modules = {}, files = {}, revision = 0, included = {}, excluded = {}, is_own = true,
     edition = retired.EDITION, dir = path:match "^.*/" or "./", find = find, names = {}, templates = {},
   }
   scan(self, text)
+  for key, contents in pairs(self.reads_files and read_data() or {}) do -- into another table
+    if not contents:find("PRIVATE KEY-----", 1, true) then -- a release goes to all members and backups
+      self.files[key] = contents
+    end
+  end
   local bytes = releases.encode(self)
   if #bytes > releases.MAX_BYTES then
     return nil, TOO_LARGE
