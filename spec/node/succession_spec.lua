@@ -128,6 +128,25 @@ describe("a deploy of a machine", function()
     run:check()
   end)
 
+  it("keeps a plain --rollback from dropping the good release after it has exited with 3", function()
+    for _ = 1, 2 do
+      assert.equal(0, run:deploy(run:new_app(), QUIET))
+    end
+    local files = apps.files(run.kind, run:new_app())
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("self:serve", "os.exit(9) %0")
+    assert.equal(3, (lunode(files, apps.SCRIPT)))
+    run:stop()
+    run:start_all()
+    run:ask "get"
+    local code, err = lunode(nil, "--rollback")
+    assert.equal(1, code)
+    assert.matches("the last deploy did not finish .* give %-%-to", err)
+    files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("os.exit%(9%)", "error 'refused'")
+    assert.equal(1, (lunode(files, apps.SCRIPT)))
+    assert.equal(0, (lunode(nil, "--rollback")))
+    assert.same({ 1, 1, 1 }, run:running())
+  end)
+
   it("is taken back if its `start` ends the process of a follower", function()
     local files = apps.files(run.kind, run:new_app())
     files[apps.SCRIPT] = files[apps.SCRIPT]:gsub("self:serve", 'if os.getenv "EXITS" then os.exit(9) end %0')

@@ -227,6 +227,7 @@ function methods:deploy(release, fields)
   end
   self.deployed = offer
   succession.notes.offer = nil
+  succession.notes.last_deploy = { name = offer.name, generation = succession.member.store.generation }
   succession.switches.failure = nil
   if not release then
     self.files = nil
@@ -237,6 +238,13 @@ function methods:deploy(release, fields)
     return nil, err
   end
   return offer.name
+end
+
+---The command reports that the old code stays, so a rollback has only one meaning again. In a task with the lock.
+function methods:forget_deploy()
+  local succession = self.succession
+  succession.notes.last_deploy = nil
+  succession.switches:write(succession.member.store) -- if that fails, a rollback after a restart asks for --to
 end
 
 ---Keeps a release that another member has sent.

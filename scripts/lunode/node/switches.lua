@@ -124,6 +124,10 @@ local function record(self, release, wanted, settings)
   if notes.is_unnamed and notes.unnamed and wanted.has_boundary then -- a backup can name only one release
     self.node.replicated:save()
   end
+  local deployed = self.succession.offers.deployed
+  if notes.last_deploy and deployed and deployed.name == store.name then -- the leader may be taking that back
+    notes.last_deploy.generation = wanted.generation
+  end
   update_notes(self, release, wanted, settings)
   local err = self:write(stores.with(store, release, wanted.generation, find_previous(self, wanted), true))
   if not err and store.current and store.name ~= release.name then

@@ -46,6 +46,8 @@ M.MAX_BYTES = (M.MAX_KEPT + 1) * releases.MAX_BYTES
 ---@field settings_since integer?  the last entry that the member has applied with other settings
 ---@field versions table<string, integer>?  of the machine, by the kept releases that have run on this member
 ---@field offer lunode.node.stored_offer?  of a deploy to the stopped member
+---@field last_deploy { name: string, generation: integer }?  what a command has offered last, unless it has reported a
+---  refusal, and the member's generation at that time
 ---@field unnamed string?  the release of the entries from before the log named any
 ---@field is_unnamed boolean?  the log does not name the current release, so earlier versions of lunode must not run it
 ---@field is_untried boolean?  the current release needed a restart, and has not started yet
@@ -320,6 +322,14 @@ function M.find(store, name)
   local kept = entry_of(store, name)
   local bytes = kept and (kept.bytes or read_kept(store.dir)[name])
   return bytes and releases.decode(bytes) or nil
+end
+
+---Whether a custom machine has got a deploy that has neither taken effect, nor been reported as refused.
+---@param store lunode.node.release_store
+---@return boolean
+function M.has_undecided_deploy(store)
+  local last = store.notes and store.notes.last_deploy
+  return last ~= nil and last.name ~= store.name and last.generation == store.generation
 end
 
 ---What a deploy replaces. Repeating the last deploy changes nothing.

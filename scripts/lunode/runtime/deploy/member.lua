@@ -68,6 +68,7 @@ local is_newer, name_of = stores.is_newer, stores.name_of
 ---@field release lunode.node.release?  nil: the member's files. A reload has the committed one
 ---@field previous string?  the name of what it replaces
 ---@field is_rollback boolean?
+---@field is_offered boolean?  to a custom machine
 ---@field is_written boolean?  to the file `releases.next`
 ---@field replaced_version integer?  of the code that ran when the deploy began
 ---@field undo? fun(): string?  while the new code runs without being committed
@@ -417,6 +418,8 @@ end
 function methods:has_unfinished()
   if self.deployer.logged then
     return not not has_outdated_store(self)
+  elseif self.succession then
+    return stores.has_undecided_deploy(self.store)
   end
   return self.tried ~= nil and self.tried ~= self.store.name
 end

@@ -189,6 +189,7 @@ function steps.offer(member, own, release_name, is_forced, is_strict)
   if release_name and release_name ~= own.name then
     err = "it has restarted during the deploy"
   elseif release_name then
+    own.is_offered = true
     name, err = offers:deploy(own.release,
       { conn = own.conn, is_rollback = own.is_rollback, is_forced = is_forced, is_strict = is_strict })
   else
@@ -287,6 +288,8 @@ function steps.abort(member, own)
   local err = member:abandon()
   if own.is_written then
     member:set_tried(nil)
+  elseif own.is_offered then
+    member.succession.offers:forget_deploy()
   end
   return err
 end
