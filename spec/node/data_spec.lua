@@ -350,6 +350,18 @@ describe("the data of a custom node", function()
     stop(member)
   end)
 
+  it("does not take a setting that its files have just added for a removed one", function()
+    local bus, body = "127.0.0.1:" .. ports.free(), "self:replicate { state = {}, apply = print }"
+    local words = { "--id", "n1", "--cluster-listen", bus, "--cluster-init", "n1=" .. bus }
+    stop((start(body, table.unpack(words))))
+    tmp.write(dir .. "/test.lua", (SCRIPT:format(body):gsub("start =", 'settings = { region = "us" }, %0')))
+    local member = lunode.start { "run", "test.lua", "--listen", "127.0.0.1:0", "--region", "eu", cwd = dir,
+      table.unpack(words) }
+    lunode.port_of(member)
+    stop(member)
+    assert.not_matches("no longer has the setting", member:stderr())
+  end)
+
   it("serves the newest release of a machine of 0.6.0 whose third member has missed a deploy", function()
     assert(os.execute(("tar -xzf spec/formats/custom/machine/missed-deploy/members.tar.gz -C %q"):format(dir)))
     for port = 26791, 26793 do -- the members have recorded these ports

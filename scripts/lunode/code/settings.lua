@@ -190,6 +190,7 @@ end
 ---@field package history lunode.node.settings_history
 ---@field package own table<string, string>  the types of the settings in the script's file, by name
 ---@field package warned table<string, boolean>  removed settings that are still given
+---@field package expected table<string, true?>  the settings of a script that has yet to run
 ---@field package found table?  the options as of the last `read`, if a script has had settings
 ---@field verify? fun(list: lunode.options.option[]): string?  of a running node: why it would not start again
 local methods = {}
@@ -199,7 +200,9 @@ local metatable = { __index = methods, __name = "lunode.node.settings_source" }
 ---@param find fun(list: lunode.options.option[]): table|string|nil, string?, integer?  as the parser's `read`
 ---@return lunode.node.settings_source
 function M.source(base, find)
-  return setmetatable({ base = base, find = find, history = histories.new(), own = {}, warned = {} }, metatable)
+  return setmetatable({
+    base = base, find = find, history = histories.new(), own = {}, warned = {}, expected = {},
+  }, metatable)
 end
 
 ---A source for a node without a command line, such as a simulated one: these values, then the environment.
@@ -292,6 +295,7 @@ end
 function methods:expect(declared)
   for _, setting in ipairs(declared) do
     self.history.types[setting.name] = setting.type
+    self.expected[setting.name] = true
   end
 end
 
@@ -303,7 +307,8 @@ end
 
 local function warn_of_removed(self, found)
   for _, name in ipairs(suggest.names(self.history.types)) do
-    if not self.own[name] and not self.warned[name] and (found[KEY .. name] or found[KEY .. name .. "_file"]) then
+    local is_removed = not (self.own[name] or self.expected[name])
+    if is_removed and not self.warned[name] and (found[KEY .. name] or found[KEY .. name .. "_file"]) then
       self.warned[name] = true
       logger.warn("the script no longer has the setting %s; remove it once all members run this script", name)
     end
@@ -344,6 +349,7 @@ function methods:accept(declared, values)
     self.own = {}
     for _, setting in ipairs(declared) do
       self.own[setting.name] = setting.type
+      self.expected[setting.name] = nil
     end
     self.history:record(declared, values)
     warn_of_removed(self, self.found)
