@@ -456,6 +456,22 @@ describe("the files of a machine", function()
     assert.same({ 1, 1, 1 }, run:running())
   end)
 
+  it("wait for a member that cannot store them, which a reload names", function()
+    local disk = members[3].node.disk
+    function disk.end_file_write(...)
+      return getmetatable(disk).__index.end_file_write(...) or "ENOSPC"
+    end
+    edit(members)
+    command("reload", "/n1")
+    command("reload", "/n2")
+    local began = world.now
+    assert.matches("^3 .*waits until n3 can store it: .*No space", command("reload", "/n3"))
+    assert.is_true(world.now - began < 20)
+    disk.end_file_write = nil
+    world:run(2)
+    assert.same({ 1, 1, 1 }, run:running())
+  end)
+
   it("take over at a restart before the first call, if all members have them", function()
     run:stop()
     edit(members)

@@ -32,6 +32,7 @@ local is_named, label = stores.is_named, messages.label
 ---@field token integer  tells it from earlier offers of the same release
 ---@field release lunode.node.release?  until it is on the member's disk
 ---@field is_kept boolean?  it is on that disk, so the log may name it
+---@field write_error string?  why it is not, as of the first attempt
 ---@field alias string?  the name of the same files as earlier code
 ---@field conn lunode.rpc.connection?  of the command that has made it; it ends with that
 ---@field is_rollback boolean?
@@ -281,6 +282,7 @@ function methods:keep()
       offer.is_kept = true
       offer.release = nil
     end
+    offer.write_error = err and (offer.write_error or err)
   elseif self.arrived then
     if not stores.has(store, self.arrived.name) then
       err = succession.switches:write(stores.keep(store, self.arrived))
@@ -351,6 +353,8 @@ local function reason_to_wait(self, offer)
     local fact = self.succession:fact_of(id)
     if fact.current and stores.name_of(fact.offer) ~= offer.name then
       lacking[#lacking + 1] = id
+    elseif fact.offer and fact.offer.write_error then
+      return ("%s waits until %s can store it: %s"):format(label(offer.name), id, fact.offer.write_error)
     end
   end
   if offer.tried_by and not self.driver:is_connected(offer.tried_by) then

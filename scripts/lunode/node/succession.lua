@@ -43,7 +43,7 @@ local is_named, label = stores.is_named, messages.label
 ---@field failure { generation: integer, text: string }?  that release does not start on it
 ---@field first_failure integer?  the entry at which `apply` has failed, if this member has never applied it
 ---@field skipped integer?  no release up to this generation applies further entries
----@field offer { name: string, token: integer, is_kept: boolean? }?
+---@field offer { name: string, token: integer, is_kept: boolean?, write_error: string? }?
 ---@field trial lunode.node.custom.trial?
 
 ---@class lunode.node.custom.succession
@@ -422,7 +422,9 @@ function methods:fact_of(id)
     generation = self.member:running() == store.name and store.generation or 0, name = store.name,
     previous = store.previous, has_history = self.notes.unnamed ~= nil, failure = self.switches.failure,
     skipped = self.skipped, trial = self.offers.trial,
-    offer = offer and { name = offer.name, token = offer.token, is_kept = offer.is_kept },
+    offer = offer and {
+      name = offer.name, token = offer.token, is_kept = offer.is_kept, write_error = offer.write_error,
+    },
   }
   if halt.is_first and not halt.may_retry then
     fact.first_failure = halt.index
