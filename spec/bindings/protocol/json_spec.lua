@@ -216,6 +216,10 @@ describe("json", function()
       ["-Infinity"] = "no digit after minus sign (line 1, byte 2)",
       ['{"\\q":1}'] = "invalid escaped character in string (line 1, byte 4)",
       ['[\t"\\"\t"]'] = "control character in string (line 1, byte 6)",
+      ["[\0]\0"] = "in UTF-16 or UTF-32; save it as UTF-8 (line 1, byte 2)",
+      ["\0[\0]"] = "in UTF-16 or UTF-32; save it as UTF-8 (line 1, byte 1)",
+      ["// prices\n1"] = "does not allow comments (line 1, byte 1)",
+      ['{"a":1 /* b */}'] = "does not allow comments (line 1, byte 8)",
       ["\xff\xfe[\0]\0"] = "UTF-16 encoding is not supported (line 1, byte 1)",
       ["[" .. ('{"a":1,'):rep(200)] = "a string for object key (line 1, byte 9)", -- and not the depth
     } do
