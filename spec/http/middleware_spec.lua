@@ -105,6 +105,19 @@ describe_both("an HTTP server", function(world)
     assert.same({ 500, 500, 500, 200 }, statuses)
   end)
 
+  it("requires a body for a Content-Type only in the response to GET", function()
+    local routes = {
+      ["ANY /typed"] = function() return nil, 200, { ["Content-Type"] = "application/json" } end,
+      ["ANY /failed"] = function() return nil, "a message" end,
+    }
+    with_server(routes, {}, function(client)
+      for method, status in pairs { GET = 500, HEAD = 200, OPTIONS = 200, POST = 200 } do
+        assert.same({ status, 500 },
+          { client:request(method, "/typed").status, client:request(method, "/failed").status }, method)
+      end
+    end)
+  end)
+
   it("passes WebSockets through middleware, and reports a response that middleware has lost", function()
     local statuses = {}
     local function forgetful(request, proceed)
