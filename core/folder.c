@@ -48,7 +48,8 @@ static int open_below(int fd, const char *root, const char *path) {
         rc = -errno;
     else if (strcmp(resolved, root) == 0)
         rc = -EISDIR;
-    else if (strncmp(resolved, root, len) == 0 && resolved[len] == '/')
+    else if (strncmp(resolved, root, len) == 0 && resolved[len] == '/' &&
+             !strstr(resolved + len, "/."))
         return descend(fd, resolved + len + 1);
     (void)close(fd);
     return rc;

@@ -9,7 +9,8 @@
 /* Opens the file at path if it is inside dir once all links are resolved. Returns its descriptor or
  * a status. It blocks, so it is for threads (worker.h).
  *
- *   -ENOENT    there is no such file, it is outside dir, or it is a device, a pipe or a socket
+ *   -ENOENT    there is no such file, it is outside dir, it is a device, a pipe or a socket, or
+ *              its resolved path below dir has a name that starts with a dot
  *   -EISDIR    it is a directory inside dir
  *   -ENOTDIR   dir is missing, or is no directory */
 int ln_folder_open(const char *dir, const char *path, struct stat *st);

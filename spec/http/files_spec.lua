@@ -87,12 +87,13 @@ describe("a folder", function()
 
   it("sends nothing from outside, and no dot file", function()
     data.sh([[cd %s/public && ln -s ../key up && ln -s "$PWD/../key" absolute && ln -s .. parent &&
-      ln -s ../public2 similar && ln -s loop loop && ln -s ../../key empty/index.html && mkfifo pipe]], dir)
+      ln -s ../public2 similar && ln -s loop loop && ln -s ../../key empty/index.html && mkfifo pipe &&
+      ln -s .env env && ln -s .git git && ln -s docs/.key key]], dir)
     local get = serve_public()
     for _, path in ipairs {
       "up", "absolute", "parent/key", "parent", "similar/key", "loop", "empty/", "pipe", ".env", "%2eenv",
       ".git/config", ".git", "docs/.key", "docs%2F.key", "docs%2findex.html", "docs//index.html", "/data", "data/",
-      "data%00", "missing", "missing/a", ("x"):rep(300), ("x/"):rep(3000),
+      "data%00", "missing", "missing/a", ("x"):rep(300), ("x/"):rep(3000), "env", "git", "git/config", "key",
     } do
       get "/static/data" -- the next file may then be opened without a thread
       assert.equal(404, get("/static/" .. path).status, path)
@@ -108,6 +109,8 @@ describe("a folder", function()
     assert.same({ "0123456789", "docs" }, { get("/absolute").body, get("/manual/").body })
     data.sh("cd %s && ln -sfn public/docs current", dir)
     assert.equal("docs", get("/").body)
+    data.sh("cd %s && cp -r public .release && ln -sfn .release current", dir)
+    assert.equal("docs", get("/manual/").body)
   end)
 
   it("gives a changed file another ETag, even if its size and its date are the same", function()
