@@ -1,5 +1,7 @@
 /* lunode.supervisor: what a service manager or a monitor learns of this process: its log, its open
  * files, and its state by the protocol of sd_notify(3). Types in lunode.meta.lua. */
+#include "supervisor.h"
+
 #include "common.h"
 #include "error_stream.h"
 #include "loop.h"
@@ -10,6 +12,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <signal.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -67,6 +70,18 @@ static int supervisor_log_errors_with(lua_State *L) {
 static int supervisor_set_urgent(lua_State *L) {
     (void)L;
     ln_error_stream_set_urgent();
+    return 0;
+}
+
+static volatile sig_atomic_t survives_closed_output;
+
+bool ln_supervisor_survives_closed_output(void) {
+    return survives_closed_output;
+}
+
+static int supervisor_survive_closed_output(lua_State *L) {
+    (void)L;
+    survives_closed_output = true;
     return 0;
 }
 
@@ -155,6 +170,7 @@ static const luaL_Reg functions[] = {
     {"hide_signal", ln_hide_signal},
     {"open_files", supervisor_open_files},
     {"set_urgent", supervisor_set_urgent},
+    {"survive_closed_output", supervisor_survive_closed_output},
     {"restart", supervisor_restart},
     {NULL, NULL},
 };

@@ -90,11 +90,30 @@ describe("lunode repl", function()
 
   it("ends at the first output that nobody reads, also if the script watches SIGTERM", function()
     for _, setup in ipairs { "nothing = 1", 'loop.signal("TERM", function() os.exit(0) end)' } do
-      assert.equal(0, (process.run {
-        "sh", "-c", [["$1" repl -e "$2" -e 'repeat print(1) task.sleep(0.001) until false' | head -1]], "sh",
-        lunode.bin, setup,
-      }))
+      local _, _, err = process.run {
+        "sh", "-c", [[{ "$1" repl -e "$2" -e 'repeat print(1) task.sleep(0.001) until false'; echo $? >&2; } |
+          head -1]], "sh", lunode.bin, setup,
+      }
+      assert.equal("141\n", err)
     end
+  end)
+
+  it("differs in that from a node, which keeps running", function()
+    local dir = tmp.dir()
+    tmp.write(dir .. "/app.lua", [[
+      local task = require "lunode.task"
+      return require("lunode.node").define { name = "app", start = function()
+        task.spawn(function()
+          repeat task.sleep(0.001) until not (io.stdout:write "a line\n" and io.stdout:flush())
+          task.sleep(0.001)
+          os.exit(7)
+        end)
+      end }]])
+    local _, _, err = process.run {
+      "sh", "-c", [[{ "$1" run app.lua --data data; echo "status $?" >&2; } | head -1]], "sh", lunode.bin, cwd = dir,
+    }
+    assert.matches("status 7\n$", err)
+    assert.is_nil(err:find "SIGTERM")
   end)
 
   it("fails if its output cannot be written", function()

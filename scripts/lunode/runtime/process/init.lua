@@ -310,6 +310,7 @@ function M.main(kind, words, asks_help, help)
   end
   log.open(settings.log_format)
   supervisor.set_urgent()
+  supervisor.survive_closed_output()
   logger.level = settings.log_level
   loop.on_error(M.log_unhandled)
   message = variables.check(kind.options, settings)
