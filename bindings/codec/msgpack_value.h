@@ -12,6 +12,7 @@
 #define LN_MSGPACK_MAP_TYPE   "lunode.msgpack.map"
 #define LN_MSGPACK_BIN_TYPE   "lunode.msgpack.bin" /* userdata: struct ln_msgpack_blob */
 #define LN_MSGPACK_EXT_TYPE   "lunode.msgpack.ext"
+#define LN_EMPTY_ARRAY_TYPE   "cjson.empty_array" /* a userdata that is encoded as an empty array */
 
 /* Its bytes are a string, user value 1. */
 struct ln_msgpack_blob {

@@ -14,9 +14,6 @@ enum { FIRST_OUTPUT = 1024, MAX_OUTPUT = 1 << 30, NUMBER_TEXT = 32, MAX_PRECISIO
 enum { FEW_KEYS = 16 }; /* that an object can have without an allocation for sorting them */
 enum { VALUE_INDEX = 1, OUTPUT_INDEX };
 
-/* Its address is `empty_array`. A table in its place would share what one caller puts into it. */
-static char empty_array;
-
 struct settings {
     const struct ln_msgpack_types *types;
     const void *array_mt, *empty_array_mt;
@@ -258,7 +255,7 @@ static void encode_value(struct encoder *e, int index, int depth) {
     } else if (type == LUA_TNIL || lua_touserdata(L, index) == e->settings->types->null ||
                ln_is_null_pointer(L, index) || luaL_testudata(L, index, LN_RESP_NULL_TYPE)) {
         put(e, "null", 4);
-    } else if (lua_touserdata(L, index) == &empty_array) {
+    } else if (luaL_testudata(L, index, LN_EMPTY_ARRAY_TYPE)) {
         put(e, "[]", 2);
     } else {
         refuse(e, index, "type not supported");
@@ -316,12 +313,46 @@ static int new_encoder(lua_State *L) {
     return 1;
 }
 
+static int get_nothing(lua_State *L) {
+    lua_pushnil(L);
+    return 1;
+}
+
+static int count_nothing(lua_State *L) {
+    lua_pushinteger(L, 0);
+    return 1;
+}
+
+static int iterate_nothing(lua_State *L) {
+    lua_pushcfunction(L, get_nothing);
+    return 1;
+}
+
+static int refuse_write(lua_State *L) {
+    return luaL_error(L, "cjson.empty_array cannot be changed; for a list that you fill, use "
+                         "setmetatable({}, cjson.array_mt)");
+}
+
+/* It reads like an empty table. It is a userdata as in OpenResty, because code from there copies
+ * or fills whatever has the type "table". */
+static void push_empty_array(lua_State *L) {
+    static const luaL_Reg metamethods[] = {{"__index", get_nothing},
+                                           {"__len", count_nothing},
+                                           {"__newindex", refuse_write},
+                                           {"__pairs", iterate_nothing},
+                                           {NULL, NULL}};
+    lua_newuserdatauv(L, 0, 0);
+    luaL_newmetatable(L, LN_EMPTY_ARRAY_TYPE);
+    luaL_setfuncs(L, metamethods, 0);
+    lua_setmetatable(L, -2);
+}
+
 static const luaL_Reg functions[] = {{"new", new_encoder}, {NULL, NULL}};
 
 int luaopen_lunode_cjson_encoder(lua_State *L) {
     luaL_requiref(L, "lunode.msgpack", luaopen_lunode_msgpack, 0); /* it makes the null */
     luaL_newlib(L, functions);
-    lua_pushlightuserdata(L, &empty_array);
+    push_empty_array(L);
     lua_setfield(L, -2, "empty_array");
     return 1;
 }

@@ -22,6 +22,20 @@ describe("OpenResty's additions to cjson", function()
     assert.equal('{"rows":[]}', cjson.encode { rows = cjsons.new(true).empty_array })
   end)
 
+  it("have an empty_array that reads like an empty table, and that lunode's encoders accept", function()
+    local empty = cjsons.new(false).empty_array
+    assert.same({ 0, "" }, { #empty, table.concat(empty) })
+    for _, iterate in ipairs { ipairs, pairs } do
+      for key in iterate(empty) do
+        error("it has the key " .. key)
+      end
+    end
+    assert.equal('{"rows":[]}', require("lunode.json").encode { rows = empty })
+    assert.equal("\x91\x90", require("lunode.msgpack").encode { empty })
+    assert.equal("*1\r\n*0\r\n", require("lunode.resp").encode { empty })
+    assert.error_matches(function() empty.rows = 1 end, "empty_array cannot be changed")
+  end)
+
   it("keep all digits of an integer, and refuse a setting that they cannot follow", function()
     local cjson = cjsons.new(false)
     assert.equal("[9007199254740993]", cjson.encode(cjson.decode "[9007199254740993]"))
