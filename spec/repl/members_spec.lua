@@ -91,6 +91,52 @@ token  (redacted)  (redacted)
     assert.equal("5", client:call("GET", "n"))
   end)
 
+  it("sends a replicated write to each of two clusters, and asks only a client that can answer", function()
+    local nodes, clients = {}, {}
+    for i = 1, 2 do
+      local address = "127.0.0.1:" .. ports.free()
+      nodes[i] = lunode.kv { "--id", "n1", "--cluster-listen", address, "--cluster-init", "n1=" .. address }
+      clients[i] = nodes[i]:client()
+      wait.till(function() return clients[i]:call("DEL", "n") == 0 end, 60, "a leader")
+    end
+    local code, _, err = lunode.run { "attach", nodes[1].dir, nodes[2].dir, "-e", 'command("INCR", "n")' }
+    assert.equal(0, code, err)
+    assert.same({ "1", "1" }, { (clients[1]:call("GET", "n")), (clients[2]:call("GET", "n")) })
+    local peer <close> = require("lunode.rpc").peer("unix:" .. nodes[1].dir .. "/console.sock")
+    assert(peer:call("console.hello", {}))
+    assert.equal("2", peer:call("eval", { 'command("INCR", "n")', { is_shared = true } }).text)
+  end)
+
+  it("calls a sharded service's operation once, and repairs each of its groups", function()
+    local dir = tmp.dir()
+    tmp.write(dir .. "/app.lua", [[return require("lunode.service").define { name = "app", sharded = true,
+      keys = { sell = 1 }, write = { sell = function() return 7 end } }]])
+    local up = lunode.start { "up", "app.lua", "--groups", "2", "--members", "1", "--listen",
+      "127.0.0.1:" .. ports.free(), cwd = dir }
+    wait.till(function() return assert(up:is_alive(), up:stderr()) and up:stdout():find "stop:" end, 90)
+    local code, out, err = lunode.run { "attach", "cluster", "-e", 'app:sell "tea"', cwd = dir }
+    assert.equal(0, code, out .. err)
+    assert.matches("^MEMBER  RESULT\nn%d +7\n$", out)
+    err = select(3, lunode.run { "attach", "cluster", "-e", "repair(function() end, { commit = true })", cwd = dir })
+    assert.matches("each of n1, n2 has sent", err)
+  end)
+
+  it("fails if it cannot tell whether a write reaches a member", function()
+    local dirs = { tmp.dir(), tmp.dir() }
+    for _, dir in ipairs(dirs) do
+      local console = assert(require("lunode.rpc").serve("unix:" .. dir .. "/console.sock", {
+        ["console.hello"] = function() return { version = 1, lunode = require "lunode.version" } end,
+        eval = function(ctx) -- as in older versions, it names no scope
+          return { status = "ok", text = ctx.conn:call("confirm", {}) and "written" or "" }
+        end,
+      }))
+      require("lunode.test.cleanup").add(function() console:close() end)
+    end
+    local code, out = lunode.run { "attach", dirs[1], dirs[2], "-e", "write()" }
+    assert.same({ 1, 1 }, { code, (select(2, out:gsub("written", ""))) })
+    assert.matches("error: stopped before a replicated write", out)
+  end)
+
   it("sends a proposal with a callback once, and fits wide tables into 80 columns", function()
     local _, dir = start [[return require("lunode.node").define { name = "app", start = function(self)
       _G.raft = self:replicate { forward = true, apply = function() end, snapshot = function() return "" end,

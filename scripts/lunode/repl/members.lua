@@ -23,8 +23,9 @@ local DELAY = 0.3 -- seconds that a line of a timeline waits for earlier ones fr
 ---@field private timeline { time: number, due: number, text: string }[]  not printed yet
 ---@field private printed table<string, true>  the help texts of this evaluation
 ---@field private paths table<string, string[]>  the output of this evaluation's diff(), by member
----@field private writer lunode.repl.member?  the only one on which this evaluation may write
----@field private stopped table<lunode.repl.member, true?>  those on which it was refused a write
+---@field private writers table<string, lunode.repl.member>  by scope: the one on which this evaluation may write
+---@field private stopped table<lunode.repl.member, true?>  another member of their scope writes for them
+---@field private refused table<lunode.repl.member, lunode.repl.outcome?>  their data may be left without the write
 ---@field private seconds number
 local methods = {}
 local metatable = { __index = methods, __name = "lunode.repl.members" }
@@ -65,11 +66,23 @@ local function find(self, id)
   end
 end
 
--- A replicated write reaches all members by itself, so only the first member that asks may send it.
-local function may_write(self, member)
-  self.writer = self.writer or member
-  self.stopped[member] = self.writer ~= member or nil
-  return self.writer == member
+local UNKNOWN_SCOPE = ""
+local REFUSED = "stopped before a replicated write, because it is unknown whether that of %s reaches this member; "
+  .. "check the result, and use enter %q to write here"
+
+-- A replicated write reaches all members of its scope by itself, so only the first of them that asks may send it. A
+-- member that names no scope, as in older versions, may share its data with any other.
+local function may_write(self, member, scope)
+  scope = type(scope) == "string" and scope or UNKNOWN_SCOPE
+  local rival = self.writers[UNKNOWN_SCOPE] or scope == UNKNOWN_SCOPE and select(2, next(self.writers))
+  if rival then
+    self.refused[member] = { status = "error", text = REFUSED:format(rival.id, member.id) }
+  elseif self.writers[scope] then
+    self.stopped[member] = true
+  else
+    self.writers[scope] = member
+  end
+  return self.writers[scope] == member
 end
 
 -- A member that has restarted is attached again, with new globals.
@@ -77,7 +90,7 @@ local function attach(self, member)
   local err
   if not member.remote or member.remote.gone then
     member.remote, err = remotes.open(member, self.seconds, function(...) on_print(self, member, ...) end,
-      function() return may_write(self, member) end)
+      function(_, scope) return may_write(self, member, scope) end)
   end
   local id = member.is_unnamed and member.remote and member.remote.member
   if id and not find(self, id) then
@@ -88,7 +101,7 @@ end
 
 local function eval_on(self, member, code, format)
   local remote, err = attach(self, member)
-  return remote and remote:eval(code, collections.merge({ member = member.id }, format))
+  return remote and remote:eval(code, collections.merge({ member = member.id, can_confirm = true }, format))
     or { status = "down", text = err }
 end
 
@@ -198,7 +211,8 @@ function methods:eval(code, format)
   if id then
     return enter(self, id)
   end
-  self.printed, self.paths, self.stopped, self.writer = {}, {}, {}, nil
+  self.printed, self.paths = {}, {}
+  self.writers, self.stopped, self.refused = {}, {}, {}
   local one = find(self, code:match "^[%s#]*([%w_]+)%." or code:match "^%s*([%w_]+)%s*$") or self.entered
   local input, err = fetch_paths(self, code, one)
   if not input then
@@ -215,7 +229,7 @@ function methods:eval(code, format)
   local groups, by_error, width, failed, has_output = {}, {}, INDENT, {}, false
   for i, member in ipairs(self.list) do
     if not self.stopped[member] then
-      local outcome = outcomes[i]
+      local outcome = self.refused[member] or outcomes[i]
       local key = outcome.status ~= "ok" and not format.json and outcome.text or i
       local group = by_error[key] or { outcome = outcome }
       groups[#groups + 1] = not group.ids and group or nil
@@ -232,11 +246,11 @@ function methods:eval(code, format)
   if has_output then
     print(table.concat(rows, "\n"))
   end
-  if writers[2] then -- members of the oldest accepted version ask only if the client has a terminal
+  if writers[2] then -- they are in different groups, or of an older version, which asks only on a terminal
     note = ("each of %s has sent this replicated write; enter %q selects one member"):format(
       table.concat(writers, ", "), writers[1])
-  elseif self.writer and next(self.stopped) then
-    note = ("only %s has sent this replicated write; the other members stopped before it"):format(self.writer.id)
+  elseif writers[1] and next(self.stopped) then
+    note = ("only %s has sent this replicated write; the other members stopped before it"):format(writers[1])
   elseif format.terminal and not (has_output or next(self.printed) or next(self.paths)) then
     note = note or ("this ran on each of the %d members"):format(#self.list)
   end
@@ -270,7 +284,8 @@ end
 ---@return string? err
 function M.open(list, seconds)
   local self = setmetatable({
-    list = list, seconds = seconds, name = "cluster", timeline = {}, printed = {}, paths = {}, stopped = {},
+    list = list, seconds = seconds, name = "cluster", timeline = {}, printed = {}, paths = {},
+    writers = {}, stopped = {}, refused = {},
   }, metatable)
   local errors = on_each(self, list, function(...) return select(2, attach(...)) or "" end)
   if collections.set_of(errors)[""] then

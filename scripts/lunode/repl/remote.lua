@@ -58,7 +58,7 @@ end
 ---@param target lunode.repl.target
 ---@param seconds number  that an evaluation may take
 ---@param on_print? fun(text: string, about: table)  (default: writes to the standard output)
----@param confirm? fun(): boolean  whether a replicated write may start
+---@param confirm? fun(ctx: lunode.rpc.context, scope: any): boolean  whether a replicated write may start
 ---@return lunode.repl.remote? remote
 ---@return string? err  one line
 function M.open(target, seconds, on_print, confirm)

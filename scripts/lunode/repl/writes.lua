@@ -7,16 +7,17 @@ local M = {}
 local guards = setmetatable({}, { __mode = "k" }) ---@type table<table, function?>  by task
 
 ---@param task lunode.task  an evaluation
----@param fn? fun()  runs before each write of the task; it may wait, and raises to prevent the write
+---@param fn? fun(scope: string)  runs before each write of the task; it may wait, and raises to prevent the write
 function M.guard(task, fn)
   guards[task] = fn
 end
 
 ---Call it before a write, in the task that starts it.
-function M.announce()
+---@param scope string  equal on all members from which the write would reach the same data; "" if unknown
+function M.announce(scope)
   local guard = guards[scheduler.current() or false]
   if guard then
-    guard()
+    guard(scope)
   end
 end
 

@@ -151,7 +151,7 @@ function M.repair(member, fn, options)
   end
   suggest.check("repair", options, { "commit", "key" }, 2)
   if options.commit then
-    require("lunode.repl.writes").announce()
+    require("lunode.repl.writes").announce(member.driver:group_id())
   end
   local result, err = repair.run(member, fn, options)
   if not result then

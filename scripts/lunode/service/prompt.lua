@@ -28,7 +28,8 @@ local function call(member, caller, name, args, given)
     request = member:with_key(request, name, given.key)
   end
   if member:definition().write[name] then
-    require("lunode.repl.writes").announce()
+    local map = member.groups and member.groups.map -- any group forwards the call to the one with its key
+    require("lunode.repl.writes").announce(map and (map.id or "") or member.driver:group_id())
   end
   local function invoke()
     return member:invoke(name, table.move(args, 1, count, 1, { n = count }), request)

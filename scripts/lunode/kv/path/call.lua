@@ -103,7 +103,7 @@ function M.call_as(node, user, name, ...)
   refusal = refusal or user and authorize(node, user, request)
   local may_write = not refusal and (entry.becomes_another or admission.may_write(session, entry, args))
   if may_write and node.writes.is_replicated then
-    prompt_writes.announce()
+    prompt_writes.announce(node.runtime.driver:group_id())
   end
   while not node.closing and (node.lasting and node.lasting.is_hold and not node.lasting:is_late()
     or may_write and node.paused and user ~= nil and task.current()) do

@@ -42,7 +42,7 @@ function M.new(driver, owned, refuse_read)
   local backlog = backlogs.new(function(...) return driver:propose(...) end, function() return driver:term() end)
   function facade.propose(_, payload, fn, context, prefix)
     if driver.forwarding or driver:is_leader() then -- otherwise the proposal is refused
-      prompt_writes.announce() -- not in the driver, because lunode's own callers must not be suspended
+      prompt_writes.announce(driver:group_id()) -- not in the driver, whose own callers must not be suspended
     end
     if not fn then
       return backlog:propose(payload, context, prefix)
