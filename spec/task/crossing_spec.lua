@@ -126,14 +126,14 @@ local function client(host, path)
   require("lunode.http").get(("http://%s%s"):format(host, path), { callback = function() end, timeout = 60 })
 end
 
-local function start(world, kind, id, files)
+local function start(world, kind, id, script)
   local words = { "run", "./app.lua" }
   if kind.is_node then
     words = { "run", "./app.lua", "--data=/data", "--listen=0.0.0.0:7000", "--shutdown-grace=20", "--reload-grace=20",
       "--id=" .. id, "--cluster-listen=0.0.0.0:7100", "--cluster-init=a=a:7100,b=b:7100" }
   end
   return cli.start(world, id, words, {
-    files = files, workers = WORKERS, env = { LUNODE_CLUSTER_SECRET = ("s"):rep(32) },
+    files = { ["./app.lua"] = script }, workers = WORKERS, env = { LUNODE_CLUSTER_SECRET = ("s"):rep(32) },
     notify = function() return true end, -- a service manager, under which SIGHUP is a reload
   })
 end
@@ -151,9 +151,8 @@ end
 local function cross(kind, event)
   local world = sim.new { seed = 1 }
   local script = HEAD:gsub("TIMEOUT", event == "timeout" and "3" or "30") .. kind.script
-  local files = { ["./app.lua"] = script }
   world:node("ticker", ticker, { PORTS })
-  local node, other = start(world, kind, "a", files), start(world, kind, "b", files)
+  local node, other = start(world, kind, "a", script), start(world, kind, "b", script)
   world:run(6)
   for _, one in ipairs { node, other } do
     one:require("lunode.loop").on_error(function(text) assert(text:find "a bug in a child", text) end)
@@ -176,9 +175,10 @@ local function cross(kind, event)
   end
 
   if event == "reload" then
-    files["./app.lua"] = script .. "\n-- edited"
-    node:signal "HUP"
-    other:signal "HUP"
+    for _, one in ipairs { node, other } do
+      one.disk.files["./app.lua"] = script .. "\n-- edited"
+      one:signal "HUP"
+    end
   elseif event == "stop" then
     node:signal "TERM"
   elseif event == "lost leadership" then
