@@ -691,14 +691,6 @@ describe("lunode deploy on a cluster of lunode up", function()
   end)
 end)
 
-describe("the status", function()
-  it("does not show a member as ok if its state is known to differ", function()
-    local members = { { state = "ok", differs = "no" }, { state = "ok", differs = "yes" } }
-    require("lunode.cli.cluster_table").mark_differences(members)
-    assert.same({ "ok", "differs" }, { members[1].state, members[2].state })
-  end)
-end)
-
 describe("a member without a script", function()
   it("says at once why it has no release", function()
     local dir, closed = tmp.dir(), "127.0.0.1:" .. ports.free()

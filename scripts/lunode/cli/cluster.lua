@@ -338,7 +338,7 @@ function verbs.status(_, given)
       code = files.complain(nodes.group and ("group %s: %s"):format(nodes.group, err) or err)
     end
   end
-  require("lunode.cli.cluster_table").mark_differences(members)
+  require("lunode.cli.cluster_table").mark_slow(members)
   if list[2] then
     require("lunode.cli.cluster_table").mark_other_releases(members)
   end

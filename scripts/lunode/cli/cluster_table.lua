@@ -98,13 +98,11 @@ function M.mark_other_releases(all)
   end
 end
 
----Corrects the states of members that serve as usual, although they are slow or their machines differ from the others'.
+---Corrects the states of members that serve as usual, although they are slow.
 ---@param all table[]
-function M.mark_differences(all)
+function M.mark_slow(all)
   for _, member in ipairs(all) do
-    if member.state == "ok" and member.differs == "yes" then
-      member.state = "differs"
-    elseif member.state == "ok" and member.slow == "yes" then
+    if member.state == "ok" and member.slow == "yes" then
       member.state = "slow"
     end
   end

@@ -336,9 +336,8 @@ local function member_row(admin, id, answers, leader, commit, map)
     "problem", unlinked or tostring(problem or ""), "warning", own and tostring(own.warning or "") or "",
     "code", tostring(code.running or ""), "deploy", tostring(code.deploy or ""),
     "deploy-reason", tostring(code.reason or ""), "compared", own and tostring(own.compared or "") or "",
-    "differs", own and own.differs and "yes" or "no", "rollback", tostring(code.rollback or ""),
-    "rollback-obstacle", tostring(code.rollback_obstacle or ""), "slow", own and own.slow and "yes" or "no",
-    "failure", tostring(code.failure or ""),
+    "rollback", tostring(code.rollback or ""), "rollback-obstacle", tostring(code.rollback_obstacle or ""),
+    "slow", own and own.slow and "yes" or "no", "failure", tostring(code.failure or ""),
   }
 end
 

@@ -56,7 +56,7 @@ it("a slow leader hands over, and is reported until it has recovered", function(
   local row = row_of(first)
   assert.same({ "ok", "" }, { row.state, row.problem }) -- exit codes follow these, also those of older commands
   assert.matches(first .. " is slow: its syncs take %d+ ms", row.warning)
-  cluster_table.mark_differences { row }
+  cluster_table.mark_slow { row }
   assert.equal("slow", row.state)
   assert.same({ 1, 0 }, { gauge_of(first), gauge_of(c:leader()) })
   assert.is_false(is_replaced(25))
