@@ -299,7 +299,7 @@ function methods:apply_options(password, file_users, text)
   self.password, self.file_text = password, text
   users.is_own_new = password and is_password_new or nil
   if file_users then
-    -- A member that replaces the users deletes the marks that it has not seen yet, and an earlier version the record.
+    -- A member that replaces the users deletes the marks and the record that it has not seen yet.
     function users.on_mark_lost()
       self.must_record = true
       mark_soon(self)

@@ -1,7 +1,7 @@
 -- Passes releases between the members of a cluster, because a log has only their names. A service needs this only for a
 -- process that starts: its log has the whole release.
 --
---   "release" generation name [bytes previous [has_boundary replaced]]              `replaced`: the bytes of `previous`
+--   "release" generation name [bytes previous [false replaced]]                     `replaced`: the bytes of `previous`
 --   "release" generation name false previous outline                     over a link that is not authenticated
 
 local auth = require "lunode.raft.links.auth"
@@ -128,8 +128,7 @@ local function send(self, to)
   self.sent[to] = { generation = own.generation, at = loop.now() }
   if self:passes_bytes() then
     local bytes = own.current and own.current.bytes or ""
-    self.peers.tell(to, own.generation, own.name, bytes, own.previous or false, own.has_boundary or false,
-      replaced_bytes(self, #bytes))
+    self.peers.tell(to, own.generation, own.name, bytes, own.previous or false, false, replaced_bytes(self, #bytes))
   elseif own.current and self.member.node.runtime.driver then
     self.peers.tell(to, own.generation, own.name, false, own.previous or false, outlines.of(own.current))
   end
