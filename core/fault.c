@@ -28,13 +28,17 @@ static const char *const names[] = {
 static struct fault armed;
 static unsigned nth; /* from 1; 0: nothing fails */
 static atomic_uint calls;
-static atomic_bool happened, paused;
+static atomic_bool happened, is_in_background, paused;
 static atomic_long blocks, descriptors;
 
 /* ---- runs */
 
 bool fault_happened(void) {
     return atomic_load(&happened);
+}
+
+bool fault_hit_background(void) {
+    return fault_happened() && atomic_load(&is_in_background);
 }
 
 void fault_pause(void) {
@@ -94,6 +98,7 @@ static int trip(enum fault_call call) {
     if (nth == 0 || call != armed.call || atomic_load(&paused) ||
         atomic_fetch_add(&calls, 1) + 1 != nth)
         return 0;
+    atomic_store(&is_in_background, gettid() != getpid());
     atomic_store(&happened, true);
     if (armed.error != FAULT_SHORT)
         errno = armed.error;

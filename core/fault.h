@@ -45,6 +45,9 @@ void fault_each(const struct fault *faults, size_t count, void (*scenario)(const
 /* In a scenario, whose argument is NULL in the run without a fault: has it happened yet? */
 bool fault_happened(void);
 
+/* Whether the fault has happened in another thread than the main one. */
+bool fault_hit_background(void);
+
 /* A teardown of cmocka's: names the run that failed. */
 int fault_report(void **state);
 

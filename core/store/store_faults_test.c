@@ -275,6 +275,8 @@ static void store_scenario(const struct fault *f) {
     assert_int_equal(ln_loop_close(loop), LN_OK);
     test_dir_remove(dir);
     fault_go_on();
+    /* A thread fills the cache at any time, and only stops if it gets no memory. */
+    told |= f && f->call == FAULT_malloc && fault_hit_background();
     assert_true(told || !fault_happened() || may_go_unsaid(f));
 }
 
