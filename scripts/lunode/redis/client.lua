@@ -242,7 +242,7 @@ end
 function methods:close()
   self.closed = true
   self.server:close()
-  self.ownership:abort()
+  self.ownership:close()
 end
 
 -- Every other name is a command.

@@ -2,7 +2,8 @@
 -- from MULTI on, all their commands do. Callers get their turns in the order of their calls.
 --
 -- A WATCH that has lasted for the client's timeout is revoked when another transaction waits. The EXEC of its caller
--- then returns nil, as if a watched key had changed.
+-- then returns nil, as if a watched key had changed. A task that returns instead fails, because whoever joins it may
+-- rely on the WATCH.
 
 local list = require "lunode.task.list"
 local loop = require "lunode.loop"
@@ -15,17 +16,16 @@ local M = {}
 
 local OPENS = { MULTI = true, WATCH = true, EXEC = false, DISCARD = false, RESET = false }
 
--- Stands for the callers of a task that has returned with a revoked WATCH: see `end_with_owner`.
-local ANY_CALLER = {}
-
 local REMEDY = "a task must end its MULTI or WATCH soon, with EXEC, DISCARD or UNWATCH, or have a client of its own"
 local NOT_SENT = "not sent, because the transaction of another task occupies the connection; " .. REMEDY
+local LOST_WATCH = "the task has returned with a Redis WATCH that was ended for another task's transaction; " .. REMEDY
 
 ---@class lunode.redis.ownership
 ---@field private server lunode.redis.link|lunode.redis.cluster
 ---@field private timeout number
 ---@field private owner table?  the caller whose transaction is open, or about to be
 ---@field private is_owner_task boolean
+---@field private is_closed boolean?
 ---@field private yields_at number  from when the owner's WATCH can be revoked
 ---@field private revoked table<table, table>  the callers whose next EXEC must fail, each with its cleanup
 ---@field private is_exclusive boolean  the commands of other callers would be queued by the server
@@ -78,8 +78,8 @@ local function revoke(self)
   end
   self.revoked[owner] = { close = function()
     self.revoked[owner] = nil
-    if owner:status() == "done" then
-      self.revoked[ANY_CALLER] = {}
+    if owner:status() == "done" and not self.is_closed then
+      scheduler.fail_at_end(owner, LOST_WATCH)
     end
   end }
   if self.is_owner_task then
@@ -203,18 +203,22 @@ function methods:ask(commands, caller)
     end
     return nil, NOT_SENT, "ETIMEDOUT"
   end
-  local revoked = self.revoked[call.caller] and call.caller or self.revoked[ANY_CALLER] and ANY_CALLER
-  if revoked and is_transaction then
-    return ask_revoked(self, commands, revoked)
+  if is_transaction and self.revoked[call.caller] then
+    return ask_revoked(self, commands, call.caller)
   end
   local replies, err, code = self.server:ask(commands)
   return replies, err, code
 end
 
----Aborts the open transaction, if there is one.
-function methods:abort()
+local function abort(self)
   self.server:abort_transaction()
   settle(self)
+end
+
+---Aborts the open transaction, if there is one. No other will follow.
+function methods:close()
+  self.is_closed = true
+  abort(self)
 end
 
 -- A task that returns may have read the keys for its caller, whose EXEC would lose an update without the WATCH.
@@ -223,7 +227,7 @@ local function end_with_owner(self)
     self.owner = nil
     settle(self)
   else
-    self:abort()
+    abort(self)
   end
 end
 
