@@ -123,6 +123,21 @@ it("a plain script without a listener becomes ready inside task.run, unless it h
   assert.not_matches("READY", told_within(30, 'local hold = readiness.hold "loading"'))
 end)
 
+it("a plain script's own loop does not wait for the time at which the script counts as ready", function()
+  world = sim.new()
+  cli.start(world, "a", { "run", "./app.lua" }, {
+    files = { ["./app.lua"] = [[local loop = require "lunode.loop"
+      loop.timer(0.1, function() end)
+      loop.run()
+      require("lunode.supervisor").notify "RETURNED"]] },
+    env = { NOTIFY_SOCKET = "/notify" },
+    notify = notify,
+  })
+  told = ""
+  world:run(1)
+  assert.matches("^RETURNED;", told)
+end)
+
 it("a plain script is ready while it serves inside task.run, but not if its listen fails in a task", function()
   start(HEAD .. "task.run(function() listen() task.sleep(60) end)")
   assert.equal("READY=1;", told)
