@@ -171,6 +171,15 @@ static struct ln_task_record *new_calling_task(lua_State *L, struct ln_scheduler
     return r;
 }
 
+/* ---- the current task */
+
+/* A wake schedules no turn while there is a current task. So a step restores the outer one around
+ * its allocations, whose failure would leave it at once. `index` has a record, or nil. */
+static void set_current(lua_State *L, struct ln_scheduler *s, int index) {
+    ln_user_value_set(L, LN_UP(SCHEDULER), LN_SCHEDULER_CURRENT, index);
+    s->current = lua_touserdata(L, index);
+}
+
 /* ---- the end of a task */
 
 enum { NEVER_RAN = -1 }; /* beside the statuses of lua_resume */
@@ -220,10 +229,12 @@ static void wake_joiners(lua_State *L, int record, struct ln_task_record *r) {
         ln_task_wake(L, ln_task_queue_take(L, record, &r->joiners), LN_WAIT_WOKEN);
 }
 
-/* Ends a task whose coroutine has `count` results, or an error, on its stack. Returns false and
- * pushes the error if the hook has raised one. */
-static bool finish(lua_State *L, struct ln_scheduler *s, int record, int status, int count) {
+/* Ends a task whose coroutine has `count` results, or an error, on its stack. The value above
+ * the record is the current one. */
+static void finish(lua_State *L, struct ln_scheduler *s, int record, int status, int count) {
     struct ln_task_record *r = lua_touserdata(L, record);
+    int outer = record + 1;
+    int inner = status == NEVER_RAN ? outer : record; /* the current one for cleanups and wakes */
     lua_getiuservalue(L, record, LN_RECORD_TASK);
     int task = lua_gettop(L);
     bool is_done = status == LUA_OK && lua_toboolean(r->thread, -count);
@@ -239,18 +250,22 @@ static bool finish(lua_State *L, struct ln_scheduler *s, int record, int status,
             lua_pushnil(L);
         else
             lua_xmove(r->thread, L, 1);
-        if (lua_pcall(L, 4, 0, 0) != LUA_OK) {
-            lua_remove(L, task);
-            return false;
-        }
+        set_current(L, s, inner);
+        int outcome = lua_pcall(L, 4, 0, 0);
+        set_current(L, s, outer);
+        if (outcome != LUA_OK)
+            (void)lua_error(L);
     }
     lua_pop(L, 1);
     ln_task_leave_queue(L, record, r); /* something may have woken it while it ran */
-    wake_joiners(L, record, r);
+    if (r->joiners.count > 0) {
+        set_current(L, s, inner);
+        wake_joiners(L, record, r);
+        set_current(L, s, outer);
+    }
     if (status == LUA_OK || status == NEVER_RAN)
         release_thread(L, s, record, r);
     release_record(L, s, record);
-    return true;
 }
 
 /* ---- running */
@@ -264,15 +279,17 @@ static bool is_cancelled_early(lua_State *L, int record) {
     return is_cancelled;
 }
 
-/* Returns as `finish` does. */
-static bool resume(lua_State *L, struct ln_scheduler *s, int record, struct ln_task_record *r,
+/* The value above the record is the current one. */
+static void resume(lua_State *L, struct ln_scheduler *s, int record, struct ln_task_record *r,
                    bool begins) {
     int arguments = begins ? lua_gettop(r->thread) - 1 : 0;
     int count = 0;
     r->has_begun = true;
     r->is_resumed = true;
     r->state = LN_TASK_ACTIVE;
+    set_current(L, s, record);
     int status = ln_watchdog_resume(L, r->thread, arguments, &count);
+    set_current(L, s, record + 1);
     bool waits = r->state == LN_TASK_WAITING || r->state == LN_TASK_READY;
     if (waits && status == LUA_YIELD) {
         if (count > 0)
@@ -280,10 +297,10 @@ static bool resume(lua_State *L, struct ln_scheduler *s, int record, struct ln_t
     } else if (waits && status == LUA_OK && r->can_rest && lua_toboolean(r->thread, -count)) {
         release_thread(L, s, record, r);
     } else {
-        return finish(L, s, record, status, count);
+        finish(L, s, record, status, count);
+        return;
     }
     r->is_resumed = false;
-    return true;
 }
 
 /* Runs the record on top of the stack until it waits or ends, and pops it. */
@@ -294,26 +311,17 @@ static void step(lua_State *L, struct ln_scheduler *s, struct ln_task_record *r)
         lua_pop(L, 1);
         return;
     }
-    if (!r->thread) {
+    bool never_runs = false;
+    if (!r->thread)
         end_rest(L, s, record, r);
-    } else if (begins && r->is_alarmed && is_cancelled_early(L, record)) {
-        if (!finish(L, s, record, NEVER_RAN, 0))
-            (void)lua_error(L);
-        lua_pop(L, 1);
-        return;
-    }
-    struct ln_task_record *outer = s->current; /* a task that is turning the loop, or NULL */
-    ln_task_push_current(L);
-    ln_user_value_set(L, LN_UP(SCHEDULER), LN_SCHEDULER_CURRENT, record);
-    s->current = r;
-    bool is_fine = resume(L, s, record, r, begins);
-    s->current = outer;
-    if (!is_fine) {
-        ln_user_value_set(L, LN_UP(SCHEDULER), LN_SCHEDULER_CURRENT, record + 1);
-        (void)lua_error(L);
-    }
-    lua_setiuservalue(L, LN_UP(SCHEDULER), LN_SCHEDULER_CURRENT);
-    lua_pop(L, 1);
+    else
+        never_runs = begins && r->is_alarmed && is_cancelled_early(L, record);
+    ln_task_push_current(L); /* a task that is turning the loop, or nil */
+    if (never_runs)
+        finish(L, s, record, NEVER_RAN, 0);
+    else
+        resume(L, s, record, r, begins);
+    lua_pop(L, 2);
 }
 
 static void drain(lua_State *L, struct ln_scheduler *s) {

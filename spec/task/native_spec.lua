@@ -85,6 +85,19 @@ describe("a task", function()
     assert.equal(0, select("#", worker:join()))
   end)
 
+  it("whose results find no memory does not stop the others", function()
+    local script = require("lunode.test.tmp").write(require("lunode.test.tmp").dir() .. "/script.lua", [[
+      local scheduler, task = require "lunode.task.scheduler", require "lunode.task"
+      local COUNT, runner = 100000, nil -- the stack with these values fits into the limit, but not also their table
+      runner = require("lunode.runner").new(function()
+        print((runner:call(scheduler.start, table.unpack, {}, 1, COUNT)))
+      end, function() return 0 end)
+      runner:limit(1000000, COUNT * 16 * 3 // 2, 1000)
+      assert(runner:resume())
+      task.spawn(print, "another")]])
+    assert.equal("false\nanother\n", (select(2, require("spec.support.lunode").run { "run", script })))
+  end)
+
   it("whose cleanup raises does not stop the others", function()
     local reported = task.event()
     local previous = loop.on_error(function(text) reported:resolve(text) end)
