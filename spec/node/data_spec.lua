@@ -362,6 +362,42 @@ describe("the data of a custom node", function()
     assert.not_matches("no longer has the setting", member:stderr())
   end)
 
+  describe("with a machine whose top level reads files", function()
+    local function write_script(paths)
+      tmp.write(dir .. "/reader.lua", ([[local file = require "lunode.file"
+        for path in (%q):gmatch "%%S+" do assert(file.read(path)) end
+        return require("lunode.node").define { name = "reader", start = function(self)
+          local raft = self:replicate { state = {}, apply = function() return true end }
+          self:serve { save = function(_, path) return raft:propose(1) and file.write(path, "new") end }
+        end }]]):format(paths))
+      local bus = "127.0.0.1:" .. ports.free()
+      return { "run", "reader.lua", "--listen", "127.0.0.1:0", "--id", "n1", "--cluster-listen", bus,
+        "--cluster-init", "n1=" .. bus, cwd = dir }
+    end
+
+    it("has no copy of a likely secret, and the log names the files of both kinds", function()
+      for path, text in pairs { token = "HIDDEN", [".env"] = "HIDDEN", mine = "HIDDEN", ["fee.txt"] = "PUBLIC",
+        ["db.txt"] = "redis://ann:HIDDEN@db", ["app.json"] = '{"dbPassword": "HIDDEN"}' } do
+        tmp.write(dir .. "/" .. path, text)
+      end
+      assert(os.execute(("chmod 600 %q/mine && chmod 644 %q/fee.txt"):format(dir, dir)))
+      local member = lunode.start(write_script "token .env mine fee.txt db.txt app.json")
+      local address = "127.0.0.1:" .. lunode.port_of(member)
+      wait.till(function() return call(address, "save", "token") end)
+      stop(member)
+      assert.is_true(os.execute(("grep -rq PUBLIC %q/data"):format(dir)))
+      assert.is_nil((os.execute(("grep -rq HIDDEN %q/data"):format(dir))))
+      assert.matches("top level reads fee.txt, which", member:stderr())
+      assert.matches("leaves out .env, app.json, db.txt, mine, token,", member:stderr())
+    end)
+
+    it("is refused for a large file, with its name and the remedy", function()
+      tmp.write(dir .. "/geo.db", ("x"):rep(9 << 20))
+      assert(os.execute(("chmod 644 %q/geo.db"):format(dir)))
+      says(1, "geo.db.*absolute path", table.unpack(write_script "geo.db"))
+    end)
+  end)
+
   it("serves the newest release of a machine of 0.6.0 whose third member has missed a deploy", function()
     assert(os.execute(("tar -xzf spec/formats/custom/machine/missed-deploy/members.tar.gz -C %q"):format(dir)))
     for port = 26791, 26793 do -- the members have recorded these ports

@@ -36,6 +36,11 @@ describe("the release of a member's own files", function()
     end)
   end
 
+  it("names its data files with the remedy, for members that do not agree on it", function()
+    local release = { is_own = true, files = { ["rules/fee.lua"] = "", ["zone.txt"] = "" } }
+    assert.matches("reads zone.txt, .*absolute path", plain_files.describe_data(release))
+  end)
+
   it("has the same name in another directory", function()
     assert.equal(select(2, pack 'require "a"'), select(2, pack 'require "a"'))
   end)

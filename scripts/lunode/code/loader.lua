@@ -29,7 +29,7 @@ local MAX_REENTRIES = 8 -- a module may end a cycle itself, with a global
 ---@field modules table<string, any>  the values of its own modules, by name
 ---@field find lunode.node.finder
 ---@field release lunode.node.release?
----@field data_files table<string, string>?  while a custom node's top level runs: what it has read, by key in a release
+---@field data_files lunode.node.data_files?  while a custom node's top level runs: what it has read
 ---@field is_sealed boolean?  it may load no Lua file of the project that its release lacks
 ---@field standing lunode.migrations.standing?  nil: its release decides, or else its texts as they are loaded
 ---@field late table<string, lunode.node.module>?  the modules that were read in advance

@@ -304,7 +304,7 @@ local function read_at_top_level(script, read)
       return read(path, options)
     end
     local text, err, code = read(path, options)
-    script.data_files[key] = text
+    script.data_files[key] = text and { path = path, text = text }
     return text, err, code
   end
 end
@@ -315,8 +315,8 @@ local function write_outside_code(script, write, appends)
     local key = script.release and release_files.own_key(path)
     local kept = key and not key:find "%.lua$" and script.release.files[key]
     if kept and (appends or kept ~= text) then
-      error(("%s is a part of the code, because the top level of the script reads it; to change it at run time, read "
-        .. "it in `start`"):format(path), 2)
+      error(("%s is a part of the code, because the top level of the script reads it; %s"):format(path,
+        release_files.KEEP_OWN), 2)
     end
     return write(path, text, ...)
   end

@@ -22,7 +22,7 @@ local M = {}
 ---@field settings lunode.node.setting[]
 ---@field start fun(self: lunode.node.self)
 ---@field start_position string  "FILE:LINE" of the script's function
----@field top_level_data table<string, string>  its `data_files`, once the top level has returned
+---@field top_level_data lunode.node.data_files  its `data_files`, once the top level has returned
 ---@field is_return boolean?  it has run before the code that it replaces
 ---@field stop? fun(self: lunode.node.self)
 ---@field store_code lunode.code?  of the store error that its `start` has raised
@@ -119,16 +119,19 @@ end
 ---@return string? err
 function M.adopt(code, is_earlier)
   local find = code.find
-  local release, err = require("lunode.release.plain_files").pack(code.file, code.sources[1], function(name, paths)
+  local plain_files = require "lunode.release.plain_files"
+  local data = is_earlier and {} or code.top_level_data -- earlier code takes its data files from the disk
+  local release, err = plain_files.pack(code.file, code.sources[1], function(name, paths)
     local module = not paths and code.texts[name] -- its file may have changed since
     if module and not module.path then
       return module.text
     end
     return find(name, paths)
-  end, function() return code.top_level_data end)
+  end, function() return data end)
   if not release then
     return err
   end
+  plain_files.log_data(release, data)
   code.release = is_earlier and releases.as_earlier(release) or release
   code.find, code.resources.release_name = release_files.own_finder(code.release, find), code.release.name
 end

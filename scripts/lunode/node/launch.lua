@@ -21,6 +21,7 @@ local UNRECORDED = { port = true, secret = true }
 ---@param running lunode.node.custom.code?
 ---@return lunode.node.release?  of the member's own files
 ---@return string? err
+---@return lunode.node.data_files? data  that its top level reads
 function M.pack_files(options, running)
   local text, find = (options.read or text_file.script)(options.file) ---@type string?, any
   if not text then
@@ -30,10 +31,13 @@ function M.pack_files(options, running)
   if err then
     return nil, err
   end
-  return require("lunode.release.plain_files").pack(options.file, text, find, function()
+  local data = {}
+  local release, fault = require("lunode.release.plain_files").pack(options.file, text, find, function()
     local code = codes.inspect(options.file, codes.reader(nil, options), running, running and options.reload_limit)
-    return code and code.top_level_data or {} -- the trial reports why it does not load
+    data = code and code.top_level_data or data -- the trial reports why it does not load
+    return data
   end)
+  return release, fault, data
 end
 
 ---The offer of a deploy to the stopped member. A release that has never started gives way to the one before it.

@@ -12,6 +12,7 @@ local launch = require "lunode.node.launch"
 local logger = require "lunode.logger"
 local loop = require "lunode.loop"
 local messages = require "lunode.release.messages"
+local plain_files = require "lunode.release.plain_files"
 local releases = require "lunode.release"
 local secrets = require "lunode.util.secrets"
 local stores = require "lunode.release.store"
@@ -123,13 +124,15 @@ end
 
 local function offer_of_files(self, fields)
   local node = self.succession.node
-  local release, err = launch.pack_files(node.options, node.code)
+  local release, err, data = launch.pack_files(node.options, node.code)
   if not release then
     return nil, err
   end
   fields.alias = releases.as_earlier(release).name
   if fields.alias == node.code.release.name then
     release = node.code.release
+  else
+    plain_files.log_data(release, assert(data))
   end
   return new_offer(release, fields)
 end
@@ -360,8 +363,9 @@ local function reason_to_wait(self, offer)
   if offer.tried_by and not self.driver:is_connected(offer.tried_by) then
     return ("%s waits until its `start` returns on %s"):format(label(offer.name), offer.tried_by)
   elseif lacking[1] and not self:is_on_trial() then
+    local data = offer.release and plain_files.describe_data(offer.release)
     return ("this member offers %s, which takes over once all running members have the same code; it is missing on %s")
-      :format(label(offer.name), table.concat(lacking, ", "))
+      :format(label(offer.name), table.concat(lacking, ", ")) .. (data and "; " .. data or "")
   end
 end
 

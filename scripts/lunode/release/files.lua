@@ -8,6 +8,9 @@ local text_file = require "lunode.util.text_file"
 
 local M = {}
 
+M.KEEP_OWN = "to keep a file out of the code, read it in `start`, or by an absolute path outside of the script's "
+  .. "directory"
+
 local BESIDE = "?.lua;?/init.lua"
 local MAX_UNSHIPPED = 20 -- paths that a version reports
 

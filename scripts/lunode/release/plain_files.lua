@@ -1,10 +1,12 @@
 -- Packs a member's own script, its Lua files and the data that its top level reads into a release. Other data files
--- stay on the member's disk, because they may be secret or differ among members. So do installed libraries.
+-- stay on the member's disk, because they may differ among members. So do likely secrets, and installed libraries.
 --
 -- The text of the code names the Lua files. Where it computes a name, each of its strings counts as one.
 
 local file_io = require "lunode.file_io"
+local logger = require "lunode.logger"
 local modules = require "lunode.release.modules"
+local private_files = require "lunode.release.private_files"
 local release_files = require "lunode.release.files"
 local releases = require "lunode.release"
 local retired = require "lunode.migrations.retired"
@@ -13,8 +15,9 @@ local sorted = require "lunode.sorted"
 
 local M = {}
 
-local TOO_LARGE = ("the script, its modules and the files that its top level reads have more than %d MiB; read large "
-  .. "files in `start`"):format(releases.MAX_BYTES >> 20)
+local TOO_LARGE = ("the script and its modules have more than %d MiB"):format(releases.MAX_BYTES >> 20)
+
+---@alias lunode.node.data_files table<string, { path: string, text: string }>  by key in a release
 
 ---@class lunode.node.plain_files: lunode.node.release_parts
 ---@field dir string  of the script, with a final "/"
@@ -132,11 +135,43 @@ function scan(self, text, module)
   script_source.requires(text, function(name) add_module(self, name) end)
 end
 
+---@param release lunode.node.release_parts
+---@return string?  names the data files in a release of a member's own files, and tells how to keep one out of it
+function M.describe_data(release)
+  local names = {}
+  for _, key in ipairs(sorted.keys(release.is_own and release.files or {})) do
+    names[#names + 1] = not key:find "%.lua$" and key or nil
+  end
+  return names[1] and ("the script's top level reads %s, which the code therefore includes; %s")
+    :format(table.concat(names, ", "), release_files.KEEP_OWN)
+end
+
+local last_notes = {}
+
+---Logs which data files a release has and lacks, unless that is known already.
+---@param release lunode.node.release  of a member's own files
+---@param data lunode.node.data_files
+function M.log_data(release, data)
+  local included, own = M.describe_data(release), {}
+  for _, key in ipairs(sorted.keys(data)) do
+    own[#own + 1] = not release.files[key] and key or nil
+  end
+  local notes = { included = included, own = own[1] and table.concat(own, ", ") }
+  if included and included ~= last_notes.included then
+    logger.info("all members and their backups get a copy of data files: %s", included)
+  end
+  if notes.own and notes.own ~= last_notes.own then
+    logger.info("the code leaves out %s, whose name, mode or contents suggest a secret; if `apply` depends on such a "
+      .. "file, put that data in a Lua module", notes.own)
+  end
+  last_notes = notes
+end
+
 ---Equal files give an equal release on all members, wherever they are stored.
 ---@param path string  of the script
 ---@param text string
 ---@param find lunode.node.finder  of the member's disk
----@param read_data fun(): table<string, string>  the files that the top level reads; called only if there may be any
+---@param read_data fun(): lunode.node.data_files  those that the top level reads; called only if there may be any
 ---@return lunode.node.release?
 ---@return string? err
 function M.pack(path, text, find, read_data)
@@ -146,14 +181,15 @@ function M.pack(path, text, find, read_data)
     edition = retired.EDITION, dir = path:match "^.*/" or "./", find = find, names = {}, templates = {},
   }
   scan(self, text)
-  for key, contents in pairs(self.reads_files and read_data() or {}) do -- into another table
-    if not contents:find("PRIVATE KEY-----", 1, true) then -- a release goes to all members and backups
-      self.files[key] = contents
+  for key, file in pairs(self.reads_files and read_data() or {}) do -- into another table
+    if not private_files.is_likely_secret(key, file.path, file.text) then
+      self.files[key] = file.text
     end
   end
   local bytes = releases.encode(self)
   if #bytes > releases.MAX_BYTES then
-    return nil, TOO_LARGE
+    local data = M.describe_data(self)
+    return nil, data and ("the code has more than %d MiB: %s"):format(releases.MAX_BYTES >> 20, data) or TOO_LARGE
   end
   return releases.decode(bytes)
 end

@@ -4,13 +4,12 @@ local config = require "lunode.options.config"
 local file_io = require "lunode.file_io"
 local fs = require "lunode.util.fs"
 local posix = require "lunode.posix"
+local private_files = require "lunode.release.private_files"
 local release_files = require "lunode.release.files"
 local sorted = require "lunode.sorted"
 
 local M = {}
 
-local PRIVATE_KEY = "%-%-%-%-%-BEGIN [%u%d ]*PRIVATE KEY%-%-%-%-%-[%s\\]+%w" -- a library has the marker without a key
-local URL_WITH_PASSWORD = "://[^/@%s]*:[^/@%s]+@"
 local SECRET_OPTIONS = { requirepass = true, cluster_secret = true }
 local MEMBER_OPTIONS = { listen = true, cluster_listen = true, cluster_init = true, aclfile = true, tls_key = true }
 
@@ -49,10 +48,6 @@ function M.walk(root, dir, is_excluded, visit)
   end
 end
 
-local function has_private_key(text)
-  return text:find("PRIVATE KEY-----", 1, true) ~= nil and text:find(PRIVATE_KEY) ~= nil
-end
-
 -- Whether a file is meant for `--config`. A module with constants is valid there too, so that alone does not decide.
 -- `names` has those of the members' config files.
 local function is_config(path, is_used, names)
@@ -76,7 +71,7 @@ local function find_secret(path, settings)
   for _, entry in ipairs(config.load(path, nil, true) or {}) do
     local key, value = tostring(entry.key):gsub("%-", "_"), entry.value
     local is_set = value ~= "" and (type(value) == "string" or type(value) == "number")
-    local has_password = is_set and tostring(value):find(URL_WITH_PASSWORD)
+    local has_password = is_set and tostring(value):find(private_files.URL_WITH_PASSWORD)
     if is_set and (SECRET_OPTIONS[key] or settings[key]) or has_password and key == "topology" then
       return "setting"
     elseif has_password then
@@ -112,7 +107,7 @@ end
 -- so such a file is left out instead of refused, provided that the code cannot load it.
 local function check_secrets(pack, path, options, is_new)
   local is_named = is_named_in_code(pack, path)
-  if has_private_key(pack.files[path]) then
+  if private_files.has_private_key(pack.files[path]) then
     refuse_secret(path, "has a private key")
   elseif is_config(pack.dir .. path, is_named, options.configs or {}) then
     refuse_secret(path, "looks like a member's config file")
