@@ -158,7 +158,7 @@ end
 ---@return boolean
 function M.has_waiting_task(scheduler, source)
   for task in next, scheduler.live() do
-    for level = 0, task:status() == "waiting" and math.maxinteger or -1 do
+    for level = 0, scheduler.status_of(task) == "waiting" and math.maxinteger or -1 do
       local frame = debug.getinfo(scheduler.thread_of(task), level, "S")
       if not frame then
         break
