@@ -10,6 +10,7 @@
 enum { HEAD = 3, COUNTERS = 1 << 14 };
 
 static const luaL_Reg modules[] = {
+    {"lunode.barrier", luaopen_lunode_barrier},
     {"lunode.decoder", luaopen_lunode_decoder},
     {"lunode.loop", luaopen_lunode_loop},
     {"lunode.msgpack", luaopen_lunode_msgpack},
