@@ -57,6 +57,7 @@ M.SECTIONS = {
     { "ENOENT", "The file, directory or key does not exist" },
     { "EEXIST", "The target contains data, or a key or a unique value is taken" },
     { "ENOTDIR", "A part of the path is not a directory" },
+    { "EISDIR", "The path is a directory, and a file is needed" },
     { "ENOTEMPTY", "The directory to be removed contains unknown files" },
     { "ENXIO", "The path names a socket, which cannot be opened as a file" },
     { "EACCES", "The operating system or etcd denies access" },
