@@ -376,24 +376,23 @@ describe("the data of a custom node", function()
     end
 
     it("has no copy of a likely secret, and the log names the files of both kinds", function()
-      for path, text in pairs { token = "HIDDEN", [".env"] = "HIDDEN", mine = "HIDDEN", ["fee.txt"] = "PUBLIC",
+      for path, text in pairs { token = "HIDDEN", [".env"] = "HIDDEN", ["fee.txt"] = "PUBLIC",
         ["db.txt"] = "redis://ann:HIDDEN@db", ["app.json"] = '{"dbPassword": "HIDDEN"}' } do
         tmp.write(dir .. "/" .. path, text)
       end
-      assert(os.execute(("chmod 600 %q/mine && chmod 644 %q/fee.txt"):format(dir, dir)))
-      local member = lunode.start(write_script "token .env mine fee.txt db.txt app.json")
+      assert(os.execute(("chmod 600 %q/fee.txt"):format(dir))) -- as under a strict umask
+      local member = lunode.start(write_script "token .env fee.txt db.txt app.json")
       local address = "127.0.0.1:" .. lunode.port_of(member)
       wait.till(function() return call(address, "save", "token") end)
       stop(member)
       assert.is_true(os.execute(("grep -rq PUBLIC %q/data"):format(dir)))
       assert.is_nil((os.execute(("grep -rq HIDDEN %q/data"):format(dir))))
       assert.matches("top level reads fee.txt, which", member:stderr())
-      assert.matches("leaves out .env, app.json, db.txt, mine, token,", member:stderr())
+      assert.matches("leaves out .env, app.json, db.txt, token,", member:stderr())
     end)
 
     it("is refused for a large file, with its name and the remedy", function()
       tmp.write(dir .. "/geo.db", ("x"):rep(9 << 20))
-      assert(os.execute(("chmod 644 %q/geo.db"):format(dir)))
       says(1, "geo.db.*absolute path", table.unpack(write_script "geo.db"))
     end)
   end)

@@ -304,7 +304,7 @@ local function read_at_top_level(script, read)
       return read(path, options)
     end
     local text, err, code = read(path, options)
-    script.data_files[key] = text and { path = path, text = text }
+    script.data_files[key] = text
     return text, err, code
   end
 end

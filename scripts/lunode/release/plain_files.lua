@@ -17,7 +17,7 @@ local M = {}
 
 local TOO_LARGE = ("the script and its modules have more than %d MiB"):format(releases.MAX_BYTES >> 20)
 
----@alias lunode.node.data_files table<string, { path: string, text: string }>  by key in a release
+---@alias lunode.node.data_files table<string, string>  their contents, by key in a release
 
 ---@class lunode.node.plain_files: lunode.node.release_parts
 ---@field dir string  of the script, with a final "/"
@@ -161,7 +161,7 @@ function M.log_data(release, data)
     logger.info("all members and their backups get a copy of data files: %s", included)
   end
   if notes.own and notes.own ~= last_notes.own then
-    logger.info("the code leaves out %s, whose name, mode or contents suggest a secret; if `apply` depends on such a "
+    logger.info("the code leaves out %s, whose name or contents suggest a secret; if `apply` depends on such a "
       .. "file, put that data in a Lua module", notes.own)
   end
   last_notes = notes
@@ -181,9 +181,9 @@ function M.pack(path, text, find, read_data)
     edition = retired.EDITION, dir = path:match "^.*/" or "./", find = find, names = {}, templates = {},
   }
   scan(self, text)
-  for key, file in pairs(self.reads_files and read_data() or {}) do -- into another table
-    if not private_files.is_likely_secret(key, file.path, file.text) then
-      self.files[key] = file.text
+  for key, contents in pairs(self.reads_files and read_data() or {}) do -- into another table
+    if not private_files.is_likely_secret(key, contents) then
+      self.files[key] = contents
     end
   end
   local bytes = releases.encode(self)

@@ -1,26 +1,17 @@
 -- Recognizes the files that may have a secret. A release must not take those unasked, because it goes into the log, to
 -- all members and into every backup.
 
-local file_io = require "lunode.file_io"
-
 local M = {}
 
 M.URL_WITH_PASSWORD = "://[^/@%s]*:[^/@%s]+@"
 
 local PRIVATE_KEY = "%-%-%-%-%-BEGIN [%u%d ]*PRIVATE KEY%-%-%-%-%-[%s\\]+%w" -- a library has the marker without a key
 local WORDS = { "secret", "token", "password", "passwd", "requirepass", "credential", "apikey", "api_key", "api-key" }
-local READABLE_BY_OTHERS = 4
 
 ---@param text string
 ---@return boolean
 function M.has_private_key(text)
   return text:find("PRIVATE KEY-----", 1, true) ~= nil and text:find(PRIVATE_KEY) ~= nil
-end
-
-local function is_protected(path)
-  local is_simulated = rawget(file_io, "readdir") -- such a disk has no modes
-  local status = not is_simulated and require("lunode.posix").stat(path)
-  return status and status.mode & READABLE_BY_OTHERS == 0
 end
 
 local function has_secret_name(name)
@@ -42,13 +33,13 @@ local function sets_secret(text)
   return false
 end
 
----Whether the name, the mode or the contents of a data file suggest a secret.
+---Whether the name or the contents of a data file suggest a secret. Its mode does not count, because all members must
+---decide alike, whatever their umask is.
 ---@param name string  relative to the project
----@param path string  on the disk
 ---@param text string
 ---@return boolean
-function M.is_likely_secret(name, path, text)
-  return not not (has_secret_name(name:lower()) or is_protected(path) or M.has_private_key(text)
+function M.is_likely_secret(name, text)
+  return not not (has_secret_name(name:lower()) or M.has_private_key(text)
     or text:find("://", 1, true) and text:find(M.URL_WITH_PASSWORD) or sets_secret(text:lower()))
 end
 
