@@ -107,6 +107,19 @@ token  (redacted)  (redacted)
     assert.equal("2", peer:call("eval", { 'command("INCR", "n")', { is_shared = true } }).text)
   end)
 
+  it("calls the operation of each of two standalone services with one name", function()
+    local dir = tmp.dir()
+    tmp.write(dir .. "/app.lua", [[return require("lunode.service").define { name = "app",
+      write = { sell = function() return 7 end } }]])
+    for _, data in ipairs { "a", "b" } do
+      lunode.start { "run", "app.lua", "--data", data, "--listen", "127.0.0.1:0", cwd = dir }
+      wait.till(function() return lunode.run { "attach", data, "-e", "app:sell()", cwd = dir } == 0 end, 60)
+    end
+    local code, out, err = lunode.run { "attach", "a", "b", "-e", "app:sell()", cwd = dir }
+    assert.equal(0, code, out .. err)
+    assert.equal(2, (select(2, out:gsub(" 7\n", ""))), out)
+  end)
+
   it("calls a sharded service's operation once, and repairs each of its groups", function()
     local dir = tmp.dir()
     tmp.write(dir .. "/app.lua", [[return require("lunode.service").define { name = "app", sharded = true,
