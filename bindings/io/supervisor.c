@@ -11,7 +11,6 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <limits.h>
 #include <signal.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -126,18 +125,13 @@ static const char *push_command_line(lua_State *L, size_t *len) {
     return n < 0 ? NULL : lua_tolstring(L, -1, len);
 }
 
-/* The binary is found by its path, because an upgrade may have replaced it. */
+/* It runs this very binary. An installation may have put another version at its path, and all
+ * members can restart at once, which must not upgrade them. */
 static int supervisor_restart(lua_State *L) {
-    static const char deleted[] = " (deleted)";
-    char path[PATH_MAX] = {0};
     size_t len = 0;
     const char *line = push_command_line(L, &len);
-    ssize_t size = readlink("/proc/self/exe", path, sizeof path - 1);
-    if (!line || size < 0)
+    if (!line)
         return ln_push_failure(L, -errno, NULL);
-    char *suffix = strstr(path, deleted);
-    if (suffix && suffix[sizeof deleted - 1] == '\0')
-        *suffix = '\0';
 
     char **words = lua_newuserdatauv(L, (len + 1) * sizeof *words, 0);
     size_t count = 0;
@@ -156,7 +150,7 @@ static int supervisor_restart(lua_State *L) {
     }
     if (dir)
         (void)closedir(dir);
-    (void)execv(path, words);
+    (void)execv("/proc/self/exe", words);
     return ln_push_failure(L, -errno, NULL);
 }
 

@@ -75,6 +75,23 @@ describe("an installed binary", function()
       { lunode.run { bin = bin, "run", script, installer, prefix, source_tree() } })
   end)
 
+  it("restarts itself as its own version", function()
+    local prefix, bin = install()
+    local dir = tmp.dir()
+    local script = tmp.write(dir .. "/main.lua", [[
+      local installer = ...
+      if io.open(installer) then
+        assert(os.execute(("sh -e %q %q %q"):format(...)))
+        assert(os.remove(installer))
+        assert(require("lunode.supervisor").restart())
+      end
+      print(require "lunode.version" .. " " .. io.lines "/proc/self/comm"())
+    ]])
+    local installer = tmp.write(dir .. "/install", INSTALL_ANOTHER)
+    assert.same({ 0, require "lunode.version" .. " lunode\n", "" },
+      { lunode.run { bin = bin, "run", script, installer, prefix, source_tree() } })
+  end)
+
   it("has the reference and the simulator without their files", function()
     local _, bin = install()
     local code, out, err = lunode.run { bin = bin, "repl", "-e", "help(task.sleep)", cwd = "/" }
