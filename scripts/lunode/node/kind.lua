@@ -133,6 +133,8 @@ end
 local function find_missing_data(dir)
   if fs.kind(dir .. marks.RESTORING) then
     return marks.NOT_RESTORED:format(dir)
+  elseif stores.inspect(dir) then -- it belongs to another kind of program, which node/storage reports
+    return nil
   end
   local has_store = stores.inspect(dir .. "/store") or (fs.names(dir .. "/store") or {})[1] -- or a damaged one
   if not has_store and fs.kind(dir .. "/EDITION") and not storage.was_empty(dir) then
