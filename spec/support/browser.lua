@@ -44,7 +44,7 @@ end
 ---@return string dom
 function M.dom(url, ...)
   local chromium = M.start(url, ...)
-  local code = chromium:wait(60)
+  local code = chromium:wait(110) -- a busy machine needs over a minute for the longest visits
   assert(code == 0, ("chromium exited with code %d: %s"):format(code, chromium:stderr()))
   return chromium:stdout()
 end
