@@ -44,7 +44,12 @@ local OWN_STORE = [[
 rows = self.store
 local methods = { get = function(_, key) return rows:get(key) end }
 for name, write in pairs(writes) do
-  methods[name] = function(_, ...) return write(...) end
+  methods[name] = function(_, ...)
+    local ok, result = pcall(write, ...)
+    if ok then return result end
+    if result.code ~= "ENOSPC" then error(result, 0) end
+    return nil, tostring(result), result.code -- uncaught, a full disk would end the process
+  end
 end
 ]]
 
